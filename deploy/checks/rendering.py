@@ -22,12 +22,16 @@ TO_JSON = """{{- $all := list }}
 
 
 def render(work: Path, *arguments: str) -> list[Manifest]:
+    (work / "rendered").write_text(run(*TEMPLATE, *arguments))
+    return from_yaml(work, work / "rendered")
+
+
+def from_yaml(work: Path, file: Path) -> list[Manifest]:
     converter = work / "converter"
     (converter / "templates").mkdir(parents=True, exist_ok=True)
     (converter / "Chart.yaml").write_text("{apiVersion: v2, name: converter, version: 1.0.0}")
     (converter / "templates/json.yaml").write_text(TO_JSON)
-    (work / "rendered").write_text(run(*TEMPLATE, *arguments))
-    converted = run("helm", "template", converter, "--set-file", f"text={work / 'rendered'}")
+    converted = run("helm", "template", converter, "--set-file", f"text={file}")
     manifests: list[Manifest] = json.loads(converted[converted.index("{") :])["items"]
     return manifests
 

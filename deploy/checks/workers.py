@@ -23,19 +23,22 @@ POD_ADDRESSES = [HOSTS[0], HOSTS[0] + "0"]
 
 
 def start(stack: ExitStack, work: Path, files: dict[str, str], spec: Manifest, address: str) -> None:
+    """Runs the containers of a pod. Apache Kafka is expected in `work`/opt/kafka."""
     pod = Path(tempfile.mkdtemp(dir=work))
 
     def localize(text: str) -> str:
         text = re.sub(r"kafka-vltava\.shop\.svc\.cluster\.local:(\d+)", lambda it: servers(int(it[1])), text)
         text = re.sub(r"0\.0\.0\.0:(\d+)", lambda it: f"{address}:{int(it[1]) + SHIFT}", text)
-        return re.sub(r"/etc/vltava|/run/vltava", rf"{pod}\g<0>", text)
+        text = text.replace("/opt/kafka", f"{work}/opt/kafka")
+        return re.sub(r"/etc/vltava|/run/vltava|(?<==)/plugins", rf"{pod}\g<0>", text)
 
     for folder in ("etc/vltava", "run/vltava", "bin"):
         (pod / folder).mkdir(parents=True)
     for name, text in files.items():
         (pod / "etc/vltava" / name).write_text(localize(text))
-    for folder in ("etc/vltava-tls", "etc/vltava-https"):
-        write_certificate(work, pod / folder)
+    for mount in spec["containers"][0]["volumeMounts"]:
+        if mount["mountPath"] in ("/etc/vltava-tls", "/etc/vltava-https"):
+            write_certificate(work, pod / mount["mountPath"][1:])
     (pod / "bin/vltava").symlink_to(vltava())
     for container in [*spec["initContainers"], *spec["containers"]]:
         env = {"PATH": f"{pod}/bin:{os.environ['PATH']}"}

@@ -137,6 +137,23 @@ connect:
   extraVolumes: []
   extraVolumeMounts: []
 
+# A Deployment of Apache Kafka's own Connect workers, for Java plug-ins, behind the Service NAME-apache-connect on port
+# 8083. It takes all values of `connect`, and its user and its group are `apache-connect`.
+apacheConnect:
+  enabled: false
+  replicas: 1
+  # An image with bash, keytool and Apache Kafka in /opt/kafka.
+  image: apache/kafka:4.3.1
+  # Jars or .tar.gz archives that each pod downloads into /plugins/NAME: {name: NAME, url: URL, sha256: HEX}.
+  # A volume with plug-ins can be mounted there too.
+  plugins: []
+  # With auth.enabled: those of auth.users who may call the REST API. Each has all permissions in it.
+  restUsers: []
+  config: {}
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+    limits: {memory: 2Gi}
+
 # A Deployment of Schema Registries, behind the Service NAME-registry on port 8081. It takes all values of `connect`,
 # and its user is `registry`.
 registry:

@@ -30,6 +30,12 @@
       <artifactId>connect-file</artifactId>
       <version>4.3.1</version>
     </dependency>
+    <!-- The chart's worker protects its REST API with it. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-basic-auth-extension</artifactId>
+      <version>4.3.1</version>
+    </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-mirror</artifactId>

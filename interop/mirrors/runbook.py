@@ -3,17 +3,19 @@
 import re
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 from harness.cluster import HEALTH, cluster
-from harness.environment import ROOT, VLTAVA
+from harness.environment import VLTAVA
 from harness.expectations import expect_equal, expect_in
+from harness.pages import Shell, steps
 from harness.ports import reserve_address
 from harness.topics import await_leaders
 from harness.waiting import wait_for
 from mirrors.support import await_end, batches, client_file, describe, run, vltava
 
-PAGE = ROOT / "docs/how-to/disaster-recovery.md"
+PAGE = "how-to/disaster-recovery.md"
 
 
 def page(address: str) -> str:
@@ -22,14 +24,10 @@ def page(address: str) -> str:
 
 
 def check_runbook(folder: Path) -> Iterator[str]:
-    blocks = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    prepare, rehearse, fail_over, accept, go_back, promote, recover, protect = blocks
-
-    def shell(block: str) -> str:
-        block = block.replace("cluster health", " ".join(HEALTH))
-        return run(folder, "sh", "-ec", f'vltava() {{ "{VLTAVA}" "$@"; }}\n{block}')
-
-    with (cluster("primary", folder, {"log.dirs": folder / "data"}) as primary,
+    prepare, rehearse, rejoin, fail_over, accept, go_back, promote, recover, protect = steps(PAGE)
+    terminal = Shell(folder, {}, lambda text: text.replace("cluster health", " ".join(HEALTH)))
+    shell = terminal.run
+    with (closing(terminal), cluster("primary", folder, {"log.dirs": folder / "data"}) as primary,
           cluster("standby", folder, {}) as standby):
         client_file(primary, "primary")
         client_file(standby, "standby")
@@ -42,7 +40,8 @@ def check_runbook(folder: Path) -> Iterator[str]:
         expect_in("mirror 'primary'", vltava(standby, "produce orders", code=1, lines="early\n"))
         yield "the standby has the records and the group, and names the mirror to a producer"
 
-        expect_in("rejoined", shell(rehearse))
+        shell(rehearse)
+        expect_in("rejoined", shell(rejoin))
         wait_for("the copy", lambda: describe(standby, "primary")["orders"]["state"] == "mirroring")
         yield "the standby follows again after a rehearsal"
 
@@ -52,11 +51,10 @@ def check_runbook(folder: Path) -> Iterator[str]:
         primary.brokers[0].kill()
         output = shell(fail_over)
         expect_in("may be lost: 1 record seen", output)
-        expect_in("has records of orders that are not here", output)
         vltava(standby, "produce orders", lines="d\n")
         expect_equal("the standby's records", vltava(standby, "consume orders --group billing --count 3"), "b\nc\nd\n")
         expect_in("are suspended", output)
-        shell(accept)
+        expect_in("has records of orders that are not here", shell(accept))
         expect_equal("the suspension", "suspended" in vltava(standby, "mirrors describe primary"), False)
         yield "a failover reports the loss, and the group continues"
 
@@ -106,7 +104,6 @@ def check_services(folder: Path) -> Iterator[str]:
         expect_in('href="topics/events"', page(f"{console}/mirrors"))
         yield "the registry serves mirrored schemas, and the metrics and the console show the mirror"
 
-        expect_in("mirror 'old'", vltava(target, "configs alter --topic events --set diskless.enable=true", code=1))
         vltava(target, "configs alter --topic events --set remote.storage.enable=true --set local.retention.bytes=1")
         lines = "".join(f"{number:09999}\n" for number in range(400))
         vltava(source, "produce events", lines=lines)

@@ -18,10 +18,10 @@ from connect.servers import Worker
 from harness.environment import IS_LONG, ROOT
 from harness.expectations import expect
 from harness.ports import reserve_port
-from harness.topics import create_topic
+from harness.topics import Reader, create_topic
 from harness.waiting import wait_for
 from mongo.mongo_edges import EDGES, LONG_EDGES
-from mongo.mongo_rig import BYTES, COPY, EVENTS, SEED, Rig
+from mongo.mongo_rig import BY_KEY, BYTES, COPY, EVENTS, PARTITIONS, SEED, TASKS, TOMBSTONES, Rig
 from mongo.mongo_server import (
     COMMON,
     DEPRECATED,
@@ -33,6 +33,7 @@ from mongo.mongo_server import (
     connect,
     offset,
     raw,
+    sharded_cluster,
     stop,
 )
 
@@ -61,19 +62,25 @@ def write_load(generator: Generator, collection: Any) -> Iterator[None]:
 
 
 def copy_equals_the_source_under_kills(rig: Rig) -> None:
-    """It runs the configurations of the manual, and the events in the default JSON and in BSON."""
+    """It runs the configurations of the manual, and the events in the default JSON and in BSON.
+
+    The copies that get whole documents have the source's unique index.
+    """
     orders, generator = rig.mongo.client.shop.orders, Generator(SEED, COMMON + RARE)
+    for collection in [orders, rig.mongo.client.copy.orders, rig.mongo.client.copy.bson]:
+        collection.create_index("seat", unique=True, sparse=True)
     orders.insert_one(generator.every_value("copied"))
     generator.changes(orders, 30)
-    create_topic(rig.node, "mongo.shop.orders", 3)
+    create_topic(rig.node, "mongo.shop.orders", PARTITIONS)
     page = (ROOT / "docs/reference/connectors/mongodb.md").read_text()
     for text in re.findall(r"```json\n(.*?)```", page, re.DOTALL):
         example = json.loads(text)
-        rig.worker.create(example["name"], example["config"] | {"connection.uri": rig.mongo.uri})
-    rig.source("json", "orders", COPY)
-    rig.sink("json", EVENTS)
-    rig.source("bson", "orders", COPY | BYTES | {"output.format.key": "bson", "output.format.value": "bson"})
-    rig.sink("bson", EVENTS | BYTES)
+        rig.worker.create(example["name"], example["config"] | TASKS | {"connection.uri": rig.mongo.uri})
+    rig.source("json", "orders", COPY, PARTITIONS)
+    rig.sink("json", EVENTS | TASKS)
+    bson = {"output.format.key": "bson", "output.format.value": "bson", "change.stream.full.document": "updateLookup"}
+    rig.source("bson", "orders", COPY | BYTES | bson, PARTITIONS)
+    rig.sink("bson", EVENTS | BYTES | TASKS)
     orders.insert_one(generator.every_value("streamed"))
     for number in range(10 if IS_LONG else 2):
         with write_load(generator, orders):
@@ -85,6 +92,75 @@ def copy_equals_the_source_under_kills(rig: Rig) -> None:
         generator.changes(orders, 20)
         for name in ["orders", "json", "bson"]:
             rig.wait_for_copy("orders", name)
+
+
+def rotated_unique_values_converge_and_a_lasting_duplicate_changes_nothing(rig: Rig) -> None:
+    """Each document waits for the next one, which is mostly in the other task."""
+    seats, copy = rig.mongo.client.shop.seats, rig.mongo.client.copy.seats
+    copy.create_index("seat", unique=True, sparse=True)
+    seats.insert_many({"_id": it, "seat": it} for it in range(9))
+    rig.source("seats", "seats", COPY | TOMBSTONES, PARTITIONS)
+    rig.sink("seats", BY_KEY | TASKS)
+    rig.wait_for_copy("seats", "seats")
+    seats.update_many({"seat": {"$exists": True}}, [{"$set": {"seat": {"$mod": [{"$add": ["$seat", 1]}, 9]}}}])
+    rig.wait_for_copy("seats", "seats")
+    expect("FAILED" not in rig.status("seats-sink"), rig.status("seats-sink"))
+    before = rig.mongo.dump("copy", "seats")
+    rig.worker.call("PATCH", "/connectors/seats-sink/config",
+                    {"duplicate.key.timeout.ms": 2000, "errors.tolerance": "all"})
+    rig.worker.wait_for_states("seats-sink", "RUNNING", "RUNNING", "RUNNING")
+    seats.update_one({"_id": 0}, {"$set": {"seat": 5}})
+    rig.wait_for_status("seats-sink", "skipped_records")
+    expect(rig.mongo.dump("copy", "seats") == before, "the rejected document was not restored")
+
+
+def replaced_things_are_reported(rig: Rig) -> None:
+    """A collection is missing and then selected differently, and its topic is recreated."""
+    events, copy = rig.mongo.client.shop.events, rig.mongo.client.copy.events
+    rig.source("events", "events", COPY | {"publish.full.document.only": True})
+    rig.wait_for_status("events", "finds no collection for shop.events")
+    events.insert_one({"day": 1})
+    wait_for("the end of the warning", lambda: "finds no collection" not in rig.status("events"))
+    by_position = {"document.id.strategy": f"{PACKAGE}.sink.processor.id.strategy.KafkaMetaDataStrategy",
+                   "document.id.strategy.overwrite.existing": True, "errors.tolerance": "all"}
+    rig.sink("events", by_position)
+    wait_for("the first document", copy.find_one)
+    for name in ["events", "events-sink"]:
+        stop(rig.worker, name)
+    rig.node.admin.delete_topics(["events"])["events"].result()
+    create_topic(rig.node, "events")
+    events.insert_one({"day": 2})
+    rig.worker.call("PATCH", "/connectors/events/config", {"pipeline": "[{$match: {}}]"})
+    for name, text in [("events", "have changed since the copy"), ("events-sink", "behavior.on.reused.offset")]:
+        rig.worker.call("PUT", f"/connectors/{name}/resume")
+        rig.wait_for_status(name, text)
+    expect(copy.distinct("day") == [1], "the old document was replaced")
+
+
+def copy_through_mongos_equals_the_source(rig: Rig) -> None:
+    with sharded_cluster(rig.node.folder) as mongo:
+        rig = Rig(rig.node, mongo, rig.worker)
+        for name, key in [("shop.hashed", "_id"), ("copy.hashed", "_id"), ("shop.regions", "at.region")]:
+            mongo.client.admin.command("shardCollection", name, key={key: "hashed"})
+        shop, generator = mongo.client.shop, Generator(SEED, COMMON)
+        generator.changes(shop.hashed, 30)
+        shop.regions.insert_many([{"_id": 1, "at": {"region": "a"}}, {"_id": 2}])
+        rig.source("hashed", "hashed", COPY | TOMBSTONES, PARTITIONS)
+        rig.sink("hashed", BY_KEY | TASKS)
+        rig.source("regions", "regions", COPY | TOMBSTONES)
+        rig.sink("regions", BY_KEY)
+        rig.wait_for_copy("hashed", "hashed")
+        rig.values("regions", 2)
+        generator.changes(shop.hashed, 30)
+        shop.hashed.delete_many({"_id": {"$in": generator.ids[:6]}})
+        shop.regions.delete_many({})
+        rig.values("regions", 4)
+        with Reader(rig.node, "regions") as reader:
+            keys = {it.key for it in reader.read_to_end()}
+        expect(len(keys) == 2, f"the copy and the stream have different keys: {keys}")
+        for name in ["hashed", "regions"]:
+            rig.wait_for_copy(name, name)
+            expect("last_failure" not in rig.status(f"{name}-sink"), rig.status(f"{name}-sink"))
 
 
 def interrupted_copy_reports_deletes(rig: Rig) -> None:
@@ -138,7 +214,7 @@ def bad_records_stop_the_task_or_go_to_the_queue(rig: Rig) -> None:
     rig.worker.wait_for_states("strict", "RUNNING", "FAILED")
     rig.source("bad", "bad", COPY | tolerant)
     rig.mongo.client.copy.bad.create_index("u", unique=True)
-    rig.sink("bad", EVENTS)
+    rig.sink("bad", EVENTS | {"duplicate.key.timeout.ms": 500})
     wait_for("the failure of the sink", lambda: "E11000" in rig.status("bad-sink"))
     rig.worker.call("PATCH", "/connectors/bad-sink/config", tolerant)
     wait_for("the valid documents", lambda: rig.mongo.client.copy.bad.distinct("_id") == [1, 4])
@@ -261,5 +337,7 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
 CHECKS = [*EDGES, copy_equals_the_source_under_kills, interrupted_copy_reports_deletes, replayed_events_converge,
           stream_continues_after_a_drop, bad_records_stop_the_task_or_go_to_the_queue,
           record_changes_only_its_own_document, retry_does_not_duplicate_documents,
+          rotated_unique_values_converge_and_a_lasting_duplicate_changes_nothing, replaced_things_are_reported,
+          copy_through_mongos_equals_the_source,
           *([exactly_once_has_each_event_once, tls_and_passwords_are_checked, *LONG_EDGES] if IS_LONG else []),
           expired_token_stops_the_task_or_goes_to_the_queue]

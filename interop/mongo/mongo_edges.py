@@ -10,10 +10,9 @@ from connect.servers import Worker
 from harness.expectations import expect
 from harness.waiting import wait_for
 from mongo.mongo_proxy import DelayingProxy
-from mongo.mongo_rig import COPY, EVENTS, Rig
+from mongo.mongo_rig import COPY, DOCUMENTS, EVENTS, Rig
 from mongo.mongo_server import DEPRECATED, PACKAGE, STRINGS, offset, raw, replica_set, stop
 
-DOCUMENTS = {"publish.full.document.only": True}
 TOLERANT = {"errors.tolerance": "all"}
 EXACT_SINK = {"connector.class": "mongodb-sink", **TOLERANT}
 MODE = "inexact.copy.handling.mode"

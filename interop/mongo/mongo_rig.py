@@ -17,15 +17,21 @@ SEED = int(os.environ.get("SEED") or 1)
 BYTES = {f"{part}.converter": "ByteArrayConverter" for part in ("key", "value")}
 EVENTS = {"change.data.capture.handler": f"{PACKAGE}.sink.cdc.mongodb.ChangeStreamHandler"}
 COPY = {"startup.mode": "copy_existing"}
+PARTITIONS = 3
+TASKS = {"tasks.max": 2}
+DOCUMENTS = {"publish.full.document.only": True}
+TOMBSTONES = DOCUMENTS | {"publish.full.document.only.tombstone.on.delete": True}
+BY_KEY: dict[str, Any] = {"document.id.strategy": f"{PACKAGE}.sink.processor.id.strategy.ProvidedInKeyStrategy",
+                          "delete.on.null.values": True}
 
 
 class Rig:
     def __init__(self, node: Node, mongo: ReplicaSet, worker: Worker) -> None:
         self.node, self.mongo, self.worker = node, mongo, worker
 
-    def source(self, name: str, collection: str, keys: dict[str, Any]) -> None:
+    def source(self, name: str, collection: str, keys: dict[str, Any], partitions: int = 1) -> None:
         """Captures a collection of the database `shop` into the topic `name`."""
-        create_topic(self.node, name)
+        create_topic(self.node, name, partitions)
         topic = {"topic.namespace.map": json.dumps({"*": name})}
         self.worker.create(name, self.mongo.connector("Source", "shop", collection) | topic | keys)
         wait_for(f"the first offset of {name}", lambda: offset(self.worker, name))

@@ -1,6 +1,7 @@
 """A MongoDB replica set, and generated documents and changes for it."""
 
 import contextlib
+import functools
 import random
 import shutil
 import struct
@@ -105,6 +106,26 @@ def replica_set(folder: Path, name: str, count: int = 1, oplog_megabytes: int = 
             yield mongo
 
 
+@contextlib.contextmanager
+def sharded_cluster(folder: Path) -> Iterator[ReplicaSet]:
+    """The config server and a second replica set are the shards. The URI and the client are those of `mongos`."""
+    router = Server("mongos", folder)
+    with (Mongod(folder, "config-shard", "--replSet=rs0", "--configsvr", "--setParameter=writePeriodicNoops=true",
+                 "--setParameter=periodicNoopIntervalSecs=1") as config,
+          Mongod(folder, "shard", "--replSet=rs1", "--shardsvr", "--setParameter=periodicNoopIntervalSecs=1") as shard):
+        mongo = ReplicaSet([config])
+        mongo.client.close()
+        with connect(shard.address, directConnection=True) as client:
+            client.admin.command("replSetInitiate", {"_id": "rs1", "members": [{"_id": 0, "host": shard.address}]})
+        router.command = [str(MONGOD.with_name("mongos")), f"--configdb=rs0/{config.address}", f"--port={router.port}",
+                          "--bind_ip=127.0.0.1", "--nounixsocket", "--quiet"]
+        mongo.uri = f"mongodb://{router.address}/"
+        with router, connect(mongo.uri, serverSelectionTimeoutMS=120_000) as mongo.client:
+            for command in [{"transitionFromDedicatedConfigServer": 1}, {"addShard": f"rs1/{shard.address}"}]:
+                wait_for("a shard", functools.partial(mongo.client.admin.command, command), transient=(PyMongoError,))
+            yield mongo
+
+
 def offset(worker: Worker, name: str) -> Any:
     """A connector's only offset, or an empty one."""
     return next((it["offset"] for it in worker.call("GET", f"/connectors/{name}/offsets")["offsets"]), {})
@@ -134,22 +155,32 @@ class Generator:
         return self.random.choice(self.values)
 
     def document(self) -> dict[str, Any]:
-        return {"x": self.value(), "list": [f"item {it:40}" for it in range(6)], "inner": {"y": self.value()}}
+        return {"seat": self.random.getrandbits(62), "x": self.value(), "list": [f"item {it:40}" for it in range(6)], "inner": {"y": self.value()}}
 
     def every_value(self, key: str) -> dict[str, Any]:
-        return {"_id": key} | {f"v{number}": value for number, value in enumerate(self.values)}
+        return {"_id": key, "seat": key} | {f"v{number}": value for number, value in enumerate(self.values)}
 
     def change(self, collection: Any, session: Any = None) -> None:
-        key, kind = {"_id": self.random.choice(self.ids)}, self.random.randrange(9)
+        key, kind = {"_id": self.random.choice(self.ids)}, self.random.randrange(11)
         # The server reports the last of these as a truncated array.
         updates = [{"$set": {"x": self.value(), "inner.y": self.value()}}, {"$unset": {"inner.y": 1}},
                    {"$push": {"list": self.value()}}, [{"$set": {"list": {"$slice": ["$list", 4]}}}]]
         if kind < len(updates):
             collection.update_one(key, updates[kind], session=session)
+        elif kind >= 9:
+            self.exchange(collection, session)
         elif kind == 4:
             collection.delete_one(key, session=session)
         else:
             collection.replace_one(key, self.document(), upsert=True, session=session)
+
+    def exchange(self, collection: Any, session: Any) -> None:
+        """Two documents exchange their `seat`, which a unique index allows only by way of a third value."""
+        found = [collection.find_one({"_id": it}, session=session) for it in self.random.sample(self.ids, 2)]
+        if all(found):
+            one, other = found
+            for document, seat in [(one, self.random.getrandbits(62)), (other, one["seat"]), (one, other["seat"])]:
+                collection.update_one({"_id": document["_id"]}, {"$set": {"seat": seat}}, session=session)
 
     def changes(self, collection: Any, count: int) -> None:
         """Half of them are in one transaction."""

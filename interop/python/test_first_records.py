@@ -63,7 +63,7 @@ def test_examples(folder, checks, monkeypatch):
     monkeypatch.chdir(folder)
     monkeypatch.setenv("PATH", str(VLTAVA.parent), prepend=os.pathsep)
     with lone_node(folder) as (server, page):
-        line = next((line.strip() for line in page.splitlines() if "kcat -P" in line), "exit 1")
+        line = next((line.strip() for line in page.splitlines() if "vltava produce" in line), "exit 1")
         run("the start page", ["sh", "-e", "-c", line], "hello")
         languages = set()
         for language, code in examples(server):

@@ -12,18 +12,19 @@ import threading
 import urllib.request
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from harness.cluster import Cluster
 from harness.environment import VLTAVA
-from harness.expectations import expect, expect_equal
+from harness.expectations import expect, expect_in
 from harness.server import Server, write_properties
 from harness.topics import Reader
 from harness.waiting import wait_for
 from mirrors.support import run, vltava
+from recovery.jobs import Queue
 from streams.programs import Instance
-from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, results
+from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, Results, results
 
 STRINGS = "org.apache.kafka.connect.storage.StringConverter"
 CONNECTORS = {
@@ -42,18 +43,17 @@ class Application:
         self.lines: list[str] = []
         # Lines that were written while a cluster was lost.
         self.at_risk: set[str] = set()
-        self.jobs: list[dict[str, int]] = []
-        self.done: list[dict[str, int]] = []
+        self.queue = Queue(folder)
+        self.job: Instance | None = None
+        # Set after a loss, when the library may reject its state once.
+        self.may_reset = False
+        self.resets = 0
         (folder / "lines.txt").touch()
 
     def install(self, nodes: Cluster, topic_configs: str = "") -> None:
-        for topic in ("words.input", "words.output", "jobs"):
+        for topic in ("words.input", "words.output"):
             vltava(nodes, f"topics create {topic} {topic_configs}")
-        vltava(nodes, "topics create dlq.jobs")
-        vltava(nodes, "configs alter --topic dlq.jobs --set errors.deadletterqueue.group.enable=true")
-        vltava(nodes, "configs alter --group workers --set errors.deadletterqueue.topic.name=dlq.jobs")
-        # The group keeps the default `latest`, so it skips its backlog if its offset is not carried.
-        vltava(nodes, "groups reset-offsets workers --share --topic jobs --to-offset 0 --execute")
+        self.queue.install(nodes, topic_configs)
 
     @contextmanager
     def running(self, nodes: Cluster) -> Iterator[None]:
@@ -67,9 +67,8 @@ class Application:
         })
         worker.command = [str(VLTAVA), "connect-distributed", str(file)]
         job = Instance(nodes, self.streams, "word-count", "words", str(self.starts), EXACTLY_ONCE | SHORT_TIMEOUTS)
-        with ExitStack() as stack:
-            stack.enter_context(worker)
-            stack.enter_context(job)
+        self.job = job
+        with worker, closing(job.spawn()):
             for name in CONNECTORS if self.starts == 1 else ():
                 create_connector(worker.address, name)
             yield
@@ -87,53 +86,38 @@ class Application:
         self.lines += lines
 
     @contextmanager
-    def load(self, may_be_lost: bool) -> Iterator[None]:
+    def load(self, nodes: Cluster) -> Iterator[None]:
+        """Keeps adding lines and jobs, while a worker takes the jobs. Two become dead letters."""
         stop = threading.Event()
         first = len(self.lines)
 
         def keep_writing() -> None:
-            while not stop.wait(0.05):
-                self.write_lines(1)
+            # The producer can end with its cluster.
+            with suppress(BrokenPipeError):
+                while not stop.wait(0.05):
+                    self.write_lines(1)
+                    submit()
 
-        writer = threading.Thread(target=keep_writing)
-        writer.start()
-        try:
-            wait_for("the load", lambda: len(self.lines) > first + 20)
-            yield
-        finally:
-            stop.set()
-            writer.join()
-        self.at_risk.update(self.lines[first:] if may_be_lost else ())
+        with self.queue.running(nodes) as submit:
+            writer = threading.Thread(target=keep_writing)
+            writer.start()
+            try:
+                self.await_progress()
+                self.queue.reject_two(nodes)
+                yield
+            finally:
+                stop.set()
+                writer.join()
+        self.at_risk.update(() if nodes.brokers[0].process else self.lines[first:])
 
-    def submit_jobs(self, nodes: Cluster, registry: str, count: int) -> None:
-        """Each call registers another schema. With the wrong one, a job decodes to another field."""
-        field = f"job{len(self.jobs)}"
-        schema = {"type": "record", "name": "Job", "fields": [{"name": field, "type": "long", "default": 0}]}
-        (self.folder / "job.avsc").write_text(json.dumps(schema))
-        jobs = [{field: len(self.jobs) + number} for number in range(count)]
-        lines = "".join(f"{json.dumps(job)}\n" for job in jobs)
-        vltava(nodes, f"produce jobs --schema job.avsc --registry http://{registry}", lines=lines)
-        self.jobs += jobs
+    def await_progress(self) -> None:
+        """Waits until the worker has finished ten jobs that are not submitted yet."""
+        first = len(self.queue.submitted)
+        wait_for("the queue's worker", lambda: len(self.queue.done().keys() & self.queue.submitted[first:]) >= 10)
 
-    def work(self, nodes: Cluster, registry: str, flags: str, accepts: bool = True) -> None:
-        ack = "accept" if accepts else "reject"
-        output = vltava(nodes, f"consume jobs --share --group workers --ack {ack} --registry http://{registry} {flags}")
-        self.done += [json.loads(line) for line in output.splitlines() if accepts]
-
-    def leave_backlog(self, nodes: Cluster, registry: str) -> None:
-        """Leaves two dead letters and ten waiting jobs."""
-        letters = len(vltava(nodes, "consume dlq.jobs --format %o\\n").split())
-        self.submit_jobs(nodes, registry, 20)
-        self.work(nodes, registry, "--follow --count 2", accepts=False)
-        self.work(nodes, registry, "--follow --count 8")
-        wait_for("the letters", lambda: len(vltava(nodes, "consume dlq.jobs --format %o\\n").split()) == letters + 2)
-
-    def check_queue(self, nodes: Cluster, registry: str) -> None:
-        """Finishes the backlog and the dead letters. Each job is then done once, and had its own schema."""
-        self.submit_jobs(nodes, registry, 1)
-        vltava(nodes, "groups redrive workers --execute")
-        self.work(nodes, registry, f"--follow --count {len(self.jobs) - len(self.done)}")
-        expect_equal("the finished jobs", sorted(self.done, key=json.dumps), sorted(self.jobs, key=json.dumps))
+    def note_loss(self, nodes: Cluster) -> None:
+        self.queue.note_loss(nodes)
+        self.may_reset = True
 
     def check_pipeline(self, nodes: Cluster) -> None:
         """Only lines at risk are missing or repeated, and the sink and the counts match the input topic."""
@@ -151,13 +135,28 @@ class Application:
         wait_for("the sink", lambda: set((self.folder / "copy.txt").read_text().splitlines()) >= set(stored))
         words = Counter(" ".join(stored).encode().split())
         with Reader(nodes.brokers[0], "words.output", 1, nodes.client_settings) as output:
-            wait_for("the counts", lambda: results(output),
-                     until=lambda found: all(found[word][-1:] == [count] for word, count in words.items()))
+            def counted() -> Results:
+                self.reset_streams_if_stopped(nodes)
+                return results(output)
 
-    def reset_streams(self, nodes: Cluster) -> None:
-        """The manual's remedy for state that does not fit the offsets."""
+            wait_for("the counts", counted,
+                     until=lambda found: all(found[word][-1:] == [count] for word, count in words.items()))
+        self.may_reset = False
+
+    def reset_streams_if_stopped(self, nodes: Cluster) -> None:
+        """Follows the library's error about state that does not fit the offsets."""
+        job = self.job
+        assert job and job.process
+        if job.process.poll() is None or not self.may_reset:
+            return job.check()
+        expect_in("kafka-streams-application-reset", job.log.read_text())
         run(self.folder, VLTAVA, "kafka-streams-application-reset", "--bootstrap-server", nodes.bootstrap,
             "--application-id", "words", "--input-topics", "words.input", "--force")
+        shutil.rmtree(job.state, ignore_errors=True)
+        self.may_reset = False
+        self.resets += 1
+        job.spawn()
+        return None
 
 
 def create_connector(address: str, name: str) -> None:

@@ -3,158 +3,190 @@
 import json
 import re
 import shutil
-import subprocess
-from contextlib import contextmanager
-
-import pytest
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 
 from harness.cluster import HEALTH, cluster
-from harness.environment import ROOT, VLTAVA
+from harness.expectations import CheckError
 from harness.node import new_cluster_id
+from harness.pages import Shell, Step, steps
 from harness.ports import reserve_address
 from harness.topics import await_leaders
-from harness.waiting import TIMEOUT_SECONDS, wait_for
-from mirrors.support import client_file, vltava
+from harness.waiting import wait_for
+from mirrors.support import client_file, describe, vltava
 from recovery.application import Application
+from recovery.jobs import registry_of
 from streams.brokers import SHORT_SESSIONS
-from streams.programs import java
+from streams.programs import example, java
 
-RUNBOOK = "disaster-recovery.md"
-
-
-@pytest.fixture(scope="module")
-def streams(module_folder):
-    return java(module_folder)
+RUNBOOK = "how-to/disaster-recovery.md"
+DISKLESS = "--config diskless.enable=true"
 
 
 @contextmanager
-def site(name, folder, settings=None):
+def site(name, folder, has_store):
     registry = reserve_address()
+    (folder / f"{name}.registry").write_text(registry)
     own = {"vltava.registry.listener": registry, "share.coordinator.state.topic.num.partitions": 3,
            "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1}
-    with cluster(name, folder, SHORT_SESSIONS | own | (settings or {})) as nodes:
+    store = {"vltava.store.url": f"file://{folder}/{name}-bucket"} if has_store else {}
+    with cluster(name, folder, SHORT_SESSIONS | own | store) as nodes:
         client_file(nodes, name)
-        yield nodes, registry
+        yield nodes
 
 
-def commands(page, text):
-    """The first block of a page that has this text."""
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/how-to" / page).read_text(), re.DOTALL)
-    return next(block for block in blocks if text in block)
+def terminal(folder, replacements):
+    def adapt(text):
+        for old, new in ({"cluster health": " ".join(HEALTH)} | replacements).items():
+            text = text.replace(old, new)
+        return text
+
+    return closing(Shell(folder, {}, adapt))
 
 
-def shell(folder, block):
-    """Runs each line until it succeeds, as an operator who is told to wait. Returns what the commands have printed."""
-    printed = []
-
-    def succeeds(line):
-        done = subprocess.run(["sh", "-c", f'vltava() {{ "{VLTAVA}" "$@"; }}\n{line}'], cwd=folder, text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TIMEOUT_SECONDS, check=False)
-        if printed[-1:] != [done.stdout]:
-            printed.append(done.stdout)
-            print(line, done.stdout, sep="\n")
-        return done.returncode == 0
-
-    for line in block.replace("cluster health", " ".join(HEALTH)).strip().splitlines():
-        wait_for(line, lambda line=line: succeeds(line))
-    return "".join(printed)
+def await_groups(nodes):
+    """Waits until the standby has some offsets of each part of the application, and the queue's configs."""
+    for group in ("workers", "words", "connect-copy"):
+        wait_for(f"the offsets of {group}",
+                 lambda group=group: re.search(r"(jobs|input) +0 +\d+ ", vltava(nodes, f"groups describe {group}")))
+    wait_for("the group's configs", lambda: "dlq.jobs" in vltava(nodes, "configs describe --group workers"))
 
 
-def offsets(nodes):
-    """The rows of `groups describe` for the application's input, up to the offset."""
-    return sorted(re.findall(r"(jobs|words\.input) +0 +(\d+) ", vltava(nodes, "groups describe")))
+def await_flush(nodes):
+    size = (nodes.folder / "lines.txt").stat().st_size
+    wait_for("the source connector's offset", lambda: f'"position":{size}' in vltava(nodes, "consume connect-offsets"))
 
 
-def await_copy(source, target):
-    def records(nodes):
-        return sorted(vltava(nodes, "consume jobs dlq.jobs _schemas words.input connect-configs connect-offsets "
-                                    "--raw --format %t:%o\\n").split())
-
-    def is_flushed():
-        size = (source.folder / "lines.txt").stat().st_size
-        return f'"position":{size}' in vltava(source, "consume connect-offsets")
-
-    wait_for("the source connector's offset", is_flushed)
-    wait_for("the topics", lambda: {"jobs", "dlq.jobs", "_schemas", "connect-offsets"} <= target.topics().keys())
-    wait_for("the copy", lambda: records(source) == records(target) and offsets(source) == offsets(target))
-    wait_for("the group's configs", lambda: "dlq.jobs" in vltava(target, "configs describe --group workers"))
+def await_mirroring(nodes, mirror):
+    wait_for("the copy", lambda: {it["state"] for it in describe(nodes, mirror).values()} == {"mirroring"})
 
 
-def test_restore(folder, streams):
-    application = Application(folder, streams)
-    url = f"file://{folder}/bucket"
-    with site("restored", folder, {"vltava.store.url": url}) as (nodes, registry):
-        node = nodes.brokers[0]
-        application.install(nodes, "--config diskless.enable=true")
+@contextmanager
+def promotion(application, nodes, shell, step):
+    """The command starts under load. It ends when the application has stopped."""
+    with ThreadPoolExecutor(1) as pool:
         with application.running(nodes):
-            application.leave_backlog(nodes, registry)
+            application.check_pipeline(nodes)
+            with application.load(nodes):
+                yield
+                printed = pool.submit(shell.run, step)
+                application.await_progress()
+                assert not printed.done()
+        printed.result()
+
+
+def check(application, nodes):
+    application.queue.check(nodes)
+    with application.running(nodes):
+        application.check_pipeline(nodes)
+
+
+def test_restore(folder):
+    application = Application(folder, example())
+    replacements = {"file://./bucket": f"file://{folder}/restored-bucket", "$NEW_CLUSTER_ID": new_cluster_id()}
+    with site("restored", folder, has_store=True) as nodes, terminal(folder, replacements) as shell:
+        node = nodes.brokers[0]
+        application.install(nodes, DISKLESS)
+        with application.running(nodes):
+            with application.load(nodes):
+                pass
             application.check_pipeline(nodes)
         # A controlled shutdown completes the backup, which saves waiting for its intervals.
         node.stop()
         node.start()
         await_leaders(nodes, "words.input")
-        with application.running(nodes):
-            application.check_pipeline(nodes)
-            application.at_risk.update(application.lines[-10:])
-            with application.load(may_be_lost=True):
-                node.kill()
+        with application.running(nodes), application.load(nodes):
+            node.kill()
         shutil.rmtree(node.data)
         shutil.copy(node.properties, folder / "server.properties")
-        block = commands("object-storage.md", "NEW_CLUSTER_ID")
-        printed = shell(folder, block.replace("s3://bucket/prefix", url).replace("NEW_CLUSTER_ID", new_cluster_id()))
-        assert "not carried: the records of words-counts-changelog" in printed
+        restore = next(it for it in steps("how-to/restore.md#restoring-a-cluster") if "--dry-run" in it.commands)
+        printed = shell.run(Step(restore.commands))
+        assert re.search(r"words-counts-changelog +0 +diskless", printed)
         assert "kafka-streams-application-reset" in printed
         node.start()
         await_leaders(nodes, "jobs")
-        application.check_queue(nodes, registry)
-        application.reset_streams(nodes)
-        with application.running(nodes):
-            application.check_pipeline(nodes)
+        wait_for("the registry", lambda: application.queue.stored(nodes), transient=(CheckError,))
+        assert application.queue.done().keys() <= application.queue.stored(nodes).keys(), "committed jobs are lost"
+        application.note_loss(nodes)
+        check(application, nodes)
 
 
-def test_promotion(folder, streams):
-    application = Application(folder, streams)
-    with site("primary", folder) as (old, old_registry), site("standby", folder) as (new, new_registry):
-        application.install(old)
-        with application.running(old):
-            application.leave_backlog(old, old_registry)
-            application.check_pipeline(old)
-            with application.load(may_be_lost=False):
-                shell(folder, commands(RUNBOOK, "mirrors describe primary"))
-        vltava(new, "mirrors promote primary")
-        application.check_queue(new, new_registry)
-        with application.running(new):
-            application.check_pipeline(new)
-        assert json.loads(vltava(new, "cluster conditions --json"))["conditions"] == []
+def test_promotion(folder):
+    application = Application(folder, java(folder))
+    with site("source", folder, has_store=False) as old, site("target", folder, has_store=False) as new:
+        replacements = {"orders.*": ".*", "orders": "jobs", "1 topic": "…", "mirroring +0": "mirroring",
+                        "mirroring 0": "mirroring", " old": " old --command-config target.properties",
+                        "mirror old --command-config target.properties": "mirror old",
+                        "health --ignore": "health --command-config target.properties --ignore"}
+        with terminal(folder, replacements) as shell:
+            create, wait, promote, finish = steps("how-to/mirrors.md")
+            application.install(old)
+            with promotion(application, old, shell, promote):
+                shell.run(create)
+                shell.run(wait)
+            check(application, new)
+            assert json.loads(vltava(new, "cluster conditions --json"))["conditions"] == []
+            shell.run(finish)
 
 
-def test_failover_and_the_way_back(folder, streams):
-    application = Application(folder, streams)
-    with site("primary", folder) as (primary, registry), site("standby", folder) as (standby, standby_registry):
-        application.install(primary)
-        shell(folder, commands(RUNBOOK, "mirrors describe primary"))
-        with application.running(primary):
-            application.leave_backlog(primary, registry)
-            application.check_pipeline(primary)
-            await_copy(primary, standby)
-            with application.load(may_be_lost=True):
-                primary.brokers[0].kill()
-        printed = shell(folder, commands(RUNBOOK, "failover primary --command-config standby.properties --dry-run"))
-        assert "may be lost" in printed
-        assert "words-counts-changelog: the Streams state can be older or newer" in printed
-        shell(folder, commands(RUNBOOK, "--accept-retention"))
-        application.check_queue(standby, standby_registry)
-        application.reset_streams(standby)
-        with application.running(standby):
-            application.leave_backlog(standby, standby_registry)
-            application.check_pipeline(standby)
-            primary.brokers[0].start()
+def test_failover_and_the_way_back(folder):
+    application = Application(folder, example())
+    queue = application.queue
+    with site("primary", folder, has_store=True) as primary, site("standby", folder, has_store=True) as standby:
+        node = primary.brokers[0]
+        with terminal(folder, {"data/orders-": f"{node.data}/jobs-", "data/*": f"{node.data}/*"}) as shell:
+            application.install(primary, DISKLESS)
+            shell.follow(f"{RUNBOOK}#prepare")
+            with application.running(primary):
+                application.check_pipeline(primary)
+                await_flush(primary)
+                with application.load(primary):
+                    await_groups(standby)
+                    rehearse(shell, standby)
+                    application.await_progress()
+                    await_groups(standby)
+                    # The standby then lacks records of every topic.
+                    vltava(standby, "mirrors pause primary")
+                    application.await_progress()
+                    queue.reject_two(primary)
+                    (folder / "late.avsc").write_text('"string"')
+                    vltava(primary, f"schemas register late late.avsc {registry_of(primary)}")
+                    node.kill()
+
+            fail_over, accept = steps(f"{RUNBOOK}#fail-over")
+            before_switch = time.time()
+            printed = shell.run(fail_over)
+            seconds = float(re.findall(r"accepted in the ([\d.]+) s before the switch", printed)[-1])
+            assert "words-counts-changelog: the Streams state can be newer" in printed
+            application.note_loss(standby)
+            survivors = queue.stored(standby)
+            check(application, standby)
+            shell.run(accept)
+
+            node.start()
             await_leaders(primary, "jobs")
-            # The reset has replaced these topics on the standby.
-            vltava(primary, "topics delete words-counts-changelog words-counts-repartition")
-            with application.load(may_be_lost=False):
-                shell(folder, commands(RUNBOOK, "--truncate --dry-run"))
-        shell(folder, commands(RUNBOOK, "promote standby"))
-        application.check_queue(primary, registry)
-        with application.running(primary):
-            application.check_pipeline(primary)
+            accepted = wait_for("the registry", lambda: queue.stored(primary), transient=(CheckError,))
+            lost = [it for job, it in accepted.items() if job not in survivors]
+            # The command rounds its seconds.
+            assert lost and all(it.appended_ms / 1000 >= before_switch - seconds - 1 for it in lost)
+            if application.resets:
+                vltava(primary, "topics delete words-counts-changelog words-counts-repartition")
+            go_back, promote, resend, protect = steps(f"{RUNBOOK}#go-back")
+            with promotion(application, standby, shell, promote):
+                shell.run(go_back)
+            assert f"{len(lost)} records sent" in shell.run(resend)
+            assert accepted.keys() <= queue.stored(primary).keys()
+            check(application, primary)
+            assert re.search(r"diskless.enable\W+true", vltava(primary, "configs describe --topic jobs"))
+            shell.run(protect)
+            await_mirroring(standby, "primary")
+
+
+def rehearse(shell, standby):
+    begin, end = steps(f"{RUNBOOK}#rehearse")
+    shell.run(begin)
+    for topic in ("words.input", "dlq.jobs"):
+        vltava(standby, f"produce {topic}", lines="drill\n")
+    shell.run(end)
+    await_mirroring(standby, "primary")

@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
+use pyo3::types::{PyBytes, PyString};
 use vltava_streams::codec::{Codec, CodecError, F64, Fetch, Field, I64, SessionWindowed, TimeWindowed};
 use vltava_streams::{BoxError, Windowed};
 
@@ -19,7 +19,7 @@ use crate::value::Value;
 /// Starts a stored value with types that JSON lacks, in the format of `_typed.py`. No JSON text starts like this.
 const TYPED_PREFIX: &[u8] = b"\x01py";
 
-/// What JSON does with a type that it would read back as another one.
+/// What a codec does with a type that it would read back as another one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OtherTypes {
     Convert,
@@ -30,7 +30,7 @@ enum OtherTypes {
 
 #[derive(Clone)]
 enum Kind {
-    Text,
+    Text(OtherTypes),
     Bytes,
     /// The flag is set after a warning that the input looks like text.
     Long(Arc<AtomicBool>),
@@ -57,7 +57,7 @@ impl PyCodec {
     #[inline]
     pub fn as_stored(&self, field: &Field, value: Value) -> Result<Value, BoxError> {
         match (&self.0, &value) {
-            (Kind::Text, Value::Text(_)) | (Kind::Long(_), Value::Int(_)) | (Kind::Double, Value::Float(_)) => {
+            (Kind::Text(_), Value::Text(_)) | (Kind::Long(_), Value::Int(_)) | (Kind::Double, Value::Float(_)) => {
                 Ok(value)
             }
             (Kind::Json(..), _) if is_plain(&value, 0) => Ok(value),
@@ -75,7 +75,8 @@ impl PyCodec {
     #[staticmethod]
     fn named(name: &str) -> PyResult<PyCodec> {
         Ok(PyCodec(match name {
-            "str" => Kind::Text,
+            "str" => Kind::Text(OtherTypes::Convert),
+            "stored-str" => Kind::Text(OtherTypes::Reject),
             "bytes" => Kind::Bytes,
             "int" => Kind::Long(Arc::default()),
             "float" => Kind::Double,
@@ -181,11 +182,12 @@ fn read_typed(bytes: &[u8]) -> Result<Value, CodecError> {
 }
 
 impl PyCodec {
-    /// Writes a scalar of numpy as Python's, and rejects any other value of the wrong type.
+    /// Writes a scalar of numpy as Python's, and a UUID or a time as output text. Rejects other types.
     #[cold]
     fn encode_other(&self, field: &Field, value: &Value, expected: &str, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        let name = if matches!(self.0, Kind::Text(OtherTypes::Convert)) { "to_text" } else { "from_numpy" };
         let convert =
-            |py: Python<'_>| Value::from_python(&helper(intern!(py, "from_numpy"))?.call1((value.to_python(py)?,))?);
+            |py: Python<'_>| Value::from_python(&helper(&PyString::new(py, name))?.call1((value.to_python(py)?,))?);
         match matches!(value, Value::Object(_)).then(|| Python::attach(convert)) {
             Some(Ok(scalar)) if is_plain(&scalar, 0) => self.encode(field, &scalar, out),
             _ => Err(mismatch(field, value, expected)),
@@ -196,8 +198,8 @@ impl PyCodec {
 impl Codec<Value> for PyCodec {
     fn encode(&self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<(), CodecError> {
         match (&self.0, value) {
-            (Kind::Text, Value::Text(text)) => out.extend_from_slice(text.as_bytes()),
-            (Kind::Text, _) => self.encode_other(field, value, "str", out)?,
+            (Kind::Text(_), Value::Text(text)) => out.extend_from_slice(text.as_bytes()),
+            (Kind::Text(_), _) => self.encode_other(field, value, "str", out)?,
             (Kind::Bytes, Value::Bytes(bytes)) => out.extend_from_slice(bytes),
             (Kind::Bytes, _) => return Err(mismatch(field, value, "bytes")),
             (Kind::Long(_), Value::Int(int)) => I64.encode(field, int, out)?,
@@ -234,7 +236,7 @@ impl Codec<Value> for PyCodec {
 
     fn decode_into(&self, field: &Field, bytes: &[u8], target: &mut Value) -> Result<(), CodecError> {
         match &self.0 {
-            Kind::Text => {
+            Kind::Text(_) => {
                 target.set_text(str::from_utf8(bytes).map_err(|error| undecodable(field, bytes, "text", &error))?);
             }
             Kind::Bytes => *target = Value::Bytes(Arc::new(bytes.to_vec())),
@@ -282,7 +284,7 @@ impl Codec<Value> for PyCodec {
     /// The names are those of the Rust library, which can take over the stores.
     fn format_name(&self) -> String {
         match &self.0 {
-            Kind::Text => "Str".to_owned(),
+            Kind::Text(_) => "Str".to_owned(),
             Kind::Bytes => "Raw".to_owned(),
             Kind::Long(_) => "I64".to_owned(),
             Kind::Double => "F64".to_owned(),

@@ -46,6 +46,14 @@ def test_usual_types_can_be_written(value, text):
     assert Json().encode(value).decode() == text
 
 
+def test_uuid_and_numpy_scalar_can_be_a_key_and_a_value_of_output():
+    app = App("app")
+    app.stream("in").map(lambda _, number: (UUID(int=number), np.int64(number))).to("out", value=int)
+    driver = TestDriver(app)
+    driver.send("in", None, 1)
+    assert [(it.key, it.value) for it in driver.read("out")] == [(str(UUID(int=1)), 1)]
+
+
 @pytest.mark.parametrize("value, message", [
     ({1: "a", "1": "b"}, "same text"), ({(1, 2): 3}, "tuple keys"), (np.complex64(1), "numpy.complex64 has no JSON"),
 ])

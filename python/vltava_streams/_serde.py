@@ -60,7 +60,8 @@ class Format:
 
 
 def _builtin(name: str) -> Format:
-    return Format(_native.Codec.named(name), _native.Codec.named("stored-json" if name == "json" else name), name)
+    stored = f"stored-{name}" if name in ("json", "str") else name
+    return Format(_native.Codec.named(name), _native.Codec.named(stored), name)
 
 
 JSON, TEXT, LONG = _builtin("json"), _builtin("str"), _builtin("int")

@@ -135,6 +135,13 @@ def isolate(value: Any) -> Any:
         raise TypeError(f"a key or value must support copy.deepcopy, unlike {cls.__name__}: {error}") from error
 
 
+def to_text(value: object) -> object:
+    """What an output topic with text gets for another type."""
+    if isinstance(value, date | time):
+        return value.isoformat()
+    return str(value) if isinstance(value, UUID | Decimal) else from_numpy(value)
+
+
 def to_json(value: object) -> object:
     """What an output topic gets for a type that JSON lacks."""
     if isinstance(value, Windowed):

@@ -103,3 +103,51 @@ async fn acknowledged_records_offsets_and_topics_survive_power_cuts() {
     }
     assert!(acknowledged > 20, "{acknowledged}");
 }
+
+const PARTITIONS: i32 = 12;
+
+/// Writes one record to every partition in each request, and counts the requests that are acknowledged.
+async fn write_to_all_partitions(client: &mut Client, acknowledged: &mut usize, until: usize) -> Option<()> {
+    while *acknowledged < until {
+        let value = acknowledged.to_string();
+        let mut request = produce_request("t", 0, &[&value]);
+        let others = (1..PARTITIONS).map(|number| produce_request("t", number, &[&value]).topic_data.remove(0));
+        request.topic_data[0].partition_data.extend(others.flat_map(|topic| topic.partition_data));
+        let response = client.try_ask(9, &request).await.ok()?;
+        response.responses[0].partition_responses.iter().all(|it| it.error_code == 0).then_some(())?;
+        *acknowledged += 1;
+    }
+    Some(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn request_to_many_partitions_takes_one_fsync_and_survives_power_cuts() {
+    for seed in 0..8 {
+        let simulated = SimulatedDisk::new(seed);
+        // The journal changes files every eight requests.
+        let broker = TestBroker::on(simulated.disk(), &[("vltava.log.journal.bytes", "24576")]).await;
+        let mut client = Client::connect(broker.address()).await;
+        let mut topic = creation("t");
+        topic.topics[0].num_partitions = PARTITIONS;
+        assert_eq!(client.ask(5, &topic).await.topics[0].error_code, 0);
+        let mut acknowledged = 0;
+        write_to_all_partitions(&mut client, &mut acknowledged, 3).await.unwrap();
+        let before = simulated.trace().len();
+        write_to_all_partitions(&mut client, &mut acknowledged, 4).await.unwrap();
+        let mut fsyncs = simulated.trace().split_off(before);
+        fsyncs.retain(|line| line.contains("sync ") && (line.contains("/t-") || line.contains("vltava-journal")));
+        assert!(matches!(&fsyncs[..], [only] if only.contains("vltava-journal")), "{fsyncs:?}");
+
+        simulated.fail_after(10 + 53 * seed, Fault::PowerCut);
+        let _ = tokio::time::timeout(SILENCE, write_to_all_partitions(&mut client, &mut acknowledged, 1000)).await;
+        drop(broker);
+        simulated.restore_power();
+        let broker = TestBroker::on(simulated.disk(), &[]).await;
+        let mut client = Client::connect(broker.address()).await;
+        let expected: Vec<_> = (0..acknowledged).map(|number| number.to_string()).collect();
+        for partition in 0..PARTITIONS {
+            let values = committed_values(&mut client, "t", partition).await;
+            assert_eq!(values.get(..acknowledged), Some(&expected[..]), "seed {seed}, partition {partition}");
+        }
+    }
+}

@@ -68,6 +68,15 @@ share.coordinator.state.topic.min.isr: {{ $inSync }}
 sasl.enabled.mechanisms: SCRAM-SHA-512
 super.users: User:admin
 {{- end }}
+{{- if .Values.console.enabled }}
+{{- $url := printf "%s://%s-%%s.%s:8083" (ternary "https" "http" .Values.tls.enabled) (include "vltava.name" .) (include "vltava.domain" .) }}
+{{- if (.Values.connect).enabled }}
+vltava.console.connect.url: {{ printf $url "connect" }}
+{{- end }}
+{{- if (.Values.apacheConnect).enabled }}
+vltava.console.connect{{ if (.Values.connect).enabled }}.apache{{ end }}.url: {{ printf $url "apache-connect" }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "vltava.serverProperties" -}}

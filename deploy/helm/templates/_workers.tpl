@@ -1,43 +1,62 @@
 {{/*
-The enabled ones of Connect and the registry, as JSON by name. Each has its values, its port, its configuration keys and
+The enabled ones of Connect, Apache's Connect and the registry, as JSON by name. Each has its values, its port, its keys and
 the arguments of `vltava acls add` for its own state. The defaults here apply after `--reuse-values` from an older chart.
 */}}
 {{- define "vltava.workers" -}}
 {{- $found := dict -}}
-{{- range $name, $port := dict "connect" 8083 "registry" 8081 -}}
-{{- if (get $.Values $name | default dict).enabled -}}
+{{- range $name, $port := dict "connect" 8083 "apache-connect" 8083 "registry" 8081 -}}
+{{- $isApache := eq $name "apache-connect" -}}
+{{- $section := ternary "apacheConnect" $name $isApache -}}
+{{- if (get $.Values $section | default dict).enabled -}}
   {{- $own := dict "port" $port "replicas" 2 "resources" dict -}}
-  {{- range $key, $value := get $.Values $name }}{{ $_ := set $own $key $value }}{{ end -}}
+  {{- range $key, $value := get $.Values $section }}{{ $_ := set $own $key $value }}{{ end -}}
   {{- $replicas := min 3 $.Values.brokers.count -}}
   {{- $keys := dict "kafkastore.topic" "_schemas" "kafkastore.topic.replication.factor" $replicas -}}
-  {{- if eq $name "connect" -}}
+  {{- if ne $name "registry" -}}
     {{- $keys = dict "group.id" "connect-cluster" "vltava.allowed.directories" "/mnt" -}}
+    {{- if $isApache -}}
+      {{- $json := "org.apache.kafka.connect.json.JsonConverter" -}}
+      {{- $keys = dict "group.id" $name "plugin.path" "/plugins" "key.converter" $json "value.converter" $json -}}
+    {{- end -}}
     {{- range $store, $topic := dict "config" "configs" "offset" "offsets" "status" "status" -}}
-      {{- $_ := set $keys (print $store ".storage.topic") (print "connect-" $topic) -}}
+      {{- $_ := set $keys (print $store ".storage.topic") (print $name "-" $topic) -}}
       {{- $_ := set $keys (print $store ".storage.replication.factor") $replicas -}}
     {{- end -}}
   {{- end -}}
   {{- $_ := set $keys "listeners" (printf "%s://0.0.0.0:%d" (ternary "https" "http" $.Values.tls.enabled) $port) -}}
   {{- if $.Values.tls.enabled -}}
     {{- if not (or $own.tlsSecretName $.Values.tls.certManager.issuerName) -}}
-      {{- fail (printf "tls.secretName needs %s.tlsSecretName, a Secret with the certificate of its REST API" $name) -}}
+      {{- fail (printf "tls.secretName needs %s.tlsSecretName, a Secret with the certificate of its REST API" $section) -}}
     {{- end -}}
     {{- /* The pods reach each other by their addresses, which no certificate names. */ -}}
-    {{- range $key, $value := dict "keystore.type" "PEM" "keystore.location" "/run/vltava/https.pem" "truststore.type" "PEM" "truststore.location" "/etc/vltava-https/ca.crt" "endpoint.identification.algorithm" "" -}}
+    {{- $stores := dict "keystore.type" "PEM" "keystore.location" "/run/vltava/https.pem" "truststore.type" "PEM" "truststore.location" "/etc/vltava-https/ca.crt" -}}
+    {{- if $isApache -}}
+      {{- /* Its REST server reads no PEM. plugins.sh and service.sh convert the files, whose password protects nothing. */ -}}
+      {{- $stores = dict "keystore.type" "PKCS12" "keystore.location" "/run/vltava/https.p12" "keystore.password" "changeit" "truststore.type" "PKCS12" "truststore.location" "/run/vltava/trust.p12" "truststore.password" "changeit" -}}
+    {{- end -}}
+    {{- range $key, $value := set $stores "endpoint.identification.algorithm" "" -}}
       {{- $_ := set $keys (print "listeners.https.ssl." $key) $value -}}
     {{- end -}}
   {{- else if $own.tlsSecretName -}}
-    {{- fail (printf "%s.tlsSecretName needs tls.enabled=true" $name) -}}
+    {{- fail (printf "%s.tlsSecretName needs tls.enabled=true" $section) -}}
   {{- end -}}
   {{- if eq $.Values.auth.enabled (empty $own.passwordSecretName) -}}
-    {{- fail (printf "set both or neither of auth.enabled and %s.passwordSecretName, a Secret with the key `password`" $name) -}}
+    {{- fail (printf "set both or neither of auth.enabled and %s.passwordSecretName, a Secret with the key `password`" $section) -}}
   {{- end -}}
   {{- range $.Values.auth.users -}}
     {{- if eq .name $name }}{{ fail (printf "the chart creates the user %s: remove it from auth.users" $name) }}{{ end -}}
   {{- end -}}
+  {{- $secrets := dict -}}
+  {{- range $.Values.auth.users }}{{ $_ := set $secrets .name .secretName }}{{ end -}}
+  {{- $logins := list -}}
+  {{- range $own.restUsers -}}
+    {{- if not (hasKey $secrets .) }}{{ fail (printf "%s.restUsers has %s, who is not in auth.users" $section .) }}{{ end -}}
+    {{- $logins = append $logins (dict "name" . "secretName" (get $secrets .)) -}}
+  {{- end -}}
+  {{- $_ := set $own "logins" $logins -}}
   {{- range $key, $value := $own.config -}}
     {{- if regexMatch `^(listeners|host\.name|rest\.advertised\..*|(kafkastore\.)?(bootstrap\.servers|security\.protocol))$` $key -}}
-      {{- fail (printf "%s.config.%s is set by the chart: remove it" $name $key) -}}
+      {{- fail (printf "%s.config.%s is set by the chart: remove it" $section $key) -}}
     {{- end -}}
     {{- $_ := set $keys $key (include "vltava.text" $value) -}}
   {{- end -}}
@@ -46,7 +65,7 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
   {{- range $key, $topic := pick $keys "kafkastore.topic" "config.storage.topic" "offset.storage.topic" "status.storage.topic" -}}
     {{- $acls = append $acls (print "--operation=create,read,write,describe-configs --topic=" (include "vltava.word" $topic)) -}}
   {{- end -}}
-  {{- if eq $name "connect" -}}
+  {{- if ne $name "registry" -}}
     {{- $group := include "vltava.word" (get $keys "group.id") -}}
     {{- $acls = concat $acls (list (print "--operation=read --group=" $group) "--operation=read,delete --prefixed --group=connect-") -}}
     {{- $acls = concat $acls (list (print "--operation=write --transactional-id=connect-cluster-" $group) (print "--operation=write --prefixed --transactional-id=" $group "-")) -}}
@@ -66,6 +85,7 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
 {{- $name := index . 1 }}
 {{- $own := last . }}
 {{- $v := $root.Values }}
+{{- $isApache := eq $name "apache-connect" }}
 {{- $selector := set (include "vltava.selector" $root | fromYaml) "app.kubernetes.io/component" $name }}
 {{- $hasSasl := hasPrefix "SASL" (first (include "vltava.listenerSets" $root | fromJson).all).protocol }}
 metadata:
@@ -78,9 +98,25 @@ spec:
   {{- end }}
   topologySpreadConstraints:
     - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ toJson $selector }}}}
-  {{- if $hasSasl }}
-  {{- /* The job cannot create this user, because `helm --wait` runs it only when all pods are ready. */}}
+  {{- if or $hasSasl $isApache }}
   initContainers:
+  {{- end }}
+  {{- if $isApache }}
+    - name: plugins
+      {{- include "vltava.container" $root | nindent 6 }}
+      command: [bash, /etc/vltava/plugins.sh]
+      args:
+        {{- range $own.plugins }}
+        - {{ printf "%s %s %s" .name .sha256 .url | replace "$" "$$" | toJson }}
+        {{- else }} []
+        {{- end }}
+      env: []
+      resources: {{ toJson $own.resources }}
+      volumeMounts:
+        {{- include "vltava.workerMounts" (list $root $name) | nindent 8 }}
+  {{- end }}
+  {{- if $hasSasl }}
+    {{- /* The job cannot create this user, because `helm --wait` runs it only when all pods are ready. */}}
     - name: user
       {{- include "vltava.container" $root | nindent 6 }}
       command: [bash, -c]
@@ -104,7 +140,12 @@ spec:
   {{- end }}
   containers:
     - name: {{ $name }}
-      {{- include "vltava.container" $root | nindent 6 }}
+      {{- $container := include "vltava.container" $root | fromYaml }}
+      {{- if $isApache }}
+      {{- $_ := set $container "image" ($own.image | default "apache/kafka:4.3.1") }}
+      {{- $_ := set $container "imagePullPolicy" "IfNotPresent" }}
+      {{- end }}
+      {{- toYaml $container | nindent 6 }}
       command: [bash, /etc/vltava/service.sh, {{ $name }}]
       env:
         - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
@@ -115,9 +156,17 @@ spec:
         - {name: SASL_MECHANISM, value: SCRAM-SHA-512}
         - {name: SASL_USER, value: {{ $name }}}
         {{- include "vltava.password" (list "SASL_PASSWORD" $own.passwordSecretName) | nindent 8 }}
+        {{- range $index, $login := $own.logins }}
+        - {name: REST_USER_{{ $index }}, value: {{ quote $login.name }}}
+        {{- include "vltava.password" (list (printf "REST_PASSWORD_%d" $index) $login.secretName) | nindent 8 }}
+        {{- end }}
         {{- end }}
       ports:
         - {name: rest, containerPort: {{ $own.port }}}
+      {{- if $isApache }}
+      {{- /* The JVM scans all plug-ins before it listens. */}}
+      startupProbe: {tcpSocket: {port: rest}, periodSeconds: 5, failureThreshold: 120}
+      {{- end }}
       livenessProbe: {tcpSocket: {port: rest}, timeoutSeconds: 10, failureThreshold: 6}
       readinessProbe:
         {{- if eq $name "connect" }}
@@ -129,14 +178,27 @@ spec:
         timeoutSeconds: 5
       resources: {{ toJson $own.resources }}
       volumeMounts:
-        {{- include "vltava.mounts" $root | nindent 8 }}
-        {{- if $v.tls.enabled }}
-        - {name: https, mountPath: /etc/vltava-https, readOnly: true}
-        {{- end }}
+        {{- include "vltava.workerMounts" (list $root $name) | nindent 8 }}
   volumes:
     {{- include "vltava.clientVolumes" $root | nindent 4 }}
+    {{- if $isApache }}
+    - {name: plugins, emptyDir: {}}
+    - {name: tmp, emptyDir: {}}
+    {{- end }}
     {{- if $v.tls.enabled }}
     - name: https
       secret: {secretName: {{ $own.tlsSecretName | default (printf "%s-%s-tls" (include "vltava.name" $root) $name) | quote }}}
     {{- end }}
+{{- end }}
+
+{{/* The mounts of a worker's container. The argument is a list of the root context and the worker's name. */}}
+{{- define "vltava.workerMounts" -}}
+{{ include "vltava.mounts" (first .) }}
+{{- if (first .).Values.tls.enabled }}
+- {name: https, mountPath: /etc/vltava-https, readOnly: true}
+{{- end }}
+{{- if eq (last .) "apache-connect" }}
+- {name: plugins, mountPath: /plugins}
+- {name: tmp, mountPath: /tmp}
+{{- end }}
 {{- end }}

@@ -10,6 +10,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.log.padding.writes.per.second" Int = Is("200"), AtLeast(-1), Low, ReadOnly, Yes;
         "The write rate at which a log is padded with up to 1 MiB of zeros after its last batch. Overwriting the \
          padding halves the time of a write and fsync. -1 disables padding, which suits copy-on-write file systems."
+    "vltava.log.journal.bytes" Long = Is("268435456"), AtLeast(0), Low, ReadOnly, Yes;
+        "The most that the journal of a log directory takes, and never more than 2 % of its file system. With the \
+         journal, one fsync serves the small batches of all partitions. 0 disables it."
     "vltava.idle.poll.us" Int = Is("0"), Between(0, 10000), Medium, ReadOnly, Yes;
         "While requests arrive less than this many microseconds apart, one thread busy-polls for the next one. This \
          lowers latency and costs one CPU core. 0 disables busy polling. Linux only."

@@ -1,5 +1,7 @@
 //! The `vltava` binary: selects a command of the crates `commands`, `node` or `kafka-tools`.
 
+mod help;
+
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -16,7 +18,7 @@ static ALLOCATOR: heap::Allocator = heap::ALLOCATOR;
 
 /// Vltava: Apache Kafka as one native program.
 #[derive(Debug, Parser)]
-#[command(name = "vltava", version, about, propagate_version = true)]
+#[command(name = "vltava", version, long_version = env!("VLTAVA_LONG_VERSION"), about, propagate_version = true)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -118,7 +120,7 @@ fn main() -> ExitCode {
 /// The whole command line; its help names Kafka's tools as well.
 fn command_line() -> clap::Command {
     let tools: Vec<&str> = kafka_tools::names().collect();
-    Arguments::command().after_help(format!(
+    help::grouped(help::with_aliases(Arguments::command())).after_help(format!(
         "Apache Kafka's tools, with the same flags and output: vltava {}. A link to vltava with one of these names \
          also runs the tool.\n\nExit codes: 0 success, 1 failure, 2 usage error.",
         tools.join(", ")
@@ -134,7 +136,7 @@ fn missing_feature(words: &[OsString], error: &clap::Error) -> Option<Failure> {
     let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
     let feature = match unknown.as_str() {
         "connect" if !cfg!(feature = "connect") => "connect",
-        "registry" | "schemas" if !cfg!(feature = "registry") => "registry",
+        "registry" | "schemas" | "schema" if !cfg!(feature = "registry") => "registry",
         _ => return None,
     };
     let first = words.iter().skip(1).find(|word| *word != "help")?;

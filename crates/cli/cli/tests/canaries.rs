@@ -55,6 +55,8 @@ const CANARIES: &[Canary] = &[
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
     ("sync-skips-old-segments", "storage", "lib", "log::crash_tests"),
     ("padding-outlives-roll", "storage", "lib", "log::tests::padding"),
+    ("journal-not-replayed", "storage", "lib", "log::tests::journal"),
+    ("journal-outlives-truncation", "storage", "lib", "log::tests::journal"),
     ("dedup-window-of-four", "storage", "lib", "producers"),
     ("fence-skipped", "storage", "lib", "producers"),
     ("last-stable-offset-one-ahead", "storage", "lib", "log::tests"),

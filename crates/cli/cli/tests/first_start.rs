@@ -129,7 +129,7 @@ fn a_node_without_a_file_says_where_it_is_and_keeps_what_it_was_given() {
         &format!("127.0.0.1:{port}"),
         "./vltava-data",
         &cluster.replace('\\', ""),
-        &format!("kcat -P -b localhost:{port} -t first"),
+        &format!("vltava produce first -b localhost:{port}"),
     ] {
         assert!(node.page.contains(part), "'{part}' is not in:\n{}", node.page);
     }
@@ -164,7 +164,7 @@ fn kafkas_own_file_starts_a_node_which_names_what_it_does_not_serve_yet() {
 
     let node = Node::start(directory.path(), &["server.properties"]);
     assert!(node.page.contains("MkU3OEVBNTcwNTJENDM2Qg (node 1)"), "{}", node.page);
-    assert!(node.page.contains(&format!("kcat -P -b localhost:{port}")), "{}", node.page);
+    assert!(node.page.contains(&format!("vltava produce first -b localhost:{port}")), "{}", node.page);
     let told = log_of(directory.path());
     let warnings: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("warning: ")).collect();
     let named = |part: &str| warnings.iter().filter(|line| line.contains(part)).count();

@@ -4,6 +4,8 @@
 
 mod connect;
 mod files;
+mod help;
+mod lists;
 mod profiles;
 mod records;
 mod user;

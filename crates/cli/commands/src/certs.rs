@@ -44,7 +44,7 @@ struct Dev {
     #[arg(long, value_name = "NAME", default_value = "client")]
     client: Vec<String>,
     /// Validity of the certificates, in days.
-    #[arg(long, value_name = "NUMBER", default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "NUMBER", default_value_t = 365, value_parser = terminal::parse::days)]
     days: u16,
     /// Print the result as one JSON document.
     #[arg(long)]

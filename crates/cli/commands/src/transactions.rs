@@ -45,7 +45,7 @@ struct List {
     #[arg(long, value_name = "ID")]
     producer_id: Vec<i64>,
     /// Only transactions that have been open for longer than this.
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = terminal::parse::millis::<i64>)]
     longer_than_ms: Option<i64>,
     /// Only ids that match this regular expression.
     #[arg(long, value_name = "REGEX")]
@@ -115,7 +115,7 @@ struct FindHanging {
     #[arg(value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
     topics: Vec<(String, Option<Vec<i32>>)>,
     /// Only transactions that have been open for longer than this.
-    #[arg(long, value_name = "MS", default_value_t = 1_200_000)]
+    #[arg(long, value_name = "MS", default_value_t = 1_200_000, value_parser = terminal::parse::millis::<i64>)]
     longer_than_ms: i64,
 }
 

@@ -245,6 +245,7 @@ impl Configs {
             (None, Some(file)) => properties(file)?.into_iter().collect(),
             (None, None) => BTreeMap::new(),
         };
+        let added: BTreeMap<String, String> = config::units::all_plain(added).into_iter().collect();
         // Vltava's loggers are module paths, such as `broker::fetchers`.
         let names_loggers = self.broker_logger.is_some() || self.entity_type.iter().any(|it| it == "broker-loggers");
         let punctuation = if names_loggers { "._-:" } else { "._-" };

@@ -171,7 +171,7 @@ impl Topics {
 
     async fn create(&self, admin: &Admin, printed: &mut Printed) -> Result<(), String> {
         let name = self.topic.clone().unwrap_or_default();
-        let configs: Option<Vec<(String, String)>> = self.config.iter().map(|text| parse::pair(text).ok()).collect();
+        let configs: Option<Vec<(String, String)>> = self.config.iter().map(|text| parse::setting(text).ok()).collect();
         let configs = configs.ok_or(
             "requirement failed: Invalid topic config: all configs to be added must be in the format \"key=val\".",
         )?;

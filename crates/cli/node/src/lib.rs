@@ -10,6 +10,7 @@ pub mod serve;
 // Connect and the console each read fields of `Service` that no other service needs.
 #[cfg_attr(not(all(feature = "connect", feature = "console")), allow(dead_code))]
 mod service;
+mod silent_owner;
 pub mod store_check;
 #[cfg(feature = "connect")]
 pub mod worker;

@@ -54,10 +54,11 @@ impl Registry {
         for (key, value) in config_file::arguments("--set", &serve.set)? {
             pairs::set(&mut pairs, &key, &value);
         }
+        warnings.extend(config::comments_behind_values(&pairs));
         warnings.extend(pairs::look_up(&mut pairs)?);
         warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
         pairs.retain(|(key, _)| !config::is_about_providers(key));
-        let config = read_config(pairs)?;
+        let config = read_config(config::units::all_plain(pairs))?;
         let _loggers = Loggers::start(&serve.log)?;
         let runtime = runtime::serving_threads("registry", MAX_THREADS, Duration::ZERO)?;
         let result = runtime.block_on(serve_alone(config));

@@ -119,6 +119,9 @@ impl Restore {
             ..broker::Format::default()
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        if !(self.dry_run || self.read_only || self.take_over) {
+            runtime.block_on(crate::silent_owner::check_stopped(&store, &restore.format.cluster_id))?;
+        }
         let restored = match runtime.block_on(restore.run(&store, &Disk::os(), &settings, &Clock::system())) {
             Err(broker::RestoreError::UsedClusterId(id)) if self.from_env && !settings.is_controller() => {
                 let mut report = Report::new();

@@ -57,6 +57,7 @@ struct Claim {
     #[arg(long, value_name = "NUMBER")]
     incarnation: u32,
     /// Give up the records that are neither in the store nor on a disk, and those that a restored cluster has added.
+    /// The command lists their offsets.
     #[arg(long)]
     accept_loss: bool,
     /// Take the store although another cluster runs on it.
@@ -134,6 +135,9 @@ impl Claim {
         claim.incarnation = self.incarnation.into();
         claim.accept_loss = self.accept_loss;
         claim.take_over = self.take_over;
+        if !self.take_over {
+            crate::silent_owner::check_stopped(store, &self.cluster_id).await?;
+        }
         let claimed = claim.run(store).await?;
         let mut report = Report::new();
         report.line(format!("cluster {} owns {} in incarnation {}", self.cluster_id, store.url(), claimed.incarnation));
@@ -143,6 +147,9 @@ impl Claim {
                 "the objects of incarnation {numbers} were set aside; `vltava store orphans` lists them"
             ));
         }
+        if self.accept_loss {
+            describe_losses(store, &claimed, &mut report).await;
+        }
         report.line("brokers with this URL continue within seconds; `vltava cluster health` shows what remains");
         report.set("url", store.url());
         report.set("cluster_id", self.cluster_id.clone());
@@ -150,6 +157,31 @@ impl Claim {
         report.set("abandoned_incarnations", claimed.abandoned);
         Ok(report)
     }
+}
+
+async fn describe_losses(store: &store::Store, claimed: &broker::Claimed, report: &mut Report) {
+    // The claim has succeeded, whatever happens to these reads.
+    let reported = broker::reported_losses(store, claimed.incarnation).await.unwrap_or_default();
+    let mut table = Table::new(&["TOPIC", "PARTITION", "LOST", "CAUSE"]);
+    let mut rows = Vec::new();
+    for it in claimed.lost.iter().chain(&reported.lost) {
+        let (start, end) = (it.offsets.start, it.offsets.end);
+        table.row([it.topic.clone(), it.partition.to_string(), format!("{start}-{}", end - 1), it.cause.to_owned()]);
+        rows.push(
+            json!({ "topic": it.topic, "partition": it.partition, "start": start, "end": end, "cause": it.cause }),
+        );
+    }
+    if reported.is_complete || !table.is_empty() {
+        report.table(&table, "no record was lost");
+    }
+    if !reported.is_complete {
+        report.line(
+            "some leaders have not reported which records the store lacks; when they run, each logs `the claim gives up \
+             records` with the offsets",
+        );
+    }
+    report.set("lost", rows);
+    report.set("lost_is_complete", reported.is_complete);
 }
 
 impl Orphans {
@@ -243,7 +275,7 @@ impl Target {
         }
         keys.extend(url.map(|url| ("vltava.store.url".to_owned(), url)));
         keys.extend(config_file::arguments("--set", &self.set)?);
-        let keys = pairs::resolved(keys)?;
+        let keys = config::units::all_plain(pairs::resolved(keys)?);
         for (key, value) in &keys {
             if key.starts_with("vltava.store.") && !key.starts_with("vltava.store.option.") {
                 config::validate(Scope::Broker, key, value)?;

@@ -24,7 +24,8 @@ pub fn resolved(mut pairs: Pairs) -> Result<Pairs, Failure> {
 
 /// The settings in a properties file, as they are written there.
 pub fn properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
-    let (pairs, warnings) = with_warnings(file)?;
+    let (pairs, mut warnings) = with_warnings(file)?;
+    warnings.extend(config::comments_behind_values(&pairs));
     warnings.iter().for_each(|warning| screen::warn(&warning.to_string()));
     Ok(pairs)
 }

@@ -3,7 +3,11 @@
 //! A wrong word is refused by clap, with the flag's name and the reason that is given here.
 
 use std::collections::BTreeMap;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::str::FromStr;
 
+use config::units;
+use runtime::Clock;
 use types::TopicPartition;
 use vltava_client::OffsetSpec;
 
@@ -17,15 +21,36 @@ pub fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// `KEY=VALUE` of a configuration key. A size may have a unit, as in `retention.bytes=10GiB`.
+/// `KEY=VALUE` of a configuration key. A size or a duration may have a unit, as in `retention.ms=7d`.
 pub fn setting(text: &str) -> Result<(String, String), String> {
-    pair(text).map(with_bytes)
+    let (key, value) = pair(text)?;
+    let value = units::plain(&key, &value);
+    Ok((key, value))
 }
 
-/// Replaces a size with a unit by its number of bytes. Other values are left for the key's own check.
-pub fn with_bytes((key, value): (String, String)) -> (String, String) {
-    let bytes = size::parse(&value).filter(|_| size::is_size_key(&key));
-    (key, bytes.map_or(value, |bytes| bytes.to_string()))
+/// A number of milliseconds, or a duration with a unit.
+pub fn millis<T: FromStr>(text: &str) -> Result<T, String> {
+    count_of(text, 1).ok_or_else(|| "expected milliseconds, or a duration such as 30s or 1h30m".to_owned())
+}
+
+/// Like [`millis`], for a timeout that must not be zero.
+pub fn timeout_millis(text: &str) -> Result<u32, String> {
+    millis::<NonZeroU32>(text).map(NonZeroU32::get)
+}
+
+/// A number of seconds, or a duration with a unit.
+pub fn seconds<T: FromStr>(text: &str) -> Result<T, String> {
+    count_of(text, 1000).ok_or_else(|| "expected seconds, or whole seconds with a unit, such as 90s or 10m".to_owned())
+}
+
+/// A number of days above zero, or a duration with a unit.
+pub fn days(text: &str) -> Result<u16, String> {
+    let days = count_of(text, 86_400_000).map(NonZeroU16::get);
+    days.ok_or_else(|| "expected 1 to 65535 days, as in 30, 30d or 4w".to_owned())
+}
+
+fn count_of<T: FromStr>(text: &str, unit_ms: i64) -> Option<T> {
+    text.parse().ok().or_else(|| units::in_units(text, unit_ms)?.to_string().parse().ok())
 }
 
 /// A number of bytes, with or without a unit.
@@ -119,23 +144,22 @@ pub fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "earliest-pending-upload" => OffsetSpec::EarliestPendingUpload,
         _ => OffsetSpec::Timestamp(timestamp(text).map_err(|_| {
             "expected earliest, latest, max-timestamp, earliest-local, latest-tiered, earliest-pending-upload, \
-             milliseconds since 1970 or a time such as 2026-01-31T12:00:00"
+             milliseconds since 1970, a time such as 2026-01-31T12:00:00 or an age such as 15m"
                 .to_owned()
         })?),
     })
 }
 
-/// Milliseconds since 1970, or a time in ISO 8601.
+/// Milliseconds since 1970, a time in ISO 8601, or an age.
 pub fn timestamp(text: &str) -> Result<i64, String> {
-    let number = text.parse().ok().filter(|ms: &i64| *ms >= 0);
-    number
-        .or_else(|| time::parse(text))
-        .ok_or_else(|| "expected milliseconds since 1970 or a time such as 2026-01-31T12:00:00+01:00".to_owned())
+    units::time_ms(text, Clock::system().now_ms()).ok_or_else(|| {
+        "expected milliseconds since 1970, a time such as 2026-01-31T12:00:00+01:00 or an age such as 15m".to_owned()
+    })
 }
 
-/// A span of time in ISO 8601, in milliseconds.
+/// A duration, in milliseconds.
 pub fn duration(text: &str) -> Result<i64, String> {
-    time::parse_duration(text).ok_or_else(|| "expected a duration such as PT1H30M or P7D".to_owned())
+    time::parse_duration(text).ok_or_else(|| "expected a duration such as 1h30m, 7d or PT1H30M".to_owned())
 }
 
 /// Warns if `name` is not among the `known` names of a `kind`, but close to one of them.
@@ -162,5 +186,13 @@ mod tests {
         assert!(assignment("1:1").is_err() && assignment("1,,2").is_err());
         assert_eq!(offset_spec("1970-01-01T00:00:01"), Ok(OffsetSpec::Timestamp(1_000)));
         assert!(offset_spec("soon").is_err());
+    }
+
+    #[test]
+    fn flags_take_a_number_in_their_unit_or_a_duration() {
+        assert_eq!(["1500", "1.5s"].map(millis::<u64>), [Ok(1500), Ok(1500)]);
+        assert_eq!(["600", "10m"].map(seconds::<u32>), [Ok(600), Ok(600)]);
+        assert_eq!(days("4w"), Ok(28));
+        assert!(seconds::<u32>("500ms").is_err() && days("0").is_err() && timeout_millis("60d").is_err());
     }
 }

@@ -131,6 +131,12 @@ pub trait TaskHost: Send + Sync {
     /// For a sink: commits offsets with their metadata now. It fails if the group has fenced this task.
     async fn commit(&self, offsets: SinkOffsets) -> Result<()>;
 
+    /// For a sink: the group's committed offset in each partition of a topic, whichever task reads it. The result is
+    /// empty if the host does not know the topic.
+    async fn committed(&self, _topic: &str) -> Result<Vec<Option<crate::CommittedOffset>>> {
+        Ok(Vec::new())
+    }
+
     /// Sets a detail in the task's status, such as the progress of a snapshot. Null removes it.
     fn set_detail(&self, name: &str, value: serde_json::Value);
 }
@@ -154,6 +160,12 @@ pub trait Connector: Send + Sync {
 
     /// Finds the errors that the keys' definitions cannot. It may contact the other system, but changes nothing there.
     async fn validate(&self, _context: &ConnectorContext) -> Vec<ConfigError> {
+        Vec::new()
+    }
+
+    /// Finds the settings that the Java connector of the same class supports and this one does not. It contacts
+    /// nothing. `vltava connect check` reports them; [`validate`](Connector::validate) must reject them too.
+    fn unsupported(&self, _config: &Config) -> Vec<ConfigError> {
         Vec::new()
     }
 

@@ -1,6 +1,6 @@
 //! Java's regular expressions in configurations.
 
-use fancy_regex::{Captures, Regex, RegexBuilder};
+use fancy_regex::{Regex, RegexBuilder};
 
 use crate::{Error, Result};
 
@@ -33,38 +33,42 @@ impl Pattern {
     /// If the whole of `text` matches: `replacement` with `$1` and `${name}` filled in by Java's rules.
     pub fn replace(&self, text: &str, replacement: &str) -> Result<Option<String>> {
         let Some(groups) = self.0.captures(text).map_err(too_slow)? else { return Ok(None) };
+        self.expand(replacement, |index| groups.get(index).map_or("", |group| group.as_str())).map(Some)
+    }
+
+    /// What `replacement` adds to every result: its text without the groups. It fails if it names an unknown group.
+    pub fn literal_text(&self, replacement: &str) -> Result<String> {
+        self.expand(replacement, |_| "")
+    }
+
+    fn expand<'a>(&self, replacement: &str, group: impl Fn(usize) -> &'a str) -> Result<String> {
         let (mut out, mut rest) = (String::new(), replacement.chars());
         while let Some(letter) = rest.next() {
             match letter {
                 '\\' => out.extend(rest.next()),
                 '$' => {
                     let missing = || Error::fatal(format!("`{replacement}` names a group that the pattern lacks"));
-                    let (group, after) = self.group(&groups, rest.as_str()).ok_or_else(missing)?;
-                    out.push_str(group);
+                    let (index, after) = self.group(rest.as_str()).ok_or_else(missing)?;
+                    out.push_str(group(index));
                     rest = after.chars();
                 }
                 _ => out.push(letter),
             }
         }
-        Ok(Some(out))
+        Ok(out)
     }
 
-    /// The group that `reference` begins with, and the text after the reference.
-    fn group<'a, 'b>(&self, groups: &Captures<'a, str>, reference: &'b str) -> Option<(&'a str, &'b str)> {
-        let (index, rest) = match reference.strip_prefix('{') {
-            Some(named) => {
-                let (name, rest) = named.split_once('}')?;
-                (self.0.capture_names().position(|it| it == Some(name))?, rest)
-            }
-            // Java takes digits for as long as they name a group.
-            None => {
-                let digits = reference.bytes().take_while(u8::is_ascii_digit).count();
-                let numbers =
-                    (1..=digits).rev().filter_map(|end| Some((reference[..end].parse().ok()?, &reference[end..])));
-                numbers.into_iter().find(|(index, _)| *index < groups.len())?
-            }
-        };
-        Some((groups.get(index).map_or("", |group| group.as_str()), rest))
+    /// The index of the group that `reference` begins with, and the text after the reference.
+    fn group<'a>(&self, reference: &'a str) -> Option<(usize, &'a str)> {
+        if let Some(named) = reference.strip_prefix('{') {
+            let (name, rest) = named.split_once('}')?;
+            return Some((self.0.capture_names().position(|it| it == Some(name))?, rest));
+        }
+        // Java takes digits for as long as they name a group.
+        let digits = reference.bytes().take_while(u8::is_ascii_digit).count();
+        let mut numbers =
+            (1..=digits).rev().filter_map(|end| Some((reference[..end].parse().ok()?, &reference[end..])));
+        numbers.find(|(index, _)| *index < self.0.captures_len())
     }
 }
 

@@ -55,6 +55,15 @@ pub struct Record {
 }
 
 impl Record {
+    /// As a source record's partition: the worker writes the record to every partition of its topic. If there are
+    /// several, it adds the headers [`BROADCAST_ID`](Record::BROADCAST_ID) and
+    /// [`BROADCAST_PARTITIONS`](Record::BROADCAST_PARTITIONS).
+    pub const ALL_PARTITIONS: i32 = i32::MIN;
+    /// The header with a number that the copies of one record share. A later record has a larger one.
+    pub const BROADCAST_ID: &str = "__vltava.broadcast.id";
+    /// The header with the number of the copies.
+    pub const BROADCAST_PARTITIONS: &str = "__vltava.broadcast.partitions";
+
     /// A record with a value and nothing else.
     pub fn new(topic: Text, value: Data) -> Record {
         Record { topic, partition: None, offset: None, timestamp_ms: None, key: Data::NULL, value, headers: Vec::new() }

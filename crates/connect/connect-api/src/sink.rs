@@ -44,6 +44,12 @@ pub trait SinkTask: Send {
         Ok(())
     }
 
+    /// The partitions from which the worker fetches no further records for now. It checks this after each call. The task
+    /// still gets the records that were fetched already.
+    fn paused(&self) -> Vec<TopicPartition> {
+        Vec::new()
+    }
+
     /// How long the task can wait for the next call of `put` if no records arrive.
     fn wake_after(&self) -> Option<Duration> {
         None

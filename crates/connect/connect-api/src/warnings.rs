@@ -53,6 +53,13 @@ impl Warnings {
         }
     }
 
+    /// Removes a warning whose cause has ended, such as one about a table that exists now.
+    pub fn withdraw(&self, key: &str) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).messages.remove(key);
+        // The status also has the warnings from before the task's last restart.
+        self.observer().inspect(|observer| observer.withdraw(key));
+    }
+
     /// Reports that an event has made the copy differ from its source, such as a skipped TRUNCATE. The worker stores this
     /// before the task's next offsets, and shows it as a warning and a condition until a user dismisses it.
     ///
@@ -85,6 +92,13 @@ impl Warnings {
     /// Passes future retries and differences to `observer`.
     pub fn observe(&self, observer: Arc<dyn Observer>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).observer = Some(observer);
+    }
+
+    /// Passes future warnings, retries and differences on, as from a configuration that is derived from `other`'s.
+    pub fn pass_to(&self, other: &Warnings) {
+        other.observer().into_iter().for_each(|observer| self.observe(observer));
+        let other = other.clone();
+        self.forward(move |key, message| other.warn(key, message));
     }
 
     fn observer(&self) -> Option<Arc<dyn Observer>> {

@@ -14,12 +14,14 @@
 //! | Which plug-ins are there? | `builtin`, `plugins` |
 //! | How are secrets resolved and hidden? | `providers`, `secrets` |
 
+mod assess;
 mod builtin;
 mod catalog;
 mod cause;
 mod converters;
 mod error;
 mod files;
+mod first_record;
 mod group;
 mod herder;
 mod job;
@@ -44,6 +46,7 @@ mod validate;
 mod worker;
 mod worker_config;
 
+pub use assess::{Assessment, assess_connectors};
 pub use error::WorkerError;
 pub use plugins::Plugins;
 pub use trial::{TrialStep, try_connector};

@@ -10,7 +10,9 @@ use connect_api::{
 
 /// Ends the message about an unknown class.
 const JAVA_HINT: &str = "This worker cannot load Java plug-ins; Apache Kafka's own Connect worker can, and it runs \
-                         against Vltava";
+                         against Vltava. Start it with the chart's `apacheConnect.enabled=true`, with \
+                         deploy/compose-apache-connect.yaml or with Apache's connect-distributed.sh, and create the \
+                         connector there with `vltava connect create FILE --url URL`: see docs/how-to/apache-worker.md";
 
 /// The result of a plug-in's constructor. The key of an error has no prefix.
 pub(crate) type Built<T> = Result<Box<T>, ConfigError>;
@@ -173,6 +175,11 @@ impl Plugins {
     /// The names and keys of a plug-in of this type. The error is a message.
     pub(crate) fn description(&self, kind: PluginType, name: &str) -> Result<&Description, String> {
         self.find(&[kind], name).map(|plugin| &plugin.description)
+    }
+
+    /// True if `name` is no plug-in of these types, also with `$Value` behind it.
+    pub(crate) fn lacks(&self, kinds: &[PluginType], name: &str) -> bool {
+        [name.to_owned(), format!("{}$Value", name.trim())].iter().all(|name| self.find(kinds, name).is_err())
     }
 
     /// The names and keys of a plug-in of any type.

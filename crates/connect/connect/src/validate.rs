@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::catalog::{CLASS_KEY, Catalog, stages};
 use crate::error::{ApiError, ApiResult};
+use crate::first_record;
 use crate::plugins::PluginType;
 use crate::tasks::{catch_panic, check_pipeline, common_keys};
 
@@ -88,6 +89,7 @@ impl Catalog {
             let rule = format!("a name has 1 to {MAX_NAME_BYTES} bytes and no control characters, and is not . or ..");
             errors.push(ConfigError::new("name", rule));
         }
+        errors.extend(first_record::check(&self.plugins, connector.connector_type(), resolved));
         let context = ConnectorContext::new(name, config, self.files.clone());
         let checking = catch_panic(async { Ok(connector.validate(&context).await) });
         let timed_out = |_| Err(Error::failed("the connector's check has timed out; check the address of its system"));

@@ -27,6 +27,7 @@ mod telemetry;
 
 pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};
 pub use object_storage::wal::{Claim, ClaimError, Claimed, Orphan, dismiss_loss, orphans, owning_cluster};
+pub use object_storage::wal::{LostOffsets, SilentOwner, reported_losses, silent_owner};
 pub use object_storage::wal::{Restore, RestoreError, Restored, RestoredPartition};
 pub use replicas::format::{DirectoryUse, Format, FormatError, Formatted, controller_host, names_other_controllers};
 pub use replicas::format_scram::scram_user;

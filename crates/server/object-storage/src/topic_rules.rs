@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use config::TopicOptions;
-use metadata::ConfigResource;
+use config::{Settings, TopicOptions};
+use metadata::{ClusterImage, ConfigResource};
 use replicas::live_config::{LiveConfig, set_for};
 use types::{ErrorCode, NO_NODE, NodeId, Offset, Str, TimestampMs};
 use wire::list_offsets_request;
@@ -50,23 +50,30 @@ pub fn without_implied(mut set: Overrides) -> Overrides {
     set
 }
 
+/// Would this change make a compacted topic classic, and delete its remote segments?
+pub fn ends_compacted_tiering(
+    image: &ClusterImage,
+    (node, settings): (NodeId, &Settings),
+    name: &Str,
+    change: impl FnOnce(&mut Overrides),
+) -> bool {
+    let before = set_for(image, &ConfigResource::topic(name.clone()));
+    let mut after = before.clone();
+    change(&mut after);
+    let is_tiered = |set: &Overrides| is_true(set, DISKLESS) || is_true(set, REMOTE);
+    // The controller rejects the change without this key.
+    if !is_tiered(&before) || is_tiered(&after) || !is_true(&after, "remote.log.delete.on.disable") {
+        return false;
+    }
+    let live = LiveConfig::of(image, node);
+    TopicOptions::resolve(&before, |key| live.layers(settings).value(key)).cleanup_policy.compact
+}
+
 impl Remote {
-    /// Rejects a change that would make a compacted topic classic while some of its keys are only in the store.
-    pub async fn check_topic_change(&self, name: &Str, change: impl FnOnce(&mut Overrides)) -> Result<(), String> {
+    /// Fails if some keys of a compacted topic are only in the store.
+    pub async fn check_all_keys_local(&self, name: &Str) -> Result<(), String> {
         let image = self.logs.cluster.announced().1;
         let Some(topic) = image.topic(name) else { return Ok(()) };
-        let before = set_for(&image, &ConfigResource::topic(name.clone()));
-        let mut after = before.clone();
-        change(&mut after);
-        let is_tiered = |set: &Overrides| is_true(set, DISKLESS) || is_true(set, REMOTE);
-        // The controller rejects the change without this key.
-        if !is_tiered(&before) || is_tiered(&after) || !is_true(&after, "remote.log.delete.on.disable") {
-            return Ok(());
-        }
-        let live = LiveConfig::of(&image, self.logs.node);
-        if !TopicOptions::resolve(&before, |key| live.layers(&self.logs.settings).value(key)).cleanup_policy.compact {
-            return Ok(());
-        }
         for (&number, partition) in topic.partitions.iter() {
             let problem = match self.has_remote_only_records(name, number, partition.leader).await {
                 Ok(false) => continue,

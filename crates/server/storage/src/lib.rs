@@ -8,6 +8,7 @@
 //! .kafka_cleanshutdown                everything was synced when the last process stopped
 //! vltava-boot                         the boot id of the machine when the logs were last recovered
 //! vltava-run                          the running broker process, and how far its logs reach at least
+//! vltava-journal-0, -1                acknowledged batches whose segments may not be fsynced yet
 //! recovery-point-offset-checkpoint    per partition: synced up to here
 //! replication-offset-checkpoint       per partition: high watermark
 //! log-start-offset-checkpoint         per partition: records before this offset are deleted
@@ -28,6 +29,8 @@
 //!     00000000000000000000.txnindex   aborted transactions that end in this segment
 //!     00000000000000000000.txncrc.deleted
 //!                                     its length and checksum (ours; Kafka removes it)
+//!     00000000000000000000.journal-<token>.deleted
+//!                                     the journal's entries with this token belong here (ours; Kafka removes it)
 //!     00000000000000000123.snapshot   producers as of this offset
 //!     00000000000000000123.unsynced.deleted
 //!                                     what lies before this segment is not synced yet (ours; Kafka removes it)
@@ -43,12 +46,14 @@ mod error;
 mod format;
 mod gap_filler;
 pub mod inspect;
+mod journal;
 mod log;
 mod names;
 mod options;
 mod producers;
 mod remote_index;
 mod segment;
+mod threads;
 
 pub use directory::{
     FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, Run, ScanFile, Stray, Truncation,
@@ -57,6 +62,7 @@ pub use directory::{
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
 pub use gap_filler::GapFiller;
+pub use journal::{JournalFlush, JournalRound, sync_through_journal};
 pub use log::{
     Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, Gaps, Isolation, Log,
     LogMemory, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal,

@@ -34,6 +34,7 @@ pub(crate) const META: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const MISSING_SEGMENTS: &str = "vltava-missing-segments";
 pub(crate) const REPLACED_LOGS: &str = "vltava-replaced-logs";
+pub(crate) const JOURNALS: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
 pub(crate) const BOOT: &str = "vltava-boot";
 pub(crate) const RUN: &str = "vltava-run";
 /// `vltava-run` after a failure of the directory. Only its lists of segments count.

@@ -227,7 +227,11 @@ fn the_start_page_and_the_check_show_what_each_role_has() {
         }
         (node, directory)
     });
-    assert!(broker_node.0.page.contains(&format!("kcat -P -b localhost:{client}")), "{}", broker_node.0.page);
+    assert!(
+        broker_node.0.page.contains(&format!("vltava produce first -b localhost:{client}")),
+        "{}",
+        broker_node.0.page
+    );
     let hint = controller_node.0.page.lines().find_map(|line| line.strip_prefix("  vltava ")).expect("a command");
     assert!(Command::new(VLTAVA).args(hint.split(' ')).output().expect("it runs").status.success(), "{hint}");
     broker_node.0.stop("-TERM");

@@ -1,4 +1,4 @@
-//! Each row of the tables in `docs/explanation/durability.md` names tests, and these exist.
+//! `guarantees.txt` has the first cell of each row in `docs/explanation/durability.md`, and below it tests that exist.
 #![allow(clippy::disallowed_methods, reason = "the test reads the repository")]
 
 use std::collections::BTreeSet;
@@ -24,10 +24,16 @@ fn every_durability_guarantee_names_a_test_that_exists() {
     let page = std::fs::read_to_string(crates.join("../docs/explanation/durability.md")).expect("the page exists");
     let tables = page.split("\n\n").filter(|block| block.starts_with('|'));
     let rows: Vec<&str> = tables.flat_map(|table| table.lines().skip(2)).collect();
-    assert!(!rows.is_empty());
-    for row in rows {
-        let last_cell = row.rsplit('|').nth(1).expect("a row has cells");
-        for name in last_cell.split(',').map(|name| name.trim_matches([' ', '`'])) {
+    let list = include_str!("guarantees.txt").replace("\n    ", "\t");
+    assert_eq!(list.lines().count(), rows.len(), "the list has an entry for each row");
+    let after_target = |text: &str| text.split_once(')').map_or(String::new(), |(_, rest)| rest.to_owned());
+    for (row, entry) in rows.into_iter().zip(list.lines()) {
+        let cell = row.split('|').nth(1).expect("a row has cells").trim().replace('[', "");
+        let mut parts = cell.split("](");
+        let text = parts.next().unwrap_or_default().to_owned() + &parts.map(after_target).collect::<String>();
+        let (guarantee, names) = entry.split_once('\t').expect("an entry names a test");
+        assert_eq!(guarantee, text);
+        for name in names.split('\t') {
             assert!(tests.contains(name), "no test that runs by default is named {name:?}: {row}");
         }
     }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use testkit::{BrokerProcess, eventually};
+use tokio::io::AsyncReadExt;
 
 use super::{Operator, start_node};
 
@@ -63,7 +64,9 @@ async fn missing_object_is_skipped_and_a_lost_bucket_is_claimed() {
     assert_eq!(operator.run("vltava consume events --from 1 -n 1"), "intact\n");
 
     std::fs::rename(&bucket, directory.path().join("gone")).unwrap();
-    operator.run_command(&operator.wait_for("store-lost").await);
+    let printed = operator.run_command(&operator.wait_for("store-lost").await);
+    let lists_loss = |line: &str| line.split_whitespace().take(3).eq(["events", "0", "1-1"]);
+    assert!(printed.lines().any(lists_loss), "{printed}");
     operator.wait_until_cleared("store-lost").await;
     operator.run("echo after | vltava produce logs");
     write_remote(&operator, "new", 3).await;
@@ -152,4 +155,79 @@ async fn segments_are_copied_again_after_a_restart_with_a_higher_limit() {
     let remedy = conditions::table::store::STORE_CATALOG_UNAVAILABLE.because("").describe("", None, 0);
     operator.run(&remedy.command);
     assert_eq!(operator.run("vltava consume events --from 0 -n 2"), "first\nsecond\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_finds_an_owner_by_its_listener_and_a_node_without_the_url_says_what_it_lacks() {
+    let bucket = tempfile::tempdir().unwrap();
+    let mut node = start_with(bucket.path(), &[("offsets.topic.num.partitions", "1")]).await;
+    let operator = Operator::of(node.address());
+    operator.run("vltava topics create events && echo one | vltava produce events");
+    operator.run("vltava consume events --group readers --from earliest -n 1");
+    let url = format!("file://{}", bucket.path().display());
+    eventually("the backup has the metadata", async || {
+        operator.try_run(&format!("vltava restore {url} --dry-run")).status.success()
+    })
+    .await;
+
+    // As in release 0.1.0, no lineage names the cluster.
+    std::fs::remove_file(bucket.path().join("vltava/0/lineage")).unwrap();
+    let other = tempfile::tempdir().unwrap();
+    let rejected = operator.try_run(&format!("vltava restore {url} --set log.dirs={}", other.path().display()));
+    let message = format!("its broker at {} responds", node.address());
+    assert!(String::from_utf8_lossy(&rejected.stderr).contains(&message), "{rejected:?}");
+
+    node.stop();
+    std::fs::remove_dir_all(node.data()).unwrap();
+    let file = node.configuration().display().to_string();
+    operator.run(&format!("vltava restore {url} -c {file}"));
+    let without_url = operator.spawn(&format!("vltava serve {file} --set vltava.store.url="));
+    let condition = operator.wait_for("store-wrong-url").await;
+    assert!(condition.to_string().contains("__consumer_offsets has no leader"), "{condition}");
+    drop(without_url);
+    let _with_url = operator.spawn(condition["command"].as_str().unwrap());
+    operator.wait_until_cleared("store-wrong-url").await;
+    assert!(operator.run("vltava groups list").contains("readers"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_that_cannot_check_the_keys_of_a_compacted_topic_does_not_end_its_tiering() {
+    let bucket = tempfile::tempdir().unwrap();
+    let mut node = start_with(bucket.path(), &[]).await;
+    let operator = Operator::of(node.address());
+    operator.run(&format!("vltava topics create table {TIERED} --config cleanup.policy=compact"));
+    node.stop();
+    // Like a controller, it has no access to the store.
+    let _node = operator.spawn(&format!("vltava serve {} --set vltava.store.url=", node.configuration().display()));
+    operator.wait_for("store-failing").await;
+    let alter = "vltava configs alter --topic table --set";
+    let disable = format!("{alter} remote.storage.enable=false --set remote.log.delete.on.disable=true");
+    let rejected = operator.try_run(&disable);
+    assert!(String::from_utf8_lossy(&rejected.stderr).contains("send the request to a broker"), "{rejected:?}");
+    operator.run(&format!("{alter} cleanup.policy=delete && {disable}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_uses_the_new_keys_in_its_file_without_a_restart() {
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", server.local_addr().unwrap());
+    let node = start_node(&[
+        ("vltava.store.url", "s3://bucket"),
+        ("vltava.store.endpoint", &endpoint),
+        ("vltava.store.access.key.id", "first-key"),
+        ("vltava.store.secret.access.key", "secret"),
+    ])
+    .await;
+    let await_key = async |id: &str| loop {
+        let mut request = [0; 4096];
+        let length = server.accept().await.unwrap().0.read(&mut request).await.unwrap_or(0);
+        if String::from_utf8_lossy(&request[..length]).contains(&format!("Credential={id}/")) {
+            break;
+        }
+    };
+    let limit = std::time::Duration::from_secs(120);
+    tokio::time::timeout(limit, await_key("first-key")).await.unwrap();
+    let text = std::fs::read_to_string(node.configuration()).unwrap();
+    std::fs::write(node.configuration(), text.replace("first-key", "second-key")).unwrap();
+    tokio::time::timeout(limit, await_key("second-key")).await.unwrap();
 }

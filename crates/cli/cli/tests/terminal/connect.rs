@@ -155,3 +155,49 @@ async fn a_worker_inside_a_node_cannot_read_the_nodes_files() {
     eventually("the line is delivered", async || run(&["offsets", "lines"]).out.contains(r#""position":2"#)).await;
     node.stop();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_tells_native_configurations_from_those_that_need_java() {
+    let user = user().await;
+    let jdbc = "connector.class=io.confluent.connect.jdbc.JdbcSinkConnector\ntopics=t\nconnection.url=";
+    let files = [
+        ("sink.properties", format!("{SINK}tasks.max=${{env:TASKS}}"), "native"),
+        ("class.properties", "connector.class=com.example.Source".to_owned(), "apache"),
+        ("transform.properties", format!("{SINK}transforms=a\ntransforms.a.type=com.example.Uuid"), "apache"),
+        ("driver.properties", format!("{jdbc}jdbc:sqlserver://db;password=hunter22"), "apache"),
+        ("postgres.properties", format!("{jdbc}jdbc:postgresql://${{env:HOST}}/shop"), "native"),
+        ("typo.properties", format!("{SINK}errors.tolerance=some"), "invalid"),
+    ];
+    files.iter().for_each(|(name, text, _)| user.write(name, text));
+    let checked = user.run_bare(&format!("connect check --json {}", files.each_ref().map(|it| it.0).join(" ")));
+    assert!(checked.code == 3 && !checked.out.contains("hunter22"), "{checked:?}");
+    let document: Value = serde_json::from_str(&checked.out).unwrap();
+    let results: Vec<&Value> = document["connectors"].as_array().unwrap().iter().map(|it| &it["result"]).collect();
+    assert_eq!(results, files.map(|it| it.2), "{document}");
+    user.run_bare("connect check source.json sink.properties").succeeded();
+    user.run_bare("connect check source.json absent.json").failed_with("absent.json");
+    user.run("connect try class.properties").failed_with("docs/how-to/apache-worker.md");
+    user.run("connect try source.json --set transforms= --set topic=a/b").failed_with("`topic`");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_find_a_connector_among_several_clusters() {
+    let user = user().await;
+    let workers = ["a", "b"].map(|name| {
+        let offsets = format!("--set offset.storage.file.filename={name}.offsets");
+        Worker::start(user.bare(&format!("connect serve worker.properties --standalone {offsets}")))
+    });
+    let urls = format!("a={},b={}", workers[0].url, workers[1].url);
+    let run = |line: &str| user.run_bare(&format!("connect {line} --url {urls}"));
+    assert!(run("create source.json").err.contains("--cluster: a, b"));
+    run("create source.json --cluster a").succeeded();
+    run("create sink.properties --cluster b").succeeded();
+    let listed: Value = serde_json::from_str(&run("ls --json").succeeded().out).unwrap();
+    assert!(listed["connectors"][1]["name"] == "copy" && listed["connectors"][1]["cluster"] == "b", "{listed}");
+    run("pause lines copy").succeeded();
+
+    run("create sink.properties --cluster a").succeeded();
+    run("delete copy").failed_with("a, b have a connector copy");
+    let partly = user.run_bare(&format!("connect list --url a={},down={}", workers[0].url, ClosedPort::bind()));
+    assert!(partly.failed_with("cluster down").out.contains("lines"));
+}

@@ -32,12 +32,17 @@ pub(crate) struct Latency {
     /// Records per second.
     #[arg(long, default_value = "1000", value_parser = positive)]
     rate: f64,
-    /// Duration in seconds.
-    #[arg(long, default_value = "10", value_parser = positive)]
+    /// Duration in seconds, or with a unit.
+    #[arg(long, default_value = "10", value_parser = seconds)]
     seconds: f64,
     /// Record size in bytes, at least 8.
     #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = terminal::parse::bytes)]
     size: usize,
+}
+
+fn seconds(text: &str) -> Result<f64, String> {
+    let with_unit = config::units::in_units(text, 1).filter(|ms| *ms > 0);
+    with_unit.map_or_else(|| positive(text), |ms| Ok(ms as f64 / 1000.0))
 }
 
 impl Latency {

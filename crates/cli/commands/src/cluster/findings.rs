@@ -87,7 +87,7 @@ pub(super) fn add(report: &mut Report, findings: &[Finding]) {
 #[derive(Debug, Args)]
 pub(super) struct CheckFlags {
     /// Repeat the check until it passes, for at most this long.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = terminal::parse::seconds::<u32>)]
     wait: u32,
     /// Fail on warnings too.
     #[arg(long)]

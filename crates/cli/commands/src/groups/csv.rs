@@ -3,12 +3,16 @@
 //! The reader also accepts what spreadsheets save: a header, semicolons or tabs, empty rows and empty last columns.
 
 use config::text::{decode, excerpt};
+use config::units::without_separators;
 use types::{TopicPartition, validate_topic_name};
 
 /// A spreadsheet evaluates a cell that starts with one of these characters.
 const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 /// The columns, in the order of a file without a header.
 const COLUMNS: [&str; 4] = ["group", "topic", "partition", "offset"];
+
+/// The probable cause of a row with too many fields.
+pub(crate) const SPLIT_OFFSET: &str = "a thousands separator splits the offset into several fields; remove it";
 
 /// A row of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +22,8 @@ pub(crate) struct Row {
     pub(crate) group: Option<String>,
     pub(crate) partition: TopicPartition,
     pub(crate) offset: i64,
+    /// Whether the row may also be one without a group, whose offset has a thousands separator.
+    pub(crate) may_be_split: bool,
 }
 
 /// The rows of a file.
@@ -27,8 +33,10 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
     let (mut rows, mut header) = (Vec::new(), None);
     while !reader.rest.is_empty() {
         let (line, start) = (reader.line, reader.rest);
+        let text = start.split(['\n', '\r']).next().unwrap_or_default();
+        let may_be_split = has_split_offset(text);
         let wrong = |reason: &str| {
-            format!("line {line}: '{}': {reason}", excerpt(start.split(['\n', '\r']).next().unwrap_or_default()))
+            format!("line {line}: '{}': {}", excerpt(text), if may_be_split { SPLIT_OFFSET } else { reason })
         };
         let mut fields = reader.record().map_err(wrong)?;
         while fields.pop_if(|field| field.is_empty()).is_some() {}
@@ -37,7 +45,7 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
         }
         match (rows.is_empty() && header.is_none()).then(|| columns_of(&fields)).flatten() {
             Some(columns) => header = Some(columns),
-            None => rows.push(row(line, &fields, header.as_deref()).map_err(wrong)?),
+            None => rows.push(Row { may_be_split, ..row(line, &fields, header.as_deref()).map_err(wrong)? }),
         }
     }
     Ok(rows)
@@ -73,12 +81,27 @@ fn row(line: usize, fields: &[String], header: Option<&[usize]>) -> Result<Row, 
     let topic = field(1).filter(|topic| validate_topic_name(topic).is_ok());
     let topic = topic.ok_or("the topic must be a name of ASCII letters, digits, '.', '_' and '-'")?;
     let partition = TopicPartition::new(topic, partition);
-    Ok(Row { line, group: group.map(str::to_owned), partition, offset })
+    Ok(Row { line, group: group.map(str::to_owned), partition, offset, may_be_split: false })
 }
 
-/// Data tools write whole numbers as `5.0`. `5.000` is rejected, because it may mean five thousand.
+/// Data tools write whole numbers as `5.0`, and spreadsheets with thousands separators. `5.000` and `5,000` are
+/// rejected, because they may mean five or five thousand.
 fn number<T: std::str::FromStr>(field: &str) -> Option<T> {
-    field.trim().strip_suffix(".0").unwrap_or(field.trim()).parse().ok()
+    let field = field.trim();
+    let is_ambiguous = field.split_once(['.', ',']).is_some_and(|(_, rest)| rest == "000");
+    match without_separators(field).filter(|_| !is_ambiguous) {
+        Some(digits) => digits.parse().ok(),
+        None => field.strip_suffix(".0").unwrap_or(field).parse().ok(),
+    }
+}
+
+/// True if the line ends in a partition and an offset that is split by commas, as in `orders,0,1,234`.
+fn has_split_offset(line: &str) -> bool {
+    let mut rests = line.match_indices(',').take(2).map(|(index, _)| &line[index + 1..]);
+    rests.any(|rest| {
+        let (partition, offset) = rest.split_once(',').unwrap_or_default();
+        partition.trim().parse::<u32>().is_ok() && offset.contains(',') && without_separators(offset.trim()).is_some()
+    })
 }
 
 /// Splits a text into records of fields.
@@ -216,6 +239,16 @@ mod tests {
         ] {
             let error = offsets(format!("\"a\nb\",orders,0,1\n{row}").as_bytes()).expect_err(cause);
             assert!(error.starts_with("line 3: ") && error.contains(cause) && error.len() < 300, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_thousands_separator_is_read_or_named() {
+        for text in ["orders,0,\"1,234,000\"", "orders;0;1.234.000", "orders\t0\t1 234 000"] {
+            assert_eq!(read(text), [(None, "orders-0".to_owned(), 1_234_000)], "{text}");
+        }
+        for text in ["orders,0,1,234,567", "g,orders,0,1,234", "TOPIC,PARTITION,OFFSET\norders,0,1,234"] {
+            assert!(offsets(text.as_bytes()).unwrap_err().ends_with(SPLIT_OFFSET), "{text}");
         }
     }
 

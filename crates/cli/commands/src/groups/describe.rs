@@ -7,7 +7,7 @@ use clap::Args;
 use conditions::Subject;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, dash};
+use terminal::output::{Report, Table, counted, dash};
 use types::TopicPartition;
 use vltava_client::{
     Admin, AdminError, CommittedOffset, Each, GroupDescription, GroupKind, IsolationLevel, OffsetSpec,
@@ -74,11 +74,11 @@ impl Describe {
             (None, _) => String::new(),
         };
         report.line(format!(
-            "{}  ({}, {}, {} members, coordinator {}{}{epochs}, lag {total})",
+            "{}  ({}, {}, {}, coordinator {}{}{epochs}, lag {total})",
             group.group_id,
             group.state,
             group.kind.name(),
-            group.members.len(),
+            counted(group.members.len(), "member"),
             dash(group.coordinator),
             if group.assignor.is_empty() { String::new() } else { format!(", assignor {}", group.assignor) },
         ));
@@ -160,6 +160,13 @@ impl fmt::Display for Total {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}{}", if self.unknown.is_empty() { "" } else { "at least " }, self.lag)
     }
+}
+
+/// A group's lag and whether it is partial. It is `None` if the group has no offsets or they cannot be read.
+pub(super) async fn total_lag(admin: &Admin, group: &GroupDescription) -> Option<(i64, bool)> {
+    let positions = positions(admin, group).await.ok().filter(|positions| !positions.is_empty())?;
+    let total = Total::of(admin, &positions).await;
+    Some((total.lag, !total.unknown.is_empty()))
 }
 
 async fn positions(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {

@@ -42,7 +42,7 @@ impl Groups {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Groups { connect, verb } = self;
         match verb {
-            Verb::List(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::List(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),
             Verb::Describe(verb) => connect.run(async |admin| verb.run(&admin).await),
             Verb::Delete(verb) => connect.run(async |admin| verb.run(&admin).await),
             Verb::ResetOffsets(verb) => connect.run(async |admin| verb.run(&admin).await),

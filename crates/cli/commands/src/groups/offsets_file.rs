@@ -70,7 +70,9 @@ impl OffsetsFile {
                 continue;
             };
             let reason = format!("it is for the group '{}'", terminal::visible(&excerpt(group)));
-            unused.extend(rows.iter().map(|row| (row.line, reason.clone())));
+            for row in rows {
+                unused.insert(row.line, if row.may_be_split { csv::SPLIT_OFFSET.to_owned() } else { reason.clone() });
+            }
         }
         let file = self.path.display();
         for (line, reason) in unused.iter().take(MAX_NAMED_ROWS) {

@@ -80,10 +80,10 @@ pub struct Target {
     /// Reset to this offset.
     #[arg(long, value_name = "OFFSET")]
     pub to_offset: Option<i64>,
-    /// Reset to the first record at or after this time.
+    /// Reset to the first record at or after this time, or age such as 15m.
     #[arg(long, value_name = "TIME", value_parser = parse::timestamp)]
     pub to_datetime: Option<i64>,
-    /// Reset to the first record no older than this duration, such as PT1H or P7D.
+    /// Reset to the first record no older than this duration, such as 1h or 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub by_duration: Option<i64>,
     /// Shift the offsets by this number; a negative number moves them back.
@@ -196,7 +196,9 @@ impl ResetOffsets {
             let line = |row: &Row| csv::line(group(row).as_deref(), &row.key, row.planned.offset);
             rows.iter().for_each(|row| report.data(terminal::name(&line(row))));
         } else {
-            report.table(&self.table(rows), "no offsets to reset");
+            if !rows.is_empty() || !report.has_failures() {
+                report.table(&self.table(rows), "no offsets to reset");
+            }
             if !self.execute && !self.dry_run {
                 report.line("nothing was changed: add --execute to set these offsets");
             }

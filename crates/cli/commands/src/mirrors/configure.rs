@@ -57,10 +57,6 @@ impl Configure {
                 "{key} is longer than 32 KiB; a trust store needs only the source's CA"
             )));
         }
-        // Brokers take the number of bytes, and reject other text.
-        for (_, value) in pairs.iter_mut().filter(|(key, _)| key == "bytes.per.second") {
-            *value = parse::bytes(value.trim()).map_or_else(|_| value.clone(), |rate| rate.to_string());
-        }
         let settings = pairs.into_iter().map(|(name, value)| Setting {
             name: name.into(),
             value: value.into(),

@@ -32,7 +32,7 @@ pub(super) struct Promote {
     #[command(flatten)]
     switch: Switch,
     /// How long the source's topics must have received no record.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = terminal::parse::seconds::<u32>)]
     idle: u32,
 }
 
@@ -56,7 +56,7 @@ struct Switch {
     #[arg(long, value_name = "PATTERNS", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     topics: Option<String>,
     /// Give up after this time.
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = terminal::parse::seconds::<u32>)]
     wait: u32,
     /// Show the state, and switch nothing.
     #[arg(long)]

@@ -10,14 +10,15 @@ use terminal::exit::Failure;
 use terminal::pairs;
 
 /// The registry of a node without a configuration file.
-const LOCAL_URL: &str = "http://localhost:8081";
+pub(crate) const LOCAL_URL: &str = "http://localhost:8081";
 /// How long a registry that the user has not named may delay a command.
 const UNNAMED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The flag that names a registry.
 #[derive(Debug, Args)]
 pub(crate) struct Registry {
-    /// The URLs of the Schema Registry, separated by commas [default: http://localhost:8081 for a local cluster].
+    /// The URLs of the Schema Registry, separated by commas [default: http://localhost:8081 for a local cluster,
+    /// except when `consume` writes to a pipe or a file].
     #[arg(long, global = true, value_name = "URL")]
     registry: Option<String>,
 }
@@ -53,7 +54,8 @@ pub(crate) fn unnamed(settings: &Settings) -> Option<Client> {
     Client::new(options).ok()
 }
 
-fn is_local(settings: &Settings) -> bool {
+/// True if the brokers are those of a node without a configuration file.
+pub(crate) fn is_local(settings: &Settings) -> bool {
     let first = pairs::value(&settings.pairs, "bootstrap.servers").and_then(|servers| servers.split(',').next());
     matches!(first, Some("localhost:9092" | "127.0.0.1:9092"))
 }

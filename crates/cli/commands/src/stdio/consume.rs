@@ -1,5 +1,6 @@
 //! `vltava consume TOPIC…`: records become lines.
 
+mod patterns;
 mod share;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ Examples:
   vltava consume orders                                   all existing records
   vltava consume orders --follow                          new records only
   vltava consume orders --last 10                         the last 10 records of each partition
+  vltava consume '^orders-.*' --from 15m                  the last 15 minutes of all matching topics
   vltava consume orders --from 2026-01-31T12:00:00 --to 2026-01-31T13:00:00 --json
   vltava consume orders --partition 0 --from 4711 --count 1
   vltava consume orders --format '%p:%o %k=%s\\n'
@@ -40,22 +42,21 @@ Examples:
   vltava consume orders --group billing --follow
   vltava consume jobs --share --group workers --count 1    take one record from a queue")]
 pub struct Consume {
-    #[command(flatten)]
-    connect: Connect,
-    /// The topics.
+    /// The topics. A name that starts with ^ is a regular expression for the topics that exist at the start.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Only this partition; may be repeated.
-    #[arg(long, conflicts_with = "group", value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(short, long, conflicts_with = "group", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
-    /// Where to start: earliest, latest, an offset or a time. A group's committed offsets take precedence.
-    #[arg(long, value_name = "POINT", value_parser = point)]
+    /// Where to start: earliest, latest, an offset, a time, an age such as 15m, or -N for the last N records. A
+    /// group's committed offsets take precedence.
+    #[arg(long, value_name = "POINT", value_parser = start, allow_hyphen_values = true)]
     from: Option<Point>,
     /// Start with the last N records of each partition.
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "to", "group"])]
     last: Option<usize>,
-    /// Where to stop: before this offset or time, or at latest.
-    #[arg(long, value_name = "POINT", value_parser = point, conflicts_with = "follow")]
+    /// Where to stop: before this offset, time or age, or at latest.
+    #[arg(long, value_name = "POINT", value_parser = point, allow_hyphen_values = true, conflicts_with = "follow")]
     to: Option<Point>,
     /// Exit after this many records.
     #[arg(short = 'n', long, value_name = "RECORDS")]
@@ -88,6 +89,9 @@ pub struct Consume {
     /// A consumer property; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
+    // It is last, because its heading in the help continues over the fields behind it.
+    #[command(flatten)]
+    connect: Connect,
 }
 
 /// A place in a partition.
@@ -95,6 +99,13 @@ pub struct Consume {
 enum Point {
     Offset(i64),
     Spec(OffsetSpec),
+    /// This number of records before the end. [`Consume::run`] turns it into `--last`.
+    Last(usize),
+}
+
+fn start(text: &str) -> Result<Point, String> {
+    let count = text.strip_prefix('-').and_then(|count| count.parse().ok());
+    count.map_or_else(|| point(text), |count| Ok(Point::Last(count)))
 }
 
 /// Numbers are offsets here, unless they are too large to be: then they are milliseconds since 1970.
@@ -103,7 +114,8 @@ fn point(text: &str) -> Result<Point, String> {
     match text.parse::<i64>() {
         Ok(offset) if (0..FIRST_TIME_MS).contains(&offset) => Ok(Point::Offset(offset)),
         _ => parse::offset_spec(text).map(Point::Spec).map_err(|_| {
-            "expected earliest, latest, an offset, milliseconds since 1970 or a time such as 2026-01-31T12:00:00"
+            "expected earliest, latest, an offset, milliseconds since 1970, a time such as 2026-01-31T12:00:00 or an \
+             age such as 15m"
                 .to_owned()
         }),
     }
@@ -111,7 +123,15 @@ fn point(text: &str) -> Result<Point, String> {
 
 impl Consume {
     /// Runs the command.
-    pub fn run(self) -> Result<ExitCode, Failure> {
+    pub fn run(mut self) -> Result<ExitCode, Failure> {
+        if let Some(Point::Last(count)) = self.from {
+            if self.to.is_some() || self.group.is_some() || self.share {
+                return Err(Failure::usage("--from -N means --last N, which excludes --to, --group and --share"));
+            }
+            self.from = None;
+            self.last = Some(count);
+        }
+        patterns::check_names(&self.topics)?;
         let template = match &self.format {
             Some(template) => template.clone(),
             None => Template::parse("%s\\n").map_err(Failure::new)?,
@@ -120,6 +140,7 @@ impl Consume {
         let (into_file, mut count) = (terminal::output_is_file(), 0_u64);
         let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
         let settings = self.registry.settings(&self.connect, &self.set)?;
+        self.topics = patterns::expand(&settings, &self.topics)?;
         let mut decoding = Decoding::new(&settings, template.prints().map(|it| !self.raw && (it || as_json)))?;
         let mut print = async move |record: &ConsumerRecord, delivery_count: Option<i16>, output: &mut Vec<u8>| {
             let parts @ [key, value] = decoding.decode(record).await?;
@@ -242,7 +263,7 @@ impl Consume {
                 let present = consumer.end_offsets(partitions).await?;
                 ends.offsets = present.into_iter().map(|(partition, end)| (partition, end.min(offset))).collect();
             }
-            Some(Point::Spec(_)) | None => ends.at_present_end = !self.follow,
+            Some(Point::Spec(_) | Point::Last(_)) | None => ends.at_present_end = !self.follow,
         }
         Ok((consumer, ends))
     }
@@ -296,7 +317,7 @@ impl Consume {
     ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
         let all = || partitions.iter().cloned();
         Ok(match point {
-            None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)) => BTreeMap::new(),
+            None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest) | Point::Last(_)) => BTreeMap::new(),
             Some(Point::Offset(offset)) => all().map(|partition| (partition, offset)).collect(),
             Some(Point::Spec(OffsetSpec::Timestamp(ms))) => {
                 let found = consumer.offsets_for_times(all().map(|partition| (partition, ms))).await?;
@@ -348,5 +369,9 @@ mod tests {
         assert_eq!(point("1700000000000"), Ok(Point::Spec(OffsetSpec::Timestamp(1_700_000_000_000))));
         assert_eq!(point("1970-01-02"), Ok(Point::Spec(OffsetSpec::Timestamp(86_400_000))));
         assert!(point("soon").is_err() && point("-1").is_err());
+        assert_eq!(start("-5"), Ok(Point::Last(5)));
+        assert!(
+            ["15m", "-1h", "PT15M"].map(start).iter().all(|it| matches!(it, Ok(Point::Spec(OffsetSpec::Timestamp(_)))))
+        );
     }
 }

@@ -93,8 +93,11 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<Outgoing, St
             "topic" | "offset" | "timestamp_type" | "leader_epoch" | "delivery_count" | "transaction" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
-                let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");
-                return Err(format!("'{}' is not a record field: did you mean '{nearest}'?", excerpt(other)));
+                let advice = match config::nearest_of(known.into_iter(), other) {
+                    Some(nearest) => format!("did you mean '{nearest}'?"),
+                    None => format!("use {}, or omit --json-lines to send each line as a value", known.join(", ")),
+                };
+                return Err(format!("'{}' is not a record field: {advice}", excerpt(other)));
             }
         }
     }
@@ -161,6 +164,7 @@ mod tests {
         assert_eq!((record.partition, record.timestamp_ms), (Some(2), Some(5)));
         assert_eq!(to_record(b"{}").expect("valid"), Outgoing::default());
         assert!(to_record(br#"{"valu":1}"#).is_err_and(|why| why.contains("'value'")));
+        assert!(to_record(br#"{"broker":1}"#).is_err_and(|why| why.contains("omit --json-lines")));
         assert!(to_record(br#"{"value":"\ud83d"}"#).is_err(), "half a character");
         assert!(to_record(b"[1]").is_err() && to_record(b"nonsense").is_err());
         assert!(to_record(br#"{"value":{"base64":"?"}}"#).is_err_and(|why| why.contains("base64")));

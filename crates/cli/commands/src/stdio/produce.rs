@@ -40,8 +40,6 @@ pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
   vltava produce orders --schema order.avsc orders.jsonl   JSON values become Avro
   vltava produce photos --whole-files *.jpg               each file is one record")]
 pub struct Produce {
-    #[command(flatten)]
-    connect: Connect,
     /// The topic.
     topic: String,
     /// Read these files instead of standard input.
@@ -72,7 +70,7 @@ pub struct Produce {
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse::pair)]
     header: Vec<(String, String)>,
     /// The partition for records that do not specify one.
-    #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// The timestamp for records that do not have one.
     #[arg(long, value_name = "TIME", value_parser = parse::timestamp)]
@@ -87,6 +85,9 @@ pub struct Produce {
     schemas: SchemaFlags,
     #[command(flatten)]
     registry: Registry,
+    // It is last, because its heading in the help continues over the fields behind it.
+    #[command(flatten)]
+    connect: Connect,
 }
 
 impl Produce {
@@ -182,9 +183,16 @@ impl Produce {
             };
             let Some(line) = line else { return Ok(()) };
             let line = line.map_err(Failure::new)?;
+            let is_blank = line.bytes.trim_ascii().is_empty();
+            let record = match self.record(&format, encoding, line) {
+                // A blank line has no separator, so it is no record.
+                Err(_) if is_blank && (format.key || format.headers) => continue,
+                record => record?,
+            };
             number += 1;
-            let record = self.record(&format, encoding, line)?;
+            let creation = if number == 1 { stop.finish(sending.creation_warning()).await.flatten() } else { None };
             sending.send(&record, stop).await?;
+            creation.iter().for_each(|warning| terminal::warn(warning));
             if number.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{number} records sent"));
             }

@@ -18,6 +18,8 @@ use super::line_format::Outgoing;
 const UNANSWERED: usize = 10_000;
 /// How long a missing topic or partition may take to appear in the metadata before the user is told.
 const APPEARS_WITHIN: Duration = Duration::from_millis(500);
+/// How long the question whether the topic exists may delay the first record.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A producer and what it has under way.
 pub struct Sending {
@@ -44,6 +46,20 @@ impl Sending {
     /// Sends a record; waits only where too many are under way, or nobody takes them. Not for long where somebody has asked to stop.
     pub async fn send(&mut self, record: &Outgoing, stop: &mut Stop) -> Result<(), Failure> {
         stop.finish(self.hand_over(record)).await.unwrap_or_else(|| Err(interrupted()))
+    }
+
+    /// The warning to print if the first record creates the topic, because its name may be misspelt.
+    pub(super) async fn creation_warning(&self) -> Option<String> {
+        let admin = self.producer.admin().within(LOOKUP_TIMEOUT);
+        let topic = &self.topic;
+        let error = admin.describe_topics([topic.as_str()]).await.into_values().next()?.err()?;
+        if error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
+            return None;
+        }
+        let others = admin.list_topics().await.unwrap_or_default();
+        let names = others.iter().map(|it| it.name.as_str()).filter(|name| name != topic);
+        let guess = config::nearest_of(names, topic).map(|name| format!("; did you mean {name}?")).unwrap_or_default();
+        Some(format!("the topic {topic} did not exist and was created{guess}"))
     }
 
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use vltava_client::{Admin, Execution, NewTopic};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics create orders
-  vltava topics create orders payments --partitions 6 --config retention.bytes=10GiB
+  vltava topics create orders payments --partitions 6 --config retention.bytes=10GiB --config retention.ms=7d
   vltava topics create events --config remote.storage.enable=true --config local.retention.ms=3600000
   vltava topics create logs --config diskless.enable=true
   vltava topics create audit --replica-assignment 1:2,2:3       two partitions on the given brokers")]

@@ -8,19 +8,20 @@ use conditions::Subject;
 use health::tiers::{self, Tiers};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, dash, list};
+use terminal::output::{Detail, Report, Table, dash, list};
 use types::{ErrorCode, TopicPartition, Uuid};
 use vltava_client::{
     Admin, AdminError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, Each, PartitionDescription,
     Reassignment, TopicDescription,
 };
 
+use super::extent::{Extents, size_cell};
 use super::named_or_all;
 
 /// An unreachable leader delays the description of a tiered topic for at most twice this time.
 const TIERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Describe topics: partitions, leaders, replicas and configuration.
+/// Describe topics: partitions, leaders, replicas, offsets, sizes and configuration.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics describe orders
@@ -45,6 +46,8 @@ pub(crate) struct Describe {
     /// Only partitions whose ISR size equals min.insync.replicas.
     #[arg(long)]
     at_min_isr: bool,
+    #[command(flatten)]
+    detail: Detail,
 }
 
 /// A topic with its settings and the moves of its partitions.
@@ -157,7 +160,7 @@ async fn complete(
 }
 
 impl Describe {
-    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+    pub(crate) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
         let unwell = Unwell {
             under_replicated: self.under_replicated,
             unavailable: self.unavailable,
@@ -166,7 +169,13 @@ impl Describe {
         };
         let names = named_or_all(admin, &self.topics, self.internal).await?;
         let (mut report, mut topics) = (Report::new(), Vec::new());
-        for (name, outcome) in gather(admin, &names).await? {
+        let gathered = gather(admin, &names).await?;
+        let found: Vec<&TopicDescription> = gathered.values().flatten().map(|it| &it.topic).collect();
+        let extents = match self.detail.timeout(admin, as_json) {
+            Some(timeout) => Some(Extents::read(&admin.within(timeout), &found).await),
+            None => None,
+        };
+        for (name, outcome) in gathered {
             match outcome {
                 Ok(described) => {
                     let chosen: Vec<&PartitionDescription> =
@@ -178,8 +187,8 @@ impl Describe {
                         report.line("");
                     }
                     let tiers = read_tiers(admin, &described, &chosen).await;
-                    tell(&mut report, &described, &chosen, &tiers);
-                    topics.push(document(&described, &chosen, &tiers));
+                    tell(&mut report, &described, &chosen, &tiers, extents.as_ref());
+                    topics.push(document(&described, &chosen, &tiers, extents.as_ref()));
                 }
                 Err(error) => report.fail("topic", name, &error),
             }
@@ -205,7 +214,13 @@ async fn read_tiers(admin: &Admin, described: &DescribedTopic, chosen: &[&Partit
     chosen.iter().map(|it| found.get(&it.partition).copied().unwrap_or_default()).collect()
 }
 
-fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDescription], tiers: &[Tiers]) {
+fn tell(
+    report: &mut Report,
+    described: &DescribedTopic,
+    chosen: &[&PartitionDescription],
+    tiers: &[Tiers],
+    extents: Option<&Extents>,
+) {
     let topic = &described.topic;
     report.line(format!(
         "{}  (id {}, {}, replication factor {})",
@@ -221,6 +236,9 @@ fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDes
     if !tiers.is_empty() {
         header.extend(["FIRST LOCAL", "LAST TIERED"]);
     }
+    if extents.is_some() {
+        header.extend(["START", "END", "SIZE"]);
+    }
     let mut table = Table::new(&header);
     for (index, it) in chosen.iter().enumerate() {
         let cells = [
@@ -232,12 +250,23 @@ fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDes
             it.eligible_leader_replicas.as_deref().map(list).unwrap_or_default(),
         ];
         let offsets = tiers.get(index).into_iter().flat_map(|it| [dash(it.local_start), dash(it.last_tiered)]);
-        table.row(cells.into_iter().chain(offsets));
+        let mut cells: Vec<String> = cells.into_iter().chain(offsets).collect();
+        if let Some(extent) = extents.map(|extents| extents.of(topic, it.partition)) {
+            // Beside an empty cell, a broker's id could be taken for one of the next column.
+            cells.iter_mut().filter(|cell| cell.is_empty()).for_each(|cell| cell.push('-'));
+            cells.extend([dash(extent.start), dash(extent.end), size_cell(extent.bytes)]);
+        }
+        table.row(cells);
     }
     report.table(&table, "no partitions");
 }
 
-fn document(described: &DescribedTopic, chosen: &[&PartitionDescription], tiers: &[Tiers]) -> Value {
+fn document(
+    described: &DescribedTopic,
+    chosen: &[&PartitionDescription],
+    tiers: &[Tiers],
+    extents: Option<&Extents>,
+) -> Value {
     let topic = &described.topic;
     let mut partitions: Vec<Value> = chosen
         .iter()
@@ -252,6 +281,12 @@ fn document(described: &DescribedTopic, chosen: &[&PartitionDescription], tiers:
     for (partition, tiers) in partitions.iter_mut().zip(tiers) {
         partition["local_start_offset"] = tiers.local_start.into();
         partition["last_tiered_offset"] = tiers.last_tiered.into();
+    }
+    for (partition, it) in partitions.iter_mut().zip(chosen) {
+        let Some(extent) = extents.map(|extents| extents.of(topic, it.partition)) else { break };
+        partition["start_offset"] = extent.start.into();
+        partition["end_offset"] = extent.end.into();
+        partition["bytes"] = extent.bytes.into();
     }
     let configs: BTreeMap<&str, Option<&str>> =
         described.overrides().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect();

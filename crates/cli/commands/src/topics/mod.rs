@@ -5,6 +5,7 @@ pub(crate) mod create;
 pub(crate) mod delete;
 pub mod delete_records;
 pub mod describe;
+mod extent;
 pub(crate) mod list;
 pub(crate) mod offsets;
 
@@ -41,8 +42,8 @@ impl Topics {
         let Topics { connect, verb } = self;
         connect.run(async |admin| match verb {
             Verb::Create(verb) => verb.run(&admin).await,
-            Verb::List(verb) => verb.run(&admin).await,
-            Verb::Describe(verb) => verb.run(&admin).await,
+            Verb::List(verb) => verb.run(&admin, connect.json).await,
+            Verb::Describe(verb) => verb.run(&admin, connect.json).await,
             Verb::Alter(verb) => verb.run(&admin).await,
             Verb::Delete(verb) => verb.run(&admin).await,
             Verb::Offsets(verb) => verb.run(&admin).await,

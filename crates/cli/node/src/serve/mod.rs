@@ -8,6 +8,7 @@ mod parent;
 mod roles;
 pub(crate) mod services;
 mod start_page;
+mod store_keys;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -27,7 +28,7 @@ pub(crate) use environment::{keys_of_environment, load as load_environment};
 const LONGEST_START: Duration = Duration::from_secs(5);
 
 /// Start a node: a broker, a controller, or both.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:
   vltava serve                                   a node on localhost:9092, data in ./vltava-data
   vltava serve server.properties                 a node with Apache Kafka's configuration file
@@ -146,6 +147,9 @@ impl Serve {
             let is_requested = |key: &str| self.file.is_some() || self.from_env || is_set(key);
             let services = services::Services::start(&server, &settings, self.file.as_deref(), is_requested);
             start_page::print(&server, &settings, &warnings, &services.addresses);
+            if let Some(store) = server.store().filter(|_| settings.store().is_some_and(|it| !it.uses_environment)) {
+                tokio::spawn(store_keys::keep_renewed(self.clone(), store.clone()));
+            }
             let stopped = until_stopped(&server, &mut signals).await;
             services.stop().await;
             server.stop().await.map_err(Failure::new)?;

@@ -93,7 +93,8 @@ fn describe_quorum(server: &Server, settings: &Settings) -> Option<String> {
 
 fn example(address: &str, protocol: SecurityProtocol) -> String {
     if protocol == SecurityProtocol::Plaintext {
-        return format!("  echo hello | kcat -P -b {address} -t first && kcat -C -b {address} -t first -e");
+        // The flag keeps a saved profile from sending the record to another cluster.
+        return format!("  echo hello | vltava produce first -b {address} && vltava consume first -b {address}");
     }
     // The program of this very node needs no further installation; the file holds what a Java client would be given.
     format!(
@@ -108,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_listener_that_asks_who_is_there_gets_an_example_with_a_file() {
-        assert!(example("localhost:9092", SecurityProtocol::Plaintext).contains("kcat -P -b localhost:9092"));
+        assert!(example("localhost:9092", SecurityProtocol::Plaintext).contains("produce first -b localhost:9092"));
         let secured = example("localhost:9093", SecurityProtocol::SaslSsl);
         assert!(secured.contains("--command-config") && secured.contains("security.protocol=SASL_SSL"), "{secured}");
     }

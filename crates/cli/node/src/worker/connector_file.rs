@@ -43,7 +43,8 @@ fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
     let document = if is_json {
         input::json(bytes).map_err(|why| Failure::new(why).about(file.display()))?
     } else {
-        let (pairs, warnings) = config::Properties::parse(&file.display().to_string(), bytes)?.configuration();
+        let (pairs, mut warnings) = config::Properties::parse(&file.display().to_string(), bytes)?.configuration();
+        warnings.extend(config::comments_behind_values(&pairs));
         warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
         pairs.into_iter().collect()
     };

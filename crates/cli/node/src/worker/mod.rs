@@ -1,5 +1,7 @@
 //! `vltava connect …`: runs a Connect worker, manages connectors through its REST API, and tries a connector without it.
 
+mod check;
+mod clusters;
 mod connector_file;
 mod manage;
 pub mod mirror;
@@ -28,6 +30,7 @@ pub struct Connect {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Serve(serve::Serve),
+    Check(check::Check),
     Try(trial::Try),
     Create(manage::Create),
     List(show::List),
@@ -56,6 +59,7 @@ impl Connect {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let report = match self.verb {
             Verb::Serve(verb) => return verb.run(self.json),
+            Verb::Check(verb) => return verb.run(self.json),
             Verb::Try(verb) => verb.run(),
             Verb::Create(verb) => verb.run(),
             Verb::List(verb) => verb.run(),

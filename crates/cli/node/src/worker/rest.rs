@@ -16,7 +16,8 @@ use terminal::password;
 use tls::rustls;
 use tokio::time::Instant;
 
-const DEFAULT_URL: &str = "http://localhost:8083";
+use super::clusters::{Cluster, DEFAULT_URL, names};
+
 const URL_VARIABLE: &str = "VLTAVA_CONNECT_URL";
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
 /// The wait before a request is repeated that has met a rebalance or a starting worker.
@@ -26,9 +27,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Worker")]
 pub(super) struct Endpoint {
-    /// The URL of any worker of the group [default: $VLTAVA_CONNECT_URL, or http://localhost:8083].
+    /// The URL of any worker of a Connect cluster. For several clusters, give NAME=URL for each, separated by commas
+    /// [default: $VLTAVA_CONNECT_URL, or http://localhost:8083].
     #[arg(long)]
     url: Option<String>,
+    /// Use only this one of several Connect clusters [default: the one that has the connector].
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
     /// Authenticate as this user.
     #[arg(long, value_name = "NAME", requires = "password")]
     user: Option<String>,
@@ -47,8 +52,8 @@ pub(super) struct Endpoint {
     /// The PEM file with the certificate's private key.
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     key_file: Option<PathBuf>,
-    /// Timeout for a request with its retries, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 90_000, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Timeout for a request with its retries, in milliseconds or with a unit.
+    #[arg(long, value_name = "MS", default_value_t = 90_000, value_parser = terminal::parse::timeout_millis)]
     timeout_ms: u32,
 }
 
@@ -66,16 +71,20 @@ impl Endpoint {
     fn client(&self) -> Result<Rest, Failure> {
         let variable = || std::env::var_os(URL_VARIABLE)?.into_string().ok().filter(|url| !url.is_empty());
         let url = self.url.clone().or_else(variable).unwrap_or_else(|| DEFAULT_URL.to_owned());
-        let base = Url::parse(&if url.contains("://") { url } else { format!("http://{url}") }).ok();
-        let base = base.filter(|url| ["http", "https"].contains(&url.scheme()) && url.password().is_none());
-        let base =
-            base.ok_or_else(|| Failure::usage(format!("--url must look like {DEFAULT_URL}, without a password")))?;
+        let mut clusters = Cluster::parse_all(&url)?;
+        if let Some(name) = &self.cluster {
+            let unknown = format!("--url has no cluster {name}; it has {}", names(&clusters));
+            clusters.retain(|cluster| cluster.name == *name);
+            if clusters.is_empty() {
+                return Err(Failure::usage(unknown));
+            }
+        }
         let login = match &self.user {
             Some(user) => Some((user.clone(), self.password()?)),
             None => None,
         };
-        let http = http_client::Builder::new(self.tls(&base)?).build()?;
-        Ok(Rest { http, base, login, timeout: Duration::from_millis(self.timeout_ms.into()) })
+        let http = http_client::Builder::new(self.tls(&clusters)?).build()?;
+        Ok(Rest { http, clusters, login, timeout: Duration::from_millis(self.timeout_ms.into()) })
     }
 
     fn password(&self) -> Result<String, Failure> {
@@ -87,8 +96,8 @@ impl Endpoint {
         }
     }
 
-    fn tls(&self, url: &Url) -> Result<Option<Arc<rustls::ClientConfig>>, Failure> {
-        if url.scheme() == "http" {
+    fn tls(&self, clusters: &[Cluster]) -> Result<Option<Arc<rustls::ClientConfig>>, Failure> {
+        if clusters.iter().all(|cluster| cluster.url.scheme() == "http") {
             if self.ca_file.is_some() || self.cert_file.is_some() {
                 return Err(Failure::usage("--ca-file and --cert-file need a URL that begins with https://"));
             }
@@ -136,7 +145,8 @@ pub(super) fn without_validation_route(message: &str) -> &str {
 
 pub(super) struct Rest {
     http: reqwest::Client,
-    base: Url,
+    /// At least one.
+    pub(super) clusters: Vec<Cluster>,
     login: Option<(String, String)>,
     timeout: Duration,
 }
@@ -146,9 +156,41 @@ impl Rest {
         self.call(Method::GET, path, query, None).await
     }
 
-    /// Returns the body of a successful response, which is null if it is empty.
+    /// Like [`Rest::call_at`], at the only cluster or at the one that has the connector in `path`.
     pub(super) async fn call(
         &self,
+        method: Method,
+        path: &[&str],
+        query: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, Failure> {
+        let cluster = match (self.clusters.as_slice(), path) {
+            ([only], _) => only,
+            (_, ["connectors", name, ..]) => self.owner(name).await?,
+            (all, _) => return Err(Failure::usage(format!("choose a Connect cluster with --cluster: {}", names(all)))),
+        };
+        self.call_at(&cluster.url, method, path, query, body).await
+    }
+
+    /// The one cluster that has a connector. All must respond, because a change must not reach the wrong one.
+    async fn owner(&self, connector: &str) -> Result<&Cluster, Failure> {
+        let mut owners = Vec::new();
+        for cluster in &self.clusters {
+            let listed = self.call_at(&cluster.url, Method::GET, &["connectors"], "", None).await;
+            let listed = listed.map_err(|failure| Failure::new(format!("{failure}; --cluster skips the others")))?;
+            owners.extend(listed.as_array().is_some_and(|it| it.contains(&connector.into())).then_some(cluster));
+        }
+        match owners[..] {
+            [owner] => Ok(owner),
+            [] => Err(Failure::new(format!("Connector {connector} not found in {}", names(&self.clusters)))),
+            _ => Err(Failure::usage(format!("{} have a connector {connector}; choose with --cluster", names(owners)))),
+        }
+    }
+
+    /// Returns the body of a successful response, which is null if it is empty.
+    pub(super) async fn call_at(
+        &self,
+        base: &Url,
         method: Method,
         path: &[&str],
         query: &str,
@@ -158,20 +200,20 @@ impl Rest {
         if let Some(name) = path.iter().find(|segment| matches!(**segment, "" | "." | "..")) {
             return Err(Failure::usage(format!("`{name}` is not a valid name")));
         }
-        let mut url = self.base.clone();
+        let mut url = base.clone();
         url.path_segments_mut().iter_mut().for_each(|segments| _ = segments.pop_if_empty().extend(path));
         url.set_query(Some(query).filter(|query| !query.is_empty()));
         let deadline = Instant::now() + self.timeout;
         let mut is_waiting = false;
         loop {
-            let (status, response) = self.send(&method, &url, body, deadline).await?;
+            let (status, response) = self.send(base, &method, &url, body, deadline).await?;
             let message = response["message"].as_str().unwrap_or_default();
             let is_transient = status == StatusCode::SERVICE_UNAVAILABLE
                 || (status == StatusCode::CONFLICT && message.contains("rebalance") && !message.contains("exists"));
             if status.is_success() {
                 return Ok(response);
             } else if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
-                return Err(self.rejection(status, &with_subcommands(path, message)));
+                return Err(self.rejection(base, status, &with_subcommands(path, message)));
             } else if !std::mem::replace(&mut is_waiting, true) {
                 terminal::note(&format!("waiting for the worker: {}", terminal::visible(message)));
             }
@@ -181,6 +223,7 @@ impl Rest {
 
     async fn send(
         &self,
+        base: &Url,
         method: &Method,
         url: &Url,
         body: Option<&Value>,
@@ -194,16 +237,17 @@ impl Rest {
         if let Some(body) = body {
             request = request.body(body.to_string());
         }
-        let mut response = request.send().await.map_err(|error| self.failed(&error.into()))?;
-        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| self.failed(&it))?;
+        let mut response = request.send().await.map_err(|error| Rest::failed(base, &error.into()))?;
+        let bytes =
+            http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| Rest::failed(base, &it))?;
         match serde_json::from_slice(&bytes) {
             Ok(body) => Ok((response.status(), body)),
             Err(_) if bytes.is_empty() || !response.status().is_success() => Ok((response.status(), Value::Null)),
-            Err(_) => Err(Failure::new(format!("{} does not respond with JSON; is it a Connect worker?", self.base))),
+            Err(_) => Err(Failure::new(format!("{base} does not respond with JSON; is it a Connect worker?"))),
         }
     }
 
-    fn failed(&self, error: &http_client::Error) -> Failure {
+    fn failed(base: &Url, error: &http_client::Error) -> Failure {
         let cause = error.to_string();
         let http_client::Error::Request(error) = error else { return Failure::new(cause) };
         let remedy = match () {
@@ -211,16 +255,16 @@ impl Rest {
             () if cause.contains("certificate") => "name the worker's CA with --ca-file",
             () => "start one with `vltava connect serve`, or name another with --url",
         };
-        Failure::new(format!("no response from the Connect worker at {}: {cause}; {remedy}", self.base))
+        Failure::new(format!("no response from the Connect worker at {base}: {cause}; {remedy}"))
     }
 
-    fn rejection(&self, status: StatusCode, message: &str) -> Failure {
+    fn rejection(&self, base: &Url, status: StatusCode, message: &str) -> Failure {
         let message = message.lines().map(terminal::visible).collect::<Vec<_>>().join("\n");
         Failure::new(match status {
             StatusCode::UNAUTHORIZED if self.login.is_none() => {
                 "the worker requires authentication; use --user with --password-file or --password-env".to_owned()
             }
-            _ if message.is_empty() => format!("{} responded with {status}", self.base),
+            _ if message.is_empty() => format!("{base} responded with {status}"),
             _ => message,
         })
     }

@@ -101,7 +101,7 @@ pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> R
 }
 
 pub(super) fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
-    let (config, warnings) = WorkerConfig::from_properties(mode, pairs)?;
+    let (config, warnings) = WorkerConfig::from_properties(mode, config::units::all_plain(pairs))?;
     warnings.iter().for_each(|warning| terminal::warn(warning));
     Ok(config)
 }

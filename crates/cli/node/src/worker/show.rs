@@ -1,6 +1,7 @@
 //! `vltava connect list|status|plugins`.
 
 use clap::Args;
+use reqwest::Method;
 use serde_json::Value;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, time};
@@ -24,6 +25,7 @@ fn items(value: &Value) -> &[Value] {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava connect list
+  vltava connect list --url native=localhost:8083,apache=localhost:8084
   vltava connect list --url https://connect.example.com:8083 --user alice --password-env PASSWORD")]
 pub(super) struct List {
     #[command(flatten)]
@@ -33,28 +35,50 @@ pub(super) struct List {
 impl List {
     pub(super) fn run(self) -> Result<Report, Failure> {
         self.endpoint.run(async |rest, report| {
-            let connectors = rest.get(&["connectors"], "expand=status&expand=info").await?;
-            let mut table = Table::new(&["NAME", "TYPE", "STATE", "TASKS", "RUNNING", "FAILED", "CLASS"]);
+            // With one cluster, the output has no column for it.
+            let is_single = rest.clusters.len() == 1;
+            let columns = ["CLUSTER", "NAME", "TYPE", "STATE", "TASKS", "RUNNING", "FAILED", "CLASS"];
+            let mut table = Table::new(&columns[usize::from(is_single)..]);
             let mut statuses = Vec::new();
-            for (name, connector) in connectors.as_object().into_iter().flatten() {
-                let (status, tasks) = (&connector["status"], items(&connector["status"]["tasks"]));
-                let count = |state: &str| tasks.iter().filter(|task| task["state"] == state).count().to_string();
-                table.row([
-                    name.clone(),
-                    cell(&status["type"]),
-                    cell(&status["connector"]["state"]),
-                    tasks.len().to_string(),
-                    count("RUNNING"),
-                    count("FAILED"),
-                    cell(&connector["info"]["config"]["connector.class"]),
-                ]);
-                statuses.push(status.clone());
+            for cluster in &rest.clusters {
+                let query = "expand=status&expand=info";
+                let connectors = match rest.call_at(&cluster.url, Method::GET, &["connectors"], query, None).await {
+                    Err(failure) if !is_single => {
+                        report.refuse("cluster", &cluster.name, failure);
+                        continue;
+                    }
+                    connectors => connectors?,
+                };
+                for (name, connector) in connectors.as_object().into_iter().flatten() {
+                    let cells = [cluster.name.clone(), name.clone()].into_iter().chain(summary(connector));
+                    table.row(cells.skip(usize::from(is_single)));
+                    let mut status = connector["status"].clone();
+                    if let Some(fields) = status.as_object_mut().filter(|_| !is_single) {
+                        fields.insert("cluster".to_owned(), cluster.name.as_str().into());
+                    }
+                    statuses.push(status);
+                }
             }
             report.table(&table, "There are no connectors.");
             report.set("connectors", statuses);
             Ok(())
         })
     }
+}
+
+/// The cells of a connector in the list, behind its name.
+fn summary(connector: &Value) -> [String; 6] {
+    let status = &connector["status"];
+    let tasks = items(&status["tasks"]);
+    let count = |state: &str| tasks.iter().filter(|task| task["state"] == state).count().to_string();
+    [
+        cell(&status["type"]),
+        cell(&status["connector"]["state"]),
+        tasks.len().to_string(),
+        count("RUNNING"),
+        count("FAILED"),
+        cell(&connector["info"]["config"]["connector.class"]),
+    ]
 }
 
 /// Show the state of a connector and its tasks, why they have failed, and their conditions.

@@ -33,7 +33,7 @@ pub(super) struct Try {
     #[arg(short = 'b', long, visible_alias = "brokers", value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// How long to wait for records, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5000)]
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = terminal::parse::millis::<u32>)]
     timeout_ms: u32,
 }
 
@@ -56,7 +56,8 @@ impl Try {
     }
 }
 
-fn properties(connector: &Value) -> Result<BTreeMap<String, String>, Failure> {
+/// The keys of a connector from a file, with its name.
+pub(super) fn properties(connector: &Value) -> Result<BTreeMap<String, String>, Failure> {
     let name = ("name".to_owned(), connector["name"].clone());
     let keys = connector["config"].as_object().into_iter().flatten().chain([(&name.0, &name.1)]);
     let text = |(key, value): (&String, &Value)| match value {

@@ -41,8 +41,8 @@ pub struct Connect {
     /// Use this saved profile; see `vltava profile`.
     #[arg(long, global = true, value_name = "NAME", value_parser = profiles::name)]
     pub profile: Option<String>,
-    /// Timeout for requests to the cluster, in milliseconds [default: 15000].
-    #[arg(long, global = true, value_name = "MS")]
+    /// Timeout for requests to the cluster, in milliseconds or with a unit [default: 15s].
+    #[arg(long, global = true, value_name = "MS", value_parser = parse::millis::<u64>)]
     pub timeout_ms: Option<u64>,
     /// Print the result as one JSON document.
     #[arg(long, global = true)]

@@ -66,14 +66,11 @@ impl Environment {
             match name.to_ascii_lowercase().replace('_', ".").as_str() {
                 "profile" => environment.profile = Some(profiles::name(&value).map_err(wrong)?),
                 "command.config" => environment.command_config = Some(value.into()),
-                "timeout.ms" => {
-                    let timeout_ms = value.parse().map_err(|_| wrong("expected a number of milliseconds".to_owned()));
-                    environment.timeout_ms = Some(timeout_ms?);
-                }
+                "timeout.ms" => environment.timeout_ms = Some(parse::millis(&value).map_err(wrong)?),
                 "brokers" | "bootstrap.server" => environment.pairs.push((SERVERS.to_owned(), value)),
                 "bootstrap.controller" => environment.pairs.push((CONTROLLERS.to_owned(), value)),
                 key if is_registry_key(key) => environment.pairs.push((key.to_owned(), value)),
-                key if is_known_key(key) => environment.pairs.push(parse::with_bytes((key.to_owned(), value))),
+                key if is_known_key(key) => environment.pairs.push((key.to_owned(), config::units::plain(key, &value))),
                 key => warn_of_misspelling(&variable, key),
             }
         }

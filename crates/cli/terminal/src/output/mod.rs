@@ -3,12 +3,14 @@
 //! Data goes to standard output, everything else to standard error.
 
 mod advice;
+mod detail;
 mod report;
 pub mod size;
 mod table;
 pub mod time;
 
 pub use advice::{explain, meaning};
+pub use detail::Detail;
 pub use report::Report;
 pub use table::Table;
 

@@ -10,6 +10,9 @@ use vltava_client::AdminError;
 use super::{Table, explain};
 use crate::screen;
 
+/// The most partitions that one error names. The JSON document has all of them.
+const MAX_NAMED: usize = 10;
+
 /// What a verb has to say.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -29,6 +32,21 @@ struct Trouble {
 }
 
 impl Trouble {
+    /// True if both are about a group's offsets, whose partitions often fail for one reason.
+    fn is_repeated_by(&self, next: &Trouble) -> bool {
+        self.kind == "offset of" && next.kind == self.kind && next.message == self.message
+    }
+
+    /// One failure that names the first few of `alike`, which is not empty.
+    fn merged(alike: &[Trouble]) -> Trouble {
+        let names: Vec<&str> = alike.iter().take(MAX_NAMED).map(|it| it.name.as_str()).collect();
+        let name = match alike.len() - names.len() {
+            0 => names.join(", "),
+            more => format!("{} and {more} more", names.join(", ")),
+        };
+        Trouble { name, ..alike[0].clone() }
+    }
+
     /// The message after its subject, which appears once if the message starts with it too.
     fn text(&self) -> String {
         let subject = format!("{} {}", self.kind, self.name);
@@ -85,6 +103,11 @@ impl Report {
         self.failures.push(Trouble { kind, name: name.to_string(), code: None, message: message.to_string() });
     }
 
+    /// True if anything has failed.
+    pub fn has_failures(&self) -> bool {
+        !self.failures.is_empty()
+    }
+
     /// Prints it, and says how the program ends.
     pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
         if as_json {
@@ -97,8 +120,8 @@ impl Report {
             screen::print(&screen::json(format!("{document}\n")))?;
         } else {
             screen::print(&self.text)?;
-            for it in &self.failures {
-                screen::error(&screen::visible(&it.text()));
+            for alike in self.failures.chunk_by(Trouble::is_repeated_by) {
+                screen::error(&screen::visible(&Trouble::merged(alike).text()));
             }
         }
         Ok(if self.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

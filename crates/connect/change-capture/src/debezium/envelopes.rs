@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use connect_api::{Config, Data, Error, Field, Header, Record, Result, Schema, Struct, Text, Type, Value, avro_name};
+use connector_support::hex::escape_unicode;
 
 use super::values::{data, enum_schema, optional, required, sort_as_java_hash_map, structure, uuid};
 
@@ -65,12 +66,22 @@ pub(crate) fn source_schema(connector: &str, own: Vec<Field>) -> Schema {
 }
 
 pub(crate) fn schema_name(config: &Config, topic: &str, suffix: &str) -> String {
-    let name = format!("{topic}.{suffix}");
-    if config.text("schema.name.adjustment.mode") == "avro" { avro_name(&name, "_.") } else { name }
+    adjust(&format!("{topic}.{suffix}"), config.text("schema.name.adjustment.mode"), "_.")
 }
 
 pub(crate) fn field_name(config: &Config, column: &str) -> String {
-    if config.text("field.name.adjustment.mode") == "avro" { avro_name(column, "_") } else { column.to_owned() }
+    adjust(column, config.text("field.name.adjustment.mode"), "_")
+}
+
+fn adjust(name: &str, mode: &str, allowed: &str) -> String {
+    match mode {
+        "avro" => avro_name(name, allowed),
+        "avro_unicode" => {
+            let keeps = |letter: char| letter.is_ascii_alphanumeric() || (letter != '_' && allowed.contains(letter));
+            avro_name(&escape_unicode(name, keeps), allowed)
+        }
+        _ => name.to_owned(),
+    }
 }
 
 /// The schema of a key or a row.
@@ -78,7 +89,7 @@ pub(crate) fn row_schema(name: String, fields: impl Iterator<Item = Field>) -> R
     let schema = Schema::structure(fields);
     let mut names = schema.fields().iter().map(|field| &field.name).enumerate();
     if let Some((_, field)) = names.find(|(index, field)| schema.field_index(field) != Some(*index)) {
-        let remedy = "exclude one, or set `field.name.adjustment.mode=none`";
+        let remedy = "exclude one, or set `field.name.adjustment.mode` to `avro_unicode` or `none`";
         return Err(Error::fatal(format!("two columns would share the field `{field}` of {name}; {remedy}")));
     }
     Ok(schema.named(name))
@@ -208,7 +219,9 @@ impl Envelopes {
             Value::Int64(now * 1000),
         ];
         let headers = header.into_iter().chain(self.headers.iter().cloned()).collect();
-        let record = Record { key, headers, ..Record::new(topic.clone(), data(envelope, values)) };
+        // A truncate has no key, and concerns the rows of every partition.
+        let partition = (op == "t").then_some(Record::ALL_PARTITIONS);
+        let record = Record { key, headers, partition, ..Record::new(topic.clone(), data(envelope, values)) };
         let tombstone = (op == "d" && self.has_tombstones).then(|| Record {
             key: record.key.clone(),
             headers: record.headers.clone(),

@@ -64,8 +64,16 @@ pub(crate) fn record_keys() -> Vec<Key> {
         flag("skip.messages.without.change", "false", "Leaves out updates that change no captured column."),
         flag("provide.transaction.metadata", "false", "Writes BEGIN and END records, and numbers the changes."),
         flag("extended.headers.enabled", "true", "Adds the `__debezium.context` headers."),
-        choice("schema.name.adjustment.mode", &["none", "avro"], "Replaces what Avro forbids in schema names."),
-        choice("field.name.adjustment.mode", &["none", "avro"], "Replaces what Avro forbids in field names."),
+        choice(
+            "schema.name.adjustment.mode",
+            &["none", "avro", "avro_unicode"],
+            "Replaces what Avro forbids in schema names.",
+        ),
+        choice(
+            "field.name.adjustment.mode",
+            &["none", "avro", "avro_unicode"],
+            "Replaces what Avro forbids in field names.",
+        ),
     ]
 }
 

@@ -1,8 +1,10 @@
 //! Debezium's keys, records and types, as far as the connectors for PostgreSQL and MySQL share them.
 
+pub(crate) mod coverage;
 pub(crate) mod envelopes;
 pub(crate) mod keys;
 pub(crate) mod selection;
 pub(crate) mod time;
 pub(crate) mod topics;
 pub(crate) mod values;
+pub(crate) mod waiting;

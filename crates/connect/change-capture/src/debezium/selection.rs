@@ -1,13 +1,13 @@
 //! Which tables and columns are captured, which columns form the key, and which are masked.
 
 use aws_lc_rs::digest;
-use connect_api::{Config, ConfigError, Pattern, Result, Schema, Type, Value};
+use connect_api::{Config, ConfigError, Pattern, Result, Schema, Type, Value, Warnings};
 use connector_support::hex::hex;
 
 const MAX_MASK_CHARS: usize = 1 << 20;
 
 /// Patterns that match whole names and ignore case.
-pub(crate) struct Patterns(Vec<Pattern>);
+pub(crate) struct Patterns(pub Vec<(String, Pattern)>);
 
 impl Patterns {
     pub(crate) fn of(config: &Config, key: &str) -> Result<Patterns, ConfigError> {
@@ -15,7 +15,7 @@ impl Patterns {
     }
 
     /// Commas separate the patterns, except after a backslash and within brackets.
-    fn parse(key: &str, list: &str) -> Result<Patterns, ConfigError> {
+    pub(super) fn parse(key: &str, list: &str) -> Result<Patterns, ConfigError> {
         let (mut depth, mut is_escaped) = (0, false);
         let items = list.split(move |letter| {
             match letter {
@@ -27,12 +27,15 @@ impl Patterns {
             }
             letter == ',' && depth == 0
         });
-        let compile = |item| Pattern::new(&format!("(?i){item}")).map_err(|why| ConfigError::new(key, why));
+        let compile = |item: &str| {
+            let pattern = Pattern::new(&format!("(?i){item}")).map_err(|why| ConfigError::new(key, why))?;
+            Ok((item.to_owned(), pattern))
+        };
         items.map(str::trim).filter(|item| !item.is_empty()).map(compile).collect::<Result<_, _>>().map(Patterns)
     }
 
     pub(crate) fn matches(&self, name: &str) -> Result<bool> {
-        self.0.iter().try_fold(false, |found, pattern| Ok(found || pattern.matches(name)?))
+        self.0.iter().try_fold(false, |found, (_, pattern)| Ok(found || pattern.matches(name)?))
     }
 
     pub(crate) fn includes(&self, name: &str) -> Result<bool> {
@@ -131,6 +134,38 @@ impl Selection {
             is_complete &= is_found || !tables.matches(table)?;
         }
         Ok((key, is_complete))
+    }
+
+    /// The `SCHEMA.TABLE.COLUMN` whose lists and masks apply to a column.
+    ///
+    /// Online schema changes copy `users` to a table such as `_users_new`, which gets the rules of `users`. Another table
+    /// that looks like a copy, such as `users_backup`, keeps its own rules and gets a warning.
+    pub(crate) fn rule_name(&self, schema: &str, table: &str, column: &str, warnings: &Warnings) -> Result<String> {
+        let own = format!("{schema}.{table}.{column}");
+        let is_hidden =
+            |name: &str| -> Result<bool> { Ok(self.columns.exclude.matches(name)? || self.mask(name)?.is_some()) };
+        if (self.columns.exclude.0.is_empty() && self.masks.is_empty())
+            || !self.columns.allows(&own)?
+            || is_hidden(&own)?
+        {
+            return Ok(own);
+        }
+        let words = Vec::from_iter(table.split('_'));
+        for original in (1..words.len()).rev().flat_map(|count| words.windows(count)) {
+            let name = format!("{schema}.{}.{column}", original.join("_"));
+            if !is_hidden(&name)? {
+                continue;
+            } else if ["_", "lhmn_", "lhma_"].iter().any(|prefix| table.starts_with(prefix)) {
+                return Ok(name);
+            }
+            let message = format_args!(
+                "this column is captured as it is, although {name} is excluded or masked; if the table is a copy, add the \
+                 column to the same key"
+            );
+            warnings.warn(&format!("{own} (exposed)"), message);
+            break;
+        }
+        Ok(own)
     }
 
     /// The first mask of the column in the order of the keys, so a mask takes precedence over a truncation.

@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 
 use connect_api::{Config, ConfigError};
+use connector_support::hex::escape_unicode;
 
 use super::keys::is_topic_character;
 
 /// The longest name of a topic.
 const MAX_TOPIC_CHARS: usize = 249;
+const STRATEGY: &str = "topic.naming.strategy";
 
 /// The table of each topic, by its OID if it has one, schema and name. Different names can give the same topic.
 #[derive(Default)]
@@ -27,9 +29,12 @@ impl Topics {
             Some((other, its_schema, its_name))
                 if (oid.is_none() || other != oid) && (&*its_schema, &*its_name) != (schema, name) =>
             {
+                // Only PostgreSQL's tables have an OID.
+                let kind = if oid.is_some() { "Schema" } else { "Default" };
                 let message = format!(
                     "the tables {its_schema:?}.{its_name:?} and {schema:?}.{name:?} would share the topic {topic}; \
-                     capture one of them with another connector and `topic.prefix`"
+                     set `{STRATEGY}=io.debezium.schema.{kind}UnicodeTopicNamingStrategy`, which also renames topics \
+                     with `_`, or capture one of them with another connector and `topic.prefix`"
                 );
                 Err(ConfigError::new("table.include.list", message))
             }
@@ -40,5 +45,10 @@ impl Topics {
 
 pub(crate) fn topic(schema: &str, name: &str, config: &Config) -> String {
     let topic = [config.text("topic.prefix"), schema, name].join(config.text("topic.delimiter"));
+    if config.text(STRATEGY).to_lowercase().contains("unicode") {
+        let mut escaped = escape_unicode(&topic, |letter| letter != '_' && is_topic_character(letter));
+        escaped.truncate(MAX_TOPIC_CHARS);
+        return escaped;
+    }
     topic.chars().map(|it| if is_topic_character(it) { it } else { '_' }).take(MAX_TOPIC_CHARS).collect()
 }

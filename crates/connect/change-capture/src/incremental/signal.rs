@@ -115,8 +115,9 @@ impl Request {
 /// The table with this name, or else those that match it as a pattern.
 fn select(name: &str, tables: &[String]) -> Result<Vec<String>> {
     let plain = name.trim().replace('"', "");
-    if tables.contains(&plain) {
-        return Ok(vec![plain]);
+    // MySQL quotes with backticks, but a name can also contain them.
+    if let Some(exact) = [plain.clone(), plain.replace('`', "")].into_iter().find(|name| tables.contains(name)) {
+        return Ok(vec![exact]);
     }
     let pattern = Pattern::new(&format!("(?i){plain}")).map_err(Error::data)?;
     tables.iter().filter_map(|table| pattern.matches(table).map(|is| is.then(|| table.clone())).transpose()).collect()

@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use connect_api::{Error, Result};
+use connect_api::Result;
 
 use super::binlog::{Binlog, Kind};
 use super::capture::Capture;
@@ -44,43 +44,41 @@ impl Altered {
         Altered { position: view.offset.position.clone(), unchanged, built: view.built.clone() }
     }
 
-    /// The view must hold the table's metadata lock. After the error, the task restarts and continues in a new view.
-    pub(super) async fn check(&mut self, capture: &mut Capture, name: &Name) -> Result<()> {
+    /// The view must hold the table's metadata lock.
+    pub(super) async fn has_changed(&mut self, capture: &mut Capture, name: &Name) -> Result<bool> {
         // `snapshot.mode=initial_only` does not require these privileges.
-        if if_available(self.search(capture).await)?.is_none() {
+        if let Some((statements, end)) = if_available(ddl_since(capture, &self.position).await)? {
+            self.unchanged.retain(|name| statements.get(name) != Some(&true));
+            self.position = end;
+        } else {
             let message = "the snapshot can miss rows during an online schema change; \
                 grant REPLICATION SLAVE and REPLICATION CLIENT";
             capture.settings.inexact("snapshot", "privilege", message)?;
         }
         let built = build_times(&capture.server, &mut capture.catalog.wire, Some(name)).await?;
-        if built.get(name) == self.built.get(name) && self.unchanged.contains(&capture.server.stored_name(name.clone()))
-        {
-            Ok(())
-        } else {
-            // The previous table may be one that cannot continue in its middle.
-            capture.flush().await?;
-            Err(Error::failed("DDL has altered or replaced it; the snapshot continues when the task restarts"))
-        }
+        Ok(built.get(name) != self.built.get(name)
+            || !self.unchanged.contains(&capture.server.stored_name(name.clone())))
     }
+}
 
-    async fn search(&mut self, capture: &mut Capture) -> Result<()> {
-        let end = capture.server.end(&mut capture.catalog.wire).await?;
-        if end.order() <= self.position.order() {
-            return Ok(());
-        }
-        let mut binlog = Binlog::open(&capture.server, 0, &self.position, None).await?;
-        while binlog.position.order() < end.order() {
-            let event = binlog.next().await?;
-            if event.kind == Kind::Query && !event.body.ends_with(b"\0BEGIN") {
-                let query = Query::parse(&event).ok_or_else(|| malformed("a statement"))?;
-                if let (_, Statement::Ddl(ddl)) = query.decode(&mut capture.catalog).await? {
-                    for name in ddl.names.into_iter().filter(|_| ddl.action == "ALTER") {
-                        self.unchanged.remove(&capture.server.stored_name(name));
-                    }
+/// The stored names of the tables and databases with DDL after `start`, each with whether it was altered or renamed, and
+/// the end of the binlog.
+pub(super) async fn ddl_since(capture: &mut Capture, start: &Position) -> Result<(HashMap<Name, bool>, Position)> {
+    let (mut found, end) = (HashMap::new(), capture.server.end(&mut capture.catalog.wire).await?);
+    if end.order() <= start.order() {
+        return Ok((found, start.clone()));
+    }
+    let mut binlog = Binlog::open(&capture.server, 0, start, None).await?;
+    while binlog.position.order() < end.order() {
+        let event = binlog.next().await?;
+        if event.kind == Kind::Query && !event.body.ends_with(b"\0BEGIN") {
+            let query = Query::parse(&event).ok_or_else(|| malformed("a statement"))?;
+            if let (_, Statement::Ddl(ddl)) = query.decode(&mut capture.catalog).await? {
+                for name in ddl.names {
+                    *found.entry(capture.server.stored_name(name)).or_default() |= ddl.action == "ALTER";
                 }
             }
         }
-        self.position = end;
-        Ok(())
     }
+    Ok((found, end))
 }

@@ -259,9 +259,9 @@ impl Reader {
         let (from, to) = (order.bound(">", progress.last.as_ref()), order.bound("<=", progress.maximum.as_ref()));
         let sql = format!("{} LIMIT {}", order.query(&format!("{from} AND {to} AND {filter}"), ""), self.limit);
         let (select, mut window, mut kept) = (Select::start(wire, &sql, table, false).await?, Window::new(), 0);
-        while let Some(bytes) = select.next(wire, &mut cells).await? {
+        while let Some(row) = select.next(wire, &mut cells).await? {
             if !window.is_full() {
-                let bytes = bytes + size_of_val(&cells[..]);
+                let bytes = row.len() + size_of_val(&cells[..]);
                 (progress.last, kept) = (order.literals(&cells), kept + 1);
                 window.push(identity(&self.key, &cells), (std::mem::take(&mut cells), bytes), bytes);
             }

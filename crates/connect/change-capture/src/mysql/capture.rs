@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use connect_api::{Error, ErrorKind, Result, SourceBatch, SourcePartition, TaskContext, TaskHost};
+use connect_api::{Error, ErrorKind, Result, SourceBatch, SourceOffset, SourcePartition, TaskContext, TaskHost};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -11,14 +11,18 @@ use super::binlog::FIRST_POSITION;
 use super::catalog::{Catalog, Column, Definition, Name, SqlType};
 use super::config::Settings;
 use super::events::{Events, Source};
+use super::history::{self, History};
 use super::offset::{Cursor, Offset, Position};
 use super::server::Server;
 use super::stream::Stream;
 use super::table::Table;
-use super::view::View;
-use super::{partition, schema_changes, snapshot};
+use super::view::{Locking, View};
+use super::wire::Wire;
+use super::{coverage, partition, schema_changes, snapshot};
+use crate::debezium::coverage::{Names, OFFSET_KEY as LISTS_KEY, Unmatched, lists};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
 use crate::debezium::topics::Topics;
+use crate::debezium::waiting::{LOCK_TIMEOUT, is_blocked};
 use crate::incremental::topic::Received;
 use crate::incremental::{self, Queue};
 
@@ -46,12 +50,17 @@ pub(super) struct Capture {
     pub signals: Option<mpsc::Receiver<Received>>,
     /// The columns that the catalog has shown, newest first. The binlog can still have those that are gone.
     pub known: HashMap<Name, Vec<Column>>,
+    pub history: History,
+    /// The connection that holds the lock of `snapshot.locking.mode=extended`, until the task has to wait.
+    pub lock: Option<Wire>,
+    unmatched: Unmatched,
+    lists: String,
     topics: Topics,
     max_records: usize,
     is_exactly_once: bool,
     partition: SourcePartition,
     flushed: (Offset, Queue),
-    batches: mpsc::Sender<Result<SourceBatch>>,
+    pub batches: mpsc::Sender<Result<SourceBatch>>,
 }
 
 impl Capture {
@@ -75,6 +84,10 @@ impl Capture {
             queue: Queue::default(),
             signals: None,
             known: HashMap::new(),
+            history: History::default(),
+            lock: None,
+            unmatched: Unmatched::default(),
+            lists: lists(&settings.config, "database"),
             topics: Topics::default(),
             flushed: Default::default(),
             server,
@@ -85,7 +98,7 @@ impl Capture {
         })
     }
 
-    pub(super) async fn run(mut self, stored: Option<Offset>, is_trial: bool) {
+    pub(super) async fn run(mut self, stored: Option<SourceOffset>, is_trial: bool) {
         let outcome = if is_trial { Box::pin(self.sample()).await } else { Box::pin(self.capture(stored)).await };
         let batches = self.batches.clone();
         drop(self);
@@ -97,16 +110,17 @@ impl Capture {
     }
 
     async fn sample(&mut self) -> Result<()> {
-        let view = View::open(&self.server, &mut self.catalog, false).await?;
+        let view = View::open(&self.server, &mut self.catalog, Locking::Never).await?;
         self.offset = view.offset.clone();
         snapshot::run(self, view, false).await
     }
 
-    async fn capture(&mut self, mut stored: Option<Offset>) -> Result<()> {
+    async fn capture(&mut self, previous: Option<SourceOffset>) -> Result<()> {
+        let mut stored = previous.as_ref().map(Offset::read).transpose()?;
         let (server, settings) = (self.server.clone(), self.settings.clone());
         let (mode, is_takeover) =
             (settings.snapshot_mode(), stored.as_ref().is_some_and(|it| it.position.file_id.is_none()));
-        Box::pin(self.check(is_takeover)).await?;
+        let tables = Box::pin(self.check(is_takeover)).await?;
         if let Some(offset) = stored.as_mut().filter(|_| settings.streams())
             && let Some(gap) = server.gap(&mut self.catalog.wire, offset).await?
         {
@@ -123,6 +137,11 @@ impl Capture {
             );
             stored = None;
         }
+        let previous = previous.filter(|_| stored.is_some());
+        if let Some(previous) = previous.as_ref().filter(|_| stored.as_ref().is_some_and(|it| it.snapshot.is_none())) {
+            coverage::report_added(self, previous, &tables).await?;
+        }
+        self.history = History::load(&server, &*self.host, previous.as_ref()).await?;
         match stored {
             Some(offset) => Box::pin(self.resume(offset)).await?,
             None if mode.ends_with("recovery") => {
@@ -137,16 +156,19 @@ impl Capture {
         if settings.streams() { self.stream(None).await } else { Ok(()) }
     }
 
-    async fn check(&mut self, is_takeover: bool) -> Result<()> {
+    /// Returns the names of the captured tables.
+    async fn check(&mut self, is_takeover: bool) -> Result<Vec<(Name, Names)>> {
         let (settings, tables) = (self.settings.clone(), self.catalog.tables().await?);
         self.server.check(&mut self.catalog, &tables).await?;
         if tables.is_empty() {
             let message = "no table matches; the list needs the database, as in shop.orders, and the user needs SELECT";
             settings.config.warnings().warn("table.include.list", message);
         }
+        let mut names = Vec::new();
         for name in &tables {
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
             let columns = self.describe(name).await?.unwrap_or_default().columns;
+            names.push(Names::new(&name.database, &name.table, columns.iter().map(|it| &it.name)));
             let is_tiny = |column: &Column| column.sql == SqlType::Integer { width: 1, is_unsigned: false };
             if is_takeover && settings.config.text("tinyint.handling.mode") == "int8" && columns.iter().any(is_tiny) {
                 let message =
@@ -162,7 +184,15 @@ impl Capture {
         {
             settings.config.warnings().warn(incremental::SIGNAL_TABLE, super::signals::missing_table(name));
         }
-        Ok(())
+        self.unmatched = Unmatched::find(&settings.config, "database", &names)?;
+        coverage::report_hidden(&mut self.catalog, &settings, &self.unmatched).await?;
+        Ok(tables.into_iter().zip(names).collect())
+    }
+
+    async fn open_view(&mut self, locking: Locking) -> Result<View> {
+        let mut view = View::open(&self.server, &mut self.catalog, locking).await?;
+        self.lock = view.lock.take();
+        Ok(view)
     }
 
     async fn start(&mut self) -> Result<()> {
@@ -172,15 +202,23 @@ impl Capture {
             self.offset = server.offset_at(&mut self.catalog.wire, end).await?;
             self.offset.position.file_id = server.identify(&self.offset.position.file).await?;
             let tables = self.catalog.tables().await?;
+            self.complete_history().await?;
             self.store().await?;
             return schema_changes::announce(self, &tables).await;
         }
-        let view = View::open(&server, &mut self.catalog, true).await?;
-        self.offset = Offset { snapshot: Some(Cursor::default()), ..view.offset.clone() };
+        snapshot::check(self).await?;
+        let (view, cursor) = (self.open_view(Locking::AsConfigured).await?, Cursor::default());
+        self.offset = Offset { locked_at: Some(cursor.checksum()), snapshot: Some(cursor), ..view.offset.clone() };
+        self.complete_history().await?;
         // After a crash, the stream must start before every row in Kafka. Otherwise it could miss that row's delete.
         self.store().await?;
         schema_changes::announce(self, &view.tables).await?;
         snapshot::run(self, view, false).await
+    }
+
+    async fn complete_history(&mut self) -> Result<()> {
+        let start = self.offset.position.clone();
+        Box::pin(history::complete(self, &start)).await
     }
 
     /// An unfinished snapshot continues in a new view, after the changes up to that view.
@@ -198,10 +236,12 @@ impl Capture {
         let again = (self.settings.snapshot_mode() == "always").then(Cursor::default);
         offset.snapshot = offset.snapshot.or(again).filter(|_| self.settings.takes_snapshot());
         self.offset = offset;
-        if self.offset.snapshot.is_none() {
-            return Ok(());
-        }
-        let view = View::open(&self.server, &mut self.catalog, true).await?;
+        let Some(progress) = self.offset.snapshot.as_ref().map(Cursor::checksum) else { return Ok(()) };
+        snapshot::check(self).await?;
+        let is_repeated = self.offset.locked_at.replace(progress) == Some(progress);
+        // While Kafka takes no offsets, the view would block commits for nothing.
+        self.store().await?;
+        let view = self.open_view(if is_repeated { Locking::IfUnavoidable } else { Locking::AsConfigured }).await?;
         if self.settings.streams() {
             self.stream(Some(&view.offset)).await?;
         }
@@ -233,10 +273,14 @@ impl Capture {
     /// Reports that records may be repeated, which only exactly-once delivery rules out.
     pub(super) fn report_repeats(&self, subject: &str, kind: &str, message: &str) -> Result<()> {
         if self.is_exactly_once {
-            return self.settings.inexact(subject, kind, message);
+            return self.report_duplicates(subject, kind, message);
         }
-        self.settings.warn(subject, kind, message);
+        self.settings.copy_differs(subject, kind, None, message);
         Ok(())
+    }
+
+    fn report_duplicates(&self, subject: &str, kind: &str, message: &str) -> Result<()> {
+        connector_support::inexact::report_event(&self.settings.config, &format!("{subject} ({kind})"), message)
     }
 
     /// Reports that a snapshot reads rows again. That is normal without exactly-once delivery.
@@ -245,7 +289,7 @@ impl Capture {
             "the interrupted snapshot must start again and write rows twice, because {reason}; \
             delete the topics and reset the offsets"
         );
-        if self.is_exactly_once { self.settings.inexact(subject, "repeated", message) } else { Ok(()) }
+        if self.is_exactly_once { self.report_duplicates(subject, "repeated", &message) } else { Ok(()) }
     }
 
     pub(super) fn warn_of_booleans(&self, name: &Name) {
@@ -258,6 +302,9 @@ impl Capture {
 
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(None, &definition.name.database, &definition.name.table, &self.settings.config)?;
+        let Definition { name, columns, .. } = &definition;
+        self.unmatched
+            .note(&Names::new(&name.database, &name.table, columns.iter().map(|it| &it.name)), &self.settings.config);
         Table::new(definition, &self.settings, &self.events.envelopes)
     }
 
@@ -282,15 +329,21 @@ impl Capture {
         if self.queue != self.flushed.1 {
             self.flushed.1 = self.queue.clone();
             self.host.set_detail("incremental_snapshot", self.queue.detail());
-        } else if count == 0 && self.offset == self.flushed.0 {
+        } else if count == 0 && self.offset == self.flushed.0 && !self.history.has_changes() {
             return Ok(());
         }
         (self.flushed.0, self.ticket) = (self.offset.clone(), self.ticket + 1);
         let mut written = self.offset.write();
         written.extend(self.queue.write().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
+        written.insert(LISTS_KEY.to_owned(), self.lists.as_str().into());
+        let mut offsets = self.history.take_changes(&mut written, &self.settings.config);
+        offsets.push((self.partition.clone(), Some(written)));
+        if self.lock.is_some() && is_blocked(&self.batches).await {
+            self.lock = None;
+        }
         let batch = SourceBatch {
             records: std::mem::replace(&mut self.events.envelopes.records, Vec::with_capacity(count)),
-            offsets: vec![(self.partition.clone(), Some(written))],
+            offsets,
             ticket: Some(self.ticket),
             ends_transaction: false,
         };
@@ -302,6 +355,9 @@ impl Capture {
         self.host.set_detail("phase", "storing the first offset".into());
         self.flush().await?;
         let ticket = self.ticket;
+        if tokio::time::timeout(LOCK_TIMEOUT, self.stored.wait_for(|stored| *stored >= ticket)).await.is_err() {
+            self.lock = None;
+        }
         self.stored
             .wait_for(|stored| *stored >= ticket)
             .await

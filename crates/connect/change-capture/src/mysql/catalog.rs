@@ -137,6 +137,25 @@ impl Catalog {
         Ok((self.charsets[name].clone(), (*width).max(1)))
     }
 
+    /// Any collation of a character set.
+    pub(super) fn collation_of(&self, charset: &str) -> Option<usize> {
+        self.collations.iter().find(|(_, known)| super::shape::charset_of(&known.0) == charset).map(|(id, _)| *id)
+    }
+
+    /// The captured databases, with their default character sets.
+    pub(super) async fn databases(&mut self) -> Result<Vec<(Name, String)>> {
+        let mut found = Vec::new();
+        for [database, charset] in
+            self.wire.rows("SELECT schema_name, default_character_set_name FROM information_schema.schemata").await?
+        {
+            let name = Name::new(&database, "");
+            if self.server.settings.captures_database(&name)? {
+                found.push((name, charset));
+            }
+        }
+        Ok(found)
+    }
+
     /// The captured tables, in the order of their names.
     pub(super) async fn tables(&mut self) -> Result<Vec<Name>> {
         let sql = "SELECT table_schema, table_name, table_type FROM information_schema.tables
@@ -170,7 +189,7 @@ impl Catalog {
         let (condition, show) = (name.condition(), format!("SHOW CREATE TABLE {}", name.sql()));
         let shown = self.wire.row(&show).await;
         if shown.as_ref().is_err_and(|error| matches!(code(error), Some(1044 | 1142))) {
-            self.server.settings.warn(name, "privilege", "snapshots and defaults need SELECT on the whole table");
+            super::coverage::report_unreadable(&self.server.settings, name)?;
         }
         let Some([_, ddl]) = if_available(shown)? else { return Ok(None) };
         let sql = format!(
@@ -252,7 +271,7 @@ fn check_kind(name: &Name, kind: &str) -> Result<()> {
     if kind == "SYSTEM VERSIONED" { Err(Error::fatal(format!("{name} {problem}"))) } else { Ok(()) }
 }
 
-fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
+pub(super) fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
     let mut parts = declared.split(['(', ',', ')', ' ']);
     let name = parts.next()?;
     let [first, scale] = [(); 2].map(|()| parts.next().and_then(|it| it.parse().ok()).unwrap_or(0));

@@ -12,12 +12,12 @@ use super::catalog::{Definition, Name};
 use super::config::{ACCEPTED_DDL, FAILURE_MODE, is_system};
 use super::events::Source;
 use super::input::{Input, malformed, text};
-use super::offset::Cursor;
+use super::offset::{Cursor, Position};
 use super::rows::{self, Layout};
 use super::statement::{Ddl, Query, Statement};
 use super::table::Table;
 use super::table_map::{self, TableMap};
-use super::{schema_changes, signals};
+use super::{history, schema_changes, signals};
 use crate::debezium::envelopes::SKIPPED_TRUNCATE;
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
@@ -40,6 +40,8 @@ pub(super) struct Changes<'a> {
     pub capture: &'a mut Capture,
     pub backfill: Backfill,
     pub source: Source,
+    /// The position after the transaction.
+    pub end: Position,
     /// The last TABLE_MAP event of each table id.
     maps: HashMap<u64, (Vec<u8>, Option<Arc<Mapped>>)>,
     is_source_excluded: bool,
@@ -54,6 +56,7 @@ impl<'a> Changes<'a> {
             capture,
             backfill,
             source: Source::default(),
+            end: Position::default(),
             maps: HashMap::new(),
             is_source_excluded: false,
             crc: flate2::Crc::new(),
@@ -136,7 +139,11 @@ impl<'a> Changes<'a> {
         let (settings, is_mariadb) = (self.capture.settings.clone(), self.capture.server.is_mariadb);
         let (capture, name) =
             (&mut *self.capture, table_map::name(&mut Input(body)).ok_or_else(|| malformed("a table map"))?);
-        if !settings.reads(&name) || capture.describe(&name).await?.is_some_and(|it| it.is_sequence) {
+        if !settings.reads(&name) {
+            return Ok(None);
+        }
+        let current = capture.describe(&name).await?;
+        if current.as_ref().is_some_and(|it| it.is_sequence) {
             return Ok(None);
         }
         let (is_captured, has_signals) = (settings.captures(&name)?, settings.signal_table.as_ref() == Some(&name));
@@ -151,7 +158,11 @@ impl<'a> Changes<'a> {
                 has_signals,
             }));
         };
-        let definition = map.define(&mut capture.catalog, capture.known.get(&name).map_or(&[], Vec::as_slice)).await;
+        let definition = match history::name_columns(capture, &mut map, &name, current.as_ref(), &self.source).await {
+            Ok(()) => map.define(&mut capture.catalog, capture.known.get(&name).map_or(&[], Vec::as_slice)).await,
+            Err(error) if error.kind == ErrorKind::Data => Err(error),
+            Err(error) => return Err(error),
+        };
         for (column, layout) in definition.iter().flat_map(|it| &it.columns).zip(&map.layouts) {
             if is_mariadb && column.declared.is_empty() && layout.may_be_plugin_type() {
                 let message = "the column has changed since this point of the binlog; if it was a UUID or an address, \
@@ -249,7 +260,9 @@ impl<'a> Changes<'a> {
             }
             Statement::Change(name) => self.refuse(name.map(stored)).await,
             Statement::Ddl(ddl) => {
-                self.ddl(Ddl { names: ddl.names.into_iter().map(stored).collect(), ..ddl }, &sql).await
+                let ddl = Ddl { names: ddl.names.into_iter().map(stored).collect(), ..ddl };
+                self.ddl(&ddl, &sql).await?;
+                history::apply(self.capture, &ddl, &sql, &query.database, &self.source, &self.end).await
             }
             Statement::Truncate(name) => {
                 let name = stored(name);
@@ -307,7 +320,7 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    async fn ddl(&mut self, ddl: Ddl, sql: &Text) -> Result<()> {
+    async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
         let settings = self.capture.settings.clone();
         for name in ddl.names.iter().filter(|_| ddl.changes_rows) {
             let has_copies = match name.table.is_empty() {
@@ -332,11 +345,12 @@ impl<'a> Changes<'a> {
                 let sql = if is_dropped { format!("DROP TABLE {}", name.sql()) } else { sql.to_string() };
                 capture.events.schema_change(ddl.action, name, definition.as_ref(), &sql, &self.source);
             }
+            // A table map does not show a new default, and may lack the names of the columns.
+            let is_other = |it: &Arc<Mapped>| capture.server.stored_name(it.name.clone()) != *name;
+            self.maps.retain(|_, (_, mapped)| mapped.as_ref().is_none_or(is_other));
             if !is_captured {
                 continue;
             }
-            // A table map does not show a new default.
-            self.maps.retain(|_, (_, mapped)| mapped.as_ref().is_none_or(|it| it.name != *name));
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
             capture.server.check_cascades(name, sql)?;
             if ddl.has_boolean {

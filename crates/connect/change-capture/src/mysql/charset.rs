@@ -57,6 +57,25 @@ impl Charset {
         }
     }
 
+    /// Returns `None` for a character that it lacks. It is slow, and meant for the labels of an ENUM or a SET.
+    pub(super) fn encode(&self, text: &str) -> Option<Bytes> {
+        let mut bytes = Vec::new();
+        match self {
+            Charset::Utf8 => bytes.extend(text.bytes()),
+            Charset::Utf16(unit) => {
+                bytes.extend(text.encode_utf16().flat_map(|it| unit(it.to_be_bytes()).to_be_bytes()))
+            }
+            Charset::Utf32 => bytes.extend(text.chars().flat_map(|letter| u32::from(letter).to_be_bytes())),
+            Charset::Table(table, _) => {
+                for letter in text.chars() {
+                    let code = table.iter().filter(|entry| *entry.1 == letter).map(|entry| *entry.0).min()?;
+                    bytes.extend(&code.to_be_bytes()[(code.leading_zeros() as usize / 8).min(3)..]);
+                }
+            }
+        }
+        Some(bytes.into())
+    }
+
     /// Returns `None` for bytes without a Unicode character.
     pub(super) fn decode(&self, bytes: &Bytes) -> Option<Text> {
         let text: String = match self {

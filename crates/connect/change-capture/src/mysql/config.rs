@@ -25,7 +25,10 @@ const UNSUPPORTED: keys::Unsupported = &[
         ],
     ),
     ("table.ignore.builtin", &["true"]),
-    ("topic.naming.strategy", &["io.debezium.schema.DefaultTopicNamingStrategy"]),
+    (
+        "topic.naming.strategy",
+        &["io.debezium.schema.DefaultTopicNamingStrategy", "io.debezium.schema.DefaultUnicodeTopicNamingStrategy"],
+    ),
 ];
 
 const TUNING: &str = "max.queue.size max.queue.size.in.bytes poll.interval.ms snapshot.max.threads snapshot.fetch.size \
@@ -47,7 +50,7 @@ pub(super) fn keys(connector: MySqlConnector) -> Vec<Key> {
         type_keys(connector),
         incremental::keys(),
         ignored(TUNING, "it tunes Debezium's implementation"),
-        ignored(HISTORY, "the binlog has the definitions of the tables, so there is no schema history"),
+        ignored(HISTORY, "the definitions of the tables are in the binlog or in the source offsets"),
         ignored("database.connectionTimeZone database.serverTimezone", "timestamps are always read in UTC"),
     ]
     .concat()

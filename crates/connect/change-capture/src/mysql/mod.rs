@@ -6,7 +6,7 @@
 //! binlog ─► transaction ─► stream ─► changes ─────┘
 //! ```
 //!
-//! With `binlog_row_metadata=FULL`, the binlog describes each table where it changes it. So there is no schema history.
+//! With `binlog_row_metadata=FULL`, the binlog describes each table where it changes it. Otherwise [`history`] does.
 
 mod altered;
 mod backfill;
@@ -17,8 +17,11 @@ mod changes;
 mod charset;
 mod config;
 mod connection;
+mod coverage;
+mod ddl;
 mod events;
 mod gtid;
+mod history;
 mod input;
 mod json;
 mod offset;
@@ -26,6 +29,7 @@ mod rows;
 mod schema_changes;
 mod select;
 mod server;
+mod shape;
 mod signals;
 mod snapshot;
 mod source_type;
@@ -51,6 +55,8 @@ use catalog::Catalog;
 use config::Settings;
 use connection::INITIAL_STATEMENTS;
 use server::Server;
+
+const INEXACT_MODE: &str = "inexact.copy.handling.mode";
 
 pub const MYSQL: MySqlConnector = MySqlConnector { class: "io.debezium.connector.mysql.MySqlConnector", name: "mysql" };
 pub const MARIADB: MySqlConnector =
@@ -80,6 +86,7 @@ impl Connector for MySqlConnector {
         };
         let key = |error: &Error| match wire::code(error) {
             _ if error.message.contains(INITIAL_STATEMENTS) => INITIAL_STATEMENTS,
+            _ if error.message.contains(INEXACT_MODE) => INEXACT_MODE,
             Some(1045) => "database.password",
             _ => "database.hostname",
         };
@@ -96,7 +103,9 @@ impl Connector for MySqlConnector {
 
     fn check_offset(&self, config: &Config, given: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
         let (Some(offset), own) = (offset, partition(config)) else { return Ok(()) };
-        if *given != own {
+        if history::table_of(given, config).is_some() {
+            return Ok(());
+        } else if *given != own {
             return Err(Error::fatal(format!("the connector's only partition is {}", serde_json::Value::Object(own))));
         }
         offset::Offset::read(offset).and(Queue::read(offset)).map(drop)
@@ -128,8 +137,16 @@ async fn check_server(settings: Settings) -> Result<()> {
     let server = Server::inspect(settings).await?;
     let mut catalog = Catalog::connect(&server).await?;
     let tables = catalog.tables().await?;
-    for name in tables.iter().filter(|_| server.settings.is_exact) {
-        server.check_cascades(name, &catalog.describe(name).await?.unwrap_or_default().ddl)?;
+    let mut cascading = Vec::new();
+    for name in tables.iter().filter(|_| server.settings.is_exact || server.needs_history()) {
+        let definition = catalog.describe(name).await?.unwrap_or_default();
+        cascading.extend(server.misses_cascades(&definition.ddl).then(|| name.to_string()));
+        if server.needs_history() {
+            shape::check_labels(&definition)?;
+        }
+    }
+    if !cascading.is_empty() {
+        server.report_cascades(cascading.join(", "))?;
     }
     server.check(&mut catalog, &tables).await
 }

@@ -12,6 +12,7 @@ use crate::incremental::RowKey;
 const FILE_ID: &str = "vltava_file_id";
 const PARTIAL: &str = "vltava_transaction";
 const PROGRESS: &str = "vltava_snapshot";
+const LOCKED_AT: &str = "vltava_snapshot_lock";
 
 /// A position in the binlog of one server.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -56,6 +57,18 @@ pub(super) struct Cursor {
     pub selection: u32,
 }
 
+impl Cursor {
+    pub(super) fn checksum(&self) -> u32 {
+        checksum(&json!(self).to_string())
+    }
+}
+
+pub(super) fn checksum(text: &str) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(text.as_bytes());
+    crc.sum()
+}
+
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Offset {
     /// The end of the last complete transaction, or the BEGIN of a partly processed one.
@@ -69,6 +82,8 @@ pub(super) struct Offset {
     pub server_id: u64,
     pub seconds: u64,
     pub snapshot: Option<Cursor>,
+    /// The [`Cursor::checksum`] at which an unfinished snapshot has last blocked commits.
+    pub locked_at: Option<u32>,
 }
 
 impl Offset {
@@ -96,6 +111,7 @@ impl Offset {
             server_id: number("server_id")?.unwrap_or(0),
             seconds: number("ts_sec")?.unwrap_or(0),
             snapshot: (is_true("snapshot") && !is_true("snapshot_completed")).then_some(cursor),
+            locked_at: field(stored, LOCKED_AT, |text| text.parse().ok())?,
         })
     }
 
@@ -111,6 +127,7 @@ impl Offset {
         entries.extend(file_id.map(|id| (FILE_ID, json!(json!(id).to_string()))));
         if let Some(cursor) = &self.snapshot {
             entries.extend([("snapshot", json!("INITIAL")), (PROGRESS, json!(json!(cursor).to_string()))]);
+            entries.extend(self.locked_at.map(|checksum| (LOCKED_AT, json!(checksum))));
         }
         entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }

@@ -14,7 +14,7 @@ use super::wire::{identifier, literal};
 use crate::debezium::values::{data, optional, required, structure};
 
 /// How much of the binlog after DDL is searched for later DDL.
-const MAX_LOOKAHEAD_BYTES: u64 = 4 << 20;
+pub(super) const MAX_LOOKAHEAD_BYTES: u64 = 4 << 20;
 
 /// Writes the statements that create the tables of a snapshot.
 pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<()> {

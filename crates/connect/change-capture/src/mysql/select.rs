@@ -8,7 +8,7 @@ use super::input::{Input, bit, malformed, text};
 use super::rows::{Cell, date_text, time_text};
 use super::table::Table;
 use super::types::parse;
-use super::wire::{Wire, identifier};
+use super::wire::{Wire, code, identifier, if_available};
 use crate::debezium::time::{DAY_US, Date, SECOND_US};
 use crate::debezium::values::decimal;
 use crate::incremental::RowKey;
@@ -17,6 +17,7 @@ const COM_STMT_PREPARE: u8 = 0x16;
 const COM_STMT_EXECUTE: u8 = 0x17;
 const COM_STMT_CLOSE: u8 = 0x19;
 const UNSIGNED_FLAG: u64 = 32;
+const INTERRUPTED: u16 = 1317;
 /// The longest string that an index can hold.
 const MAX_KEY_LENGTH: usize = 3072;
 
@@ -161,8 +162,24 @@ impl Select {
         Ok(Select { statement, cell_count: columns.len().max(known.len() + usize::from(is_custom)), columns })
     }
 
-    /// Reads a row into `cells`, and returns its size.
-    pub(super) async fn next(&self, wire: &mut Wire, cells: &mut Vec<Cell>) -> Result<Option<usize>> {
+    /// Ends the query of the connection `id` early, through another connection. Its transaction stays open.
+    pub(super) async fn cancel(self, wire: &mut Wire, id: &str, other: &mut Wire) -> Result<()> {
+        let tolerate = |outcome: Result<()>| {
+            outcome.or_else(|error| if code(&error) == Some(INTERRUPTED) { Ok(()) } else { Err(error) })
+        };
+        if_available(other.query(&format!("KILL QUERY {id}")).await)?;
+        let rest = async {
+            while wire.item().await?.is_some() {}
+            Ok(())
+        };
+        tolerate(rest.await)?;
+        wire.command(COM_STMT_CLOSE, &self.statement).await?;
+        // If the query had ended already, the kill can hit the next statement.
+        tolerate(wire.query("DO 0").await.map(drop))
+    }
+
+    /// Reads a row into `cells`, and returns its packet.
+    pub(super) async fn next(&self, wire: &mut Wire, cells: &mut Vec<Cell>) -> Result<Option<Bytes>> {
         let Some(row) = wire.item().await? else {
             return wire.command(COM_STMT_CLOSE, &self.statement).await.map(|()| None);
         };
@@ -173,7 +190,7 @@ impl Select {
             let cell = if bit(nulls, index + 10) { Some(Cell::Null) } else { column.read(&mut input, &row) };
             cells[column.target] = cell.ok_or_else(|| malformed("a row"))?;
         }
-        Ok(Some(row.len()))
+        Ok(Some(row))
     }
 }
 

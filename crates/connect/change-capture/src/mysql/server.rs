@@ -17,12 +17,8 @@ use super::statement::has_cascade;
 use super::wire::{Wire, code, if_available, literal};
 
 /// The variables that change capture depends on, and their values. MariaDB lacks the last.
-const REQUIRED: [(&str, &str); 4] = [
-    ("binlog_format", "ROW"),
-    ("binlog_row_image", "FULL"),
-    ("binlog_row_metadata", "FULL"),
-    ("binlog_row_value_options", ""),
-];
+const REQUIRED: [(&str, &str); 3] =
+    [("binlog_format", "ROW"), ("binlog_row_image", "FULL"), ("binlog_row_value_options", "")];
 const SHOW_GENERATED_KEYS: &str = "show_gipk_in_create_table_and_information_schema";
 /// From here on, names that differ in more than case are different.
 const END_OF_ACCENTS: char = '\u{2000}';
@@ -42,7 +38,7 @@ impl Server {
     pub(super) async fn inspect(settings: Settings) -> Result<Arc<Server>> {
         let mut wire = settings.endpoint.connect(Purpose::Sql).await?;
         let sql = "SHOW GLOBAL VARIABLES WHERE variable_name LIKE 'binlog%' OR variable_name IN ('version', 'hostname',
-            'server_id', 'log_bin', 'gtid_mode', 'lower_case_table_names', 'log_slave_updates', 'log_replica_updates',
+            'server_id', 'server_uuid', 'log_bin', 'gtid_mode', 'lower_case_table_names', 'log_slave_updates', 'log_replica_updates',
             'performance_schema', 'innodb_native_foreign_keys') OR variable_name LIKE 'show_gipk%'";
         let variables = wire.rows(sql).await?.into_iter().map(|[name, value]| (name, value)).collect();
         let is_old = wire.query("SHOW BINARY LOG STATUS").await.is_err_and(|error| code(&error) == Some(1064));
@@ -85,13 +81,23 @@ impl Server {
         name.chars().filter_map(fold).collect()
     }
 
+    /// Whether the binlog lacks the names of columns.
+    pub(super) fn needs_history(&self) -> bool {
+        self.settings.streams() && self.variable("binlog_row_metadata") != "FULL"
+    }
+
+    pub(super) fn misses_cascades(&self, ddl: &str) -> bool {
+        self.settings.streams() && self.variable("innodb_native_foreign_keys") != "OFF" && has_cascade(ddl)
+    }
+
     pub(super) fn check_cascades(&self, name: &Name, ddl: &str) -> Result<()> {
-        if !self.settings.streams() || self.variable("innodb_native_foreign_keys") == "OFF" || !has_cascade(ddl) {
-            return Ok(());
-        }
+        if self.misses_cascades(ddl) { self.report_cascades(name) } else { Ok(()) }
+    }
+
+    pub(super) fn report_cascades(&self, tables: impl std::fmt::Display) -> Result<()> {
         let message = "the binlog lacks the changes that CASCADE and SET NULL make, so copies keep the old rows; \
             give copies the same foreign key, or change these rows with statements";
-        self.settings.inexact(name, "foreign key", message)
+        self.settings.inexact(tables, "foreign key", message)
     }
 
     pub(super) async fn connect(&self) -> Result<Wire> {
@@ -190,7 +196,8 @@ impl Server {
     pub(super) async fn gap(&self, wire: &mut Wire, offset: &mut Offset) -> Result<Option<Error>> {
         let lost = |reason: String| Ok(Some(Error::fatal(reason)));
         let stored = &offset.position;
-        let end = self.files().await?.into_iter().find(|end| end.file == stored.file);
+        let files = self.files().await?;
+        let end = files.iter().find(|end| end.file == stored.file);
         let id = if end.is_some() { self.identify(&stored.file).await? } else { None };
         offset.gtids = offset.gtids.take().filter(|_| self.has_gtids);
         if let (Some(old), Some(new)) = (stored.file_id, id)
@@ -217,6 +224,23 @@ impl Server {
                 return lost(format!("the binlog was reset: {reason}"));
             }
             return Ok(Some(Error::failed(format!("{reason}; let it catch up, or reset the connector's offsets"))));
+        }
+        // If this server's file was purged, the oldest file follows all captured transactions. After a reset or a
+        // restore it does not, and their ids now belong to other transactions.
+        let is_own_file = stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id"));
+        if let Some(oldest) = files.first().filter(|_| is_own_file && end.is_none()) {
+            let mut captured = if self.is_mariadb { own.clone() } else { GtidSet::default() };
+            captured.merge(own, |uuid| uuid == self.variable("server_uuid"));
+            let before = match self.is_mariadb {
+                true => {
+                    self.offset_at(wire, Position::new(&oldest.file, FIRST_POSITION)).await?.gtids.unwrap_or_default()
+                }
+                false => gtids(wire, "@@global.gtid_purged").await?,
+            };
+            if !before.contains(&captured) {
+                let reason = format!("{} is gone, and `{captured}` are not before {}", stored.file, oldest.file);
+                return lost(format!("the binlog was reset, or the server was restored: {reason}"));
+            }
         }
         if !self.is_mariadb {
             let (purged, sources) = (gtids(wire, "@@global.gtid_purged").await?, self.settings.gtid_sources.as_ref());

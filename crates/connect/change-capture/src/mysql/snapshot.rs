@@ -15,6 +15,7 @@ use super::view::View;
 use super::wire::Wire;
 use crate::debezium::envelopes::set_marker;
 use crate::debezium::keys::snapshot_query;
+use crate::debezium::waiting::{self, Reread};
 
 /// A query that sorts or filters a large table can be silent for long.
 const READ_TIMEOUT: Duration = Duration::from_secs(86_400);
@@ -24,6 +25,22 @@ pub(super) fn selection(config: &Config) -> u32 {
     let (lists, mut crc) = (config.properties().iter().filter(|(key, _)| key.ends_with(".list")), flate2::Crc::new());
     lists.for_each(|(key, value)| crc.update(format!("{key}={value}").as_bytes()));
     crc.sum()
+}
+
+/// Fails if the user may not read a table, or if a query is invalid. It runs before the view blocks commits.
+pub(super) async fn check(capture: &mut Capture) -> Result<()> {
+    let (settings, cursor) = (capture.settings.clone(), capture.offset.snapshot.clone().unwrap_or_default());
+    for name in capture.catalog.tables().await? {
+        let (id, wire) = (name.to_string(), &mut capture.catalog.wire);
+        if (&id, false) >= (&cursor.table, cursor.is_complete) && settings.selection.snapshots(&id)? {
+            let outcome = match snapshot_query(&settings.config, &id) {
+                Some(sql) => Select::prepare(wire, sql).await.map(drop),
+                None => wire.query(&format!("SELECT * FROM {} LIMIT 0", name.sql())).await.map(drop),
+            };
+            outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?;
+        }
+    }
+    Ok(())
 }
 
 /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
@@ -44,11 +61,33 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
         }
     }
     drop(view);
+    capture.lock = None;
     if let Some(last) = capture.events.envelopes.records.last_mut() {
         set_marker(last, "last");
     }
     capture.offset.snapshot = None;
     capture.host.set_detail("snapshot", serde_json::Value::Null);
+    capture.flush().await
+}
+
+/// Takes the table's metadata lock, which keeps its definition as it is.
+async fn lock(capture: &mut Capture, wire: &mut Wire, altered: &mut Altered, name: &Name) -> Result<()> {
+    wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await?;
+    if !Box::pin(altered.has_changed(capture, name)).await? {
+        return Ok(());
+    }
+    wire.query("ROLLBACK TO unlocked").await?;
+    // The previous table may be one that cannot continue in its middle.
+    capture.flush().await?;
+    Err(Error::failed("DDL has altered or replaced it; the snapshot continues when the task restarts"))
+}
+
+/// Ends the query and releases all locks until the worker has taken the batch. See [`waiting`].
+async fn wait_unlocked(capture: &mut Capture, wire: &mut Wire, select: Select, connection: &str) -> Result<()> {
+    capture.lock = None;
+    select.cancel(wire, connection, &mut capture.catalog.wire).await?;
+    wire.query("ROLLBACK TO unlocked").await?;
+    waiting::until_unblocked(&capture.batches).await?;
     capture.flush().await
 }
 
@@ -62,9 +101,8 @@ async fn read(
     may_repeat: bool,
 ) -> Result<()> {
     let (settings, missing) = (capture.settings.clone(), "it is gone, or the user lacks SELECT on the whole table");
-    // The lock keeps the definition as it is.
-    wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await?;
-    Box::pin(altered.check(capture, name)).await?;
+    let [connection] = wire.row("SELECT CONNECTION_ID()").await?;
+    lock(capture, wire, altered, name).await?;
     let mut definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
     let custom = snapshot_query(&settings.config, &name.to_string());
     // The expressions of a user's query need not have the character sets of the columns.
@@ -99,24 +137,39 @@ async fn read(
         let reason = "continuing needs an unchanged unique key, no custom query, and a `snapshot.mode` that streams";
         capture.report_restart(&table.id, reason)?;
     }
-    let sql = custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
-    let select = Select::start(wire, &sql, &table, custom.is_some()).await?;
+    let sql = |last: Option<&_>| custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
+    let mut select = Select::start(wire, &sql(last), &table, custom.is_some()).await?;
     let mut source = capture.snapshot_source(match last {
         Some(_) => "true",
         None if stored.table.is_empty() => "first",
         None => "first_in_data_collection",
     });
-    let (mut cells, mut rows) = (Vec::new(), 0_u64);
-    while let Some(bytes) = select.next(wire, &mut cells).await? {
+    let (mut cells, mut rows, mut reread) = (Vec::new(), 0_u64, Reread::default());
+    loop {
+        let row = select.next(wire, &mut cells).await?;
+        if reread.skips(row.as_deref())? {
+            continue;
+        }
+        let Some(row) = row else { break };
         if capture.is_full() {
             let estimate = table.definition.estimated_rows;
             let detail = json!({"table": cursor.table, "table_rows_read": rows, "table_rows_estimated": estimate, "tables_left": tables_left});
             capture.host.set_detail("snapshot", detail);
+            if waiting::is_blocked(&capture.batches).await {
+                Box::pin(wait_unlocked(capture, wire, select, &connection)).await?;
+                lock(capture, wire, altered, name).await?;
+                select = Select::start(wire, &sql(cursor.last.as_ref().or(last)), &table, custom.is_some()).await?;
+                reread.restart();
+                continue;
+            }
             capture.flush().await?;
+        }
+        if order.key.is_empty() {
+            reread.add(&row);
         }
         source.marker = if rows == 0 { source.marker } else { "true" };
         capture.events.row("r", &table, &cells, &source)?;
-        (rows, capture.batch_bytes) = (rows + 1, capture.batch_bytes + bytes);
+        (rows, capture.batch_bytes) = (rows + 1, capture.batch_bytes + row.len());
         if capture.is_full() {
             cursor.last = order.literals(&cells);
             capture.offset.snapshot = Some(cursor.clone());

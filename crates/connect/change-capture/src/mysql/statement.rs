@@ -1,4 +1,4 @@
-//! Finds the kind and the tables of a statement in the binlog. Columns come from table maps, so it reads none.
+//! Finds the kind and the tables of a statement in the binlog. [`super::ddl`] reads the columns.
 
 use std::borrow::Cow;
 
@@ -80,7 +80,7 @@ pub(super) struct Ddl {
 }
 
 /// The text, and the quote that it had.
-type Token<'a> = (Cow<'a, str>, Option<char>);
+pub(super) type Token<'a> = (Cow<'a, str>, Option<char>);
 
 fn next_token<'a>(sql: &mut &'a str) -> Option<Token<'a>> {
     let after = |text: &'a str, end: &str| text.split_once(end).map_or("", |parts| parts.1);
@@ -128,7 +128,7 @@ pub(super) fn tokens(mut sql: &str) -> impl Iterator<Item = Token<'_>> + Clone {
 }
 
 /// Whether a token is one of the space-separated keywords.
-fn is((text, quote): &Token<'_>, words: &str) -> bool {
+pub(super) fn is((text, quote): &Token<'_>, words: &str) -> bool {
     quote.is_none() && words.split(' ').any(|word| word.eq_ignore_ascii_case(text))
 }
 

@@ -48,6 +48,11 @@ impl<'a> Stream<'a> {
         let replica = config.count("database.server.id") as u32;
         let binlog = Binlog::open(&server, replica, &capture.offset.position, capture.offset.gtids.as_ref()).await?;
         let next_heartbeat = (config.count("heartbeat.interval.ms") > 0).then(Instant::now);
+        // A start with GTIDs goes back to the beginning of a file, and the stored position may be another server's.
+        let stored = capture.offset.position.clone();
+        let is_local =
+            stored.file == binlog.position.file && stored.file_id.is_none_or(|id| Some(id) == binlog.position.file_id);
+        Box::pin(super::history::complete(capture, if is_local { &stored } else { &binlog.position })).await?;
         let backfill = Backfill::new(server.end(&mut capture.catalog.wire).await?);
         let (changes, prepared, inbox) = (Changes::new(capture, backfill), Prepared::default(), Inbox::default());
         Ok(Stream {
@@ -139,6 +144,7 @@ impl<'a> Stream<'a> {
         (offset.seconds, offset.server_id) = (transaction.seconds.into(), transaction.server_id.into());
         offset.position = transaction.begin.clone();
         capture.batch_bytes += if capture.record_count() > 0 { transaction.bytes } else { 0 };
+        self.changes.end.clone_from(&self.binlog.position);
         self.changes.source = Source {
             marker: "false",
             time_us: transaction.time_us.unwrap_or(i64::from(transaction.seconds) * SECOND_US),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value};
 
-use super::catalog::Definition;
+use super::catalog::{Column, Definition};
 use super::config::Settings;
 use super::rows::Cell;
 use super::source_type::SourceType;
@@ -56,12 +56,16 @@ impl Table {
         let (id, topic) =
             (definition.name.to_string(), topic(&definition.name.database, &definition.name.table, config));
         let names: Vec<String> = columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
+        let rule = |column: &Column| {
+            selection.rule_name(&definition.name.database, &definition.name.table, &column.name, config.warnings())
+        };
+        let rules = columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
         let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
             let mut conversions = Vec::new();
             for &index in indexes {
                 let (column, name) = (&columns[index], &names[index]);
                 let mut codec = Codec::new(column, settings.is_boolean(name, column)?, config);
-                let mask = selection.mask(name)?.filter(|_| !is_key);
+                let mask = selection.mask(&rules[index])?.filter(|_| !is_key);
                 if let Some(mask) = &mask {
                     if codec.schema.kind != Type::String && !matches!(mask, Mask::Truncate(_)) {
                         settings.warn(name, "not masked", "masks apply only to strings; exclude the column instead");
@@ -94,7 +98,7 @@ impl Table {
             // The binlog has the hidden columns of some indexes.
             let is_hidden =
                 column.declared.is_empty() && ["DB_ROW_HASH_", "!hidden!"].iter().any(|it| column.name.starts_with(it));
-            captured.extend((!is_hidden && selection.columns.allows(&names[index])?).then_some(index));
+            captured.extend((!is_hidden && selection.columns.allows(&rules[index])?).then_some(index));
         }
         let (configured, is_complete) = selection.key_columns(&id, &names)?;
         if !is_complete {
@@ -210,12 +214,14 @@ impl Table {
         Ok(())
     }
 
+    /// Stores that a value was not copied exactly.
     #[cold]
     fn warn_once(&self, conversion: &Conversion, bit: u8, kind: &str, message: impl Display) {
         if conversion.warned.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
-            self.settings.warn(
+            self.settings.copy_differs(
                 format_args!("{}.{}", self.id, self.definition.columns[conversion.index].name),
                 kind,
+                Some(&self.id),
                 message,
             );
         }

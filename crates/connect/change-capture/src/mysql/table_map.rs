@@ -1,10 +1,14 @@
 //! Reads a table's definition from its TABLE_MAP event, which describes the table at that point of the binlog.
+//!
+//! Every such event has the types. `binlog_row_metadata=MINIMAL` adds signedness and character sets, and `FULL` adds the
+//! names, the labels and the key. A [`Shape`] supplies what is missing.
 
 use connect_api::{Bytes, Error, Result};
 
 use super::catalog::{Catalog, Column, Definition, Name, SqlType};
 use super::input::{Input, bit, text};
 use super::rows::Layout;
+use super::shape::{Shape, ShapeColumn, family};
 use super::source_type;
 
 const BINARY_COLLATION: usize = 63;
@@ -24,6 +28,9 @@ pub(super) struct TableMap {
     pub layouts: Vec<Layout>,
     /// Without what needs the character sets.
     definition: Definition,
+    nullable: Vec<u8>,
+    has_signs: bool,
+    has_charsets: bool,
 }
 
 /// Reads the start of the event's body.
@@ -55,6 +62,8 @@ impl TableMap {
         while let Some(field) = input.byte() {
             fields[usize::from(field)] = Input(input.string()?);
         }
+        let has_signs = !fields[SIGNEDNESS].0.is_empty();
+        let has_charsets = fields[DEFAULT_CHARSET..COLUMN_NAMES].iter().any(|field| !field.0.is_empty());
         let mut signs = fields[SIGNEDNESS].0.iter().flat_map(|byte| (0..8).map(move |shift| byte << shift >= 0x80));
         let (mut of_texts, mut of_labels) =
             (collations(&fields[DEFAULT_CHARSET..]), collations(&fields[LABELS_DEFAULT_CHARSET..]));
@@ -93,18 +102,73 @@ impl TableMap {
         let mut key = numbers(fields[SIMPLE_KEY]);
         key.extend(numbers(fields[KEY_WITH_PREFIXES]).into_iter().step_by(2));
         let is_valid = key.iter().all(|index| *index < columns.len());
-        is_valid.then(|| TableMap { layouts, definition: Definition { name, columns, key, ..Definition::default() } })
+        let definition = Definition { name, columns, key, ..Definition::default() };
+        is_valid.then(|| TableMap { layouts, definition, nullable: nullable.to_vec(), has_signs, has_charsets })
+    }
+
+    pub(super) fn has_names(&self) -> bool {
+        self.definition.columns.len() == self.layouts.len()
+    }
+
+    /// Whether `shape` agrees with all that the event has, and has all that it lacks.
+    pub(super) fn fits(&self, shape: &Shape) -> bool {
+        let fits = |(column, layout): (&ShapeColumn, &Layout)| {
+            let has_sign = match layout.sql {
+                SqlType::Integer { is_unsigned, .. } => !self.has_signs || is_unsigned == column.is_unsigned,
+                _ => true,
+            };
+            let has_charset = self.has_charsets || layout.sql != SqlType::Binary || !column.charset.is_empty();
+            column.sql().map(family) == Some(family(layout.sql)) && has_sign && has_charset
+        };
+        // The hidden columns of indexes come last. MariaDB's are 64-bit hashes.
+        let is_hidden = |layout: &Layout| shape.has_expression || (shape.has_unique && family(layout.sql) == "int8");
+        !shape.columns.is_empty()
+            && self.layouts.get(shape.columns.len()..).is_some_and(|rest| rest.iter().all(is_hidden))
+            && shape.columns.iter().zip(&self.layouts).all(fits)
+    }
+
+    /// Adds what `binlog_row_metadata=FULL` would have, from a shape that [`fits`](TableMap::fits).
+    pub(super) async fn complete(&mut self, shape: &Shape, catalog: &mut Catalog) -> Result<()> {
+        let mut columns = Vec::new();
+        for (index, layout) in self.layouts.iter_mut().enumerate() {
+            if let Some(column) = shape.columns.get(index) {
+                let unknown =
+                    || Error::data(format!("the character set or a label of the column {} is not known", column.name));
+                match &mut layout.sql {
+                    SqlType::Integer { is_unsigned, .. } => *is_unsigned = column.is_unsigned,
+                    SqlType::Geometry if column.sql() == Some(SqlType::Point) => layout.sql = SqlType::Point,
+                    SqlType::Binary if !self.has_charsets && column.charset != "binary" => {
+                        layout.collation = Some(catalog.collation_of(&column.charset).ok_or_else(unknown)?);
+                        layout.sql = SqlType::Text;
+                    }
+                    SqlType::Enum | SqlType::Set => {
+                        // Rows have only the numbers of labels, so any character set decodes them correctly.
+                        let collation =
+                            catalog.collation_of(&column.charset).or_else(|| catalog.collation_of("utf8mb4"));
+                        let charset = catalog.charset(collation.ok_or_else(unknown)?).await?.0;
+                        layout.labels = column
+                            .labels
+                            .iter()
+                            .map(|it| charset.encode(it))
+                            .collect::<Option<_>>()
+                            .ok_or_else(unknown)?;
+                        layout.collation = collation;
+                    }
+                    _ => {}
+                }
+            }
+            let name = shape.columns.get(index).map_or_else(|| format!("!hidden!{index}"), |it| it.name.clone());
+            let (sql, length, is_optional) = (layout.sql, layout.length, bit(&self.nullable, index));
+            columns.push(Column { name, sql, length, is_optional, ..Column::default() });
+        }
+        self.definition.key = shape.key.iter().filter_map(|name| shape.position(name)).collect();
+        self.definition.columns = columns;
+        Ok(())
     }
 
     /// `known` has columns from the catalog. One with the same name and type adds what the event lacks.
     pub(super) async fn define(&mut self, catalog: &mut Catalog, known: &[Column]) -> Result<Definition> {
         let mut definition = self.definition.clone();
-        if definition.columns.len() != self.layouts.len() {
-            return Err(Error::data(
-                "the binlog lacks the names of the columns; run SET GLOBAL binlog_row_metadata = FULL. To take over \
-                from Debezium, let it pass that point first",
-            ));
-        }
         for (column, layout) in definition.columns.iter_mut().zip(&mut self.layouts) {
             if let Some(collation) = layout.collation {
                 let (charset, width) = catalog.charset(collation).await?;

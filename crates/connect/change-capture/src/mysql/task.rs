@@ -32,7 +32,8 @@ impl MySqlTask {
             (capture.queue.topic, capture.signals) = (Some(position.clone()), Some(signals));
             background.spawn(topic::read(connector, host.clone(), position, sender));
         }
-        background.spawn(capture.run(previous.as_ref().map(Offset::read).transpose()?, is_trial));
+        previous.as_ref().map(Offset::read).transpose()?;
+        background.spawn(capture.run(previous, is_trial));
         Ok(MySqlTask { host, batches, stored, background })
     }
 }

@@ -30,25 +30,38 @@ pub(super) struct View {
     /// Whether it can include changes after `offset`.
     pub may_be_ahead: bool,
     /// The connection that holds the lock of `snapshot.locking.mode=extended`.
-    _lock: Option<Wire>,
+    pub lock: Option<Wire>,
+}
+
+/// Whether a view may block commits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Locking {
+    /// For a trial.
+    Never,
+    AsConfigured,
+    /// The last lock has brought no progress. A lasting error must not block the server at each restart.
+    IfUnavoidable,
 }
 
 impl View {
-    pub(super) async fn open(server: &Server, catalog: &mut Catalog, may_lock: bool) -> Result<View> {
-        let (settings, mut wire) = (&server.settings, server.connect().await?);
+    pub(super) async fn open(server: &Server, catalog: &mut Catalog, locking: Locking) -> Result<View> {
+        let (settings, mut wire, may_lock) = (&server.settings, server.connect().await?, locking != Locking::Never);
         let mode = if may_lock { settings.config.text("snapshot.locking.mode") } else { "none" };
         // MariaDB reports the position of a view, which is exact except for XA commits.
         let uses_xa = wire.row::<2>("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?[1] != "0";
         let wants_lock = mode == "extended" || (mode != "none" && (!server.is_mariadb || uses_xa));
         let before = catalog.tables().await?;
         let built = build_times(server, &mut wire, None).await?;
-        let mut lock = if wants_lock { lock(server, &before).await? } else { None };
-        if wants_lock && lock.is_none() {
+        let avoids_lock = wants_lock
+            && locking == Locking::IfUnavoidable
+            && (server.has_gtids || commits_have_ended(server, &mut wire).await.is_ok());
+        let mut lock = if wants_lock && !avoids_lock { lock(server, &before).await? } else { None };
+        if wants_lock && !avoids_lock && lock.is_none() {
             let message = "the snapshot started without a lock, so the stream may repeat some of its changes; it needs \
                 the privilege RELOAD or LOCK TABLES, and no long statement in progress";
             settings.warn("snapshot", "no lock", message);
         }
-        let may_be_ahead = may_lock && settings.streams() && lock.is_none() && (!server.is_mariadb || uses_xa);
+        let mut may_be_ahead = may_lock && settings.streams() && lock.is_none() && (!server.is_mariadb || uses_xa);
         let mut offset = Offset::default();
         if !server.is_mariadb {
             let end = server.end(&mut wire).await?;
@@ -61,6 +74,15 @@ impl View {
         if let Some(mut lock) = lock.take_if(|_| mode != "extended") {
             lock.query("UNLOCK TABLES").await?;
         }
+        if avoids_lock && !server.is_mariadb {
+            let end = server.end(&mut wire).await?;
+            may_be_ahead &= server.offset_at(&mut wire, end).await? != offset;
+        }
+        if avoids_lock && may_be_ahead {
+            let message = "the snapshot made no progress after its last lock, so it continues without one, and the stream \
+                may repeat some of its changes";
+            settings.warn("snapshot", "no lock", message);
+        }
         if let Some(position) = position {
             offset = server.offset_at(&mut wire, position).await?;
         }
@@ -71,7 +93,7 @@ impl View {
         if may_lock && tables != before {
             return Err(Error::failed("a table was created or dropped while the snapshot started"));
         }
-        Ok(View { wire, offset, tables, built, may_be_ahead, _lock: lock })
+        Ok(View { wire, offset, tables, built, may_be_ahead, lock })
     }
 }
 

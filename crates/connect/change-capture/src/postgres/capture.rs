@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use connect_api::{ConfigError, Error, Result, SourceBatch, TaskHost};
+use connect_api::{ConfigError, Error, Result, SourceBatch, SourceOffset, TaskHost};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::backlog::Unread;
-use super::catalog::{Catalog, Definition, Listed};
+use super::catalog::{Catalog, Definition, Listed, get};
 use super::config::Settings;
 use super::events::{Events, now_us};
 use super::offset::{self, Lsn, Offset, Progress};
@@ -15,6 +15,7 @@ use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
 use super::{drift, guard, publication, signals, slot};
+use crate::debezium::coverage::{self, Names, Unmatched};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
 use crate::debezium::topics::Topics;
 use crate::incremental::topic::Received;
@@ -22,6 +23,10 @@ use crate::incremental::{self, Queue};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
+/// The key of the source offset for the OID of the publication.
+const PUBLICATION_KEY: &str = "vltava_publication";
+/// From this version on, the stream continues without an error while the publication does not exist.
+const SILENT_PUBLICATION_VERSION: i32 = 180_000;
 
 /// How a task starts.
 pub(super) enum Start {
@@ -47,13 +52,18 @@ pub(super) struct Capture {
     pub fingerprint: Option<watch::Receiver<String>>,
     /// The signals from Kafka.
     pub signals: Option<mpsc::Receiver<Received>>,
+    /// The offset that an earlier run has stored.
+    pub previous: Option<SourceOffset>,
+    /// The keys of each offset that do not change while the task runs.
+    pub details: SourceOffset,
+    unmatched: Unmatched,
     queue: Queue,
     queue_text: Option<String>,
     has_queue_changed: bool,
     topics: Topics,
     max_records: usize,
     last_offset: Option<Offset>,
-    batches: mpsc::Sender<Result<SourceBatch>>,
+    pub batches: mpsc::Sender<Result<SourceBatch>>,
 }
 
 impl Capture {
@@ -72,6 +82,9 @@ impl Capture {
             last_flush: Instant::now(),
             fingerprint: None,
             signals: None,
+            previous: None,
+            details: SourceOffset::new(),
+            unmatched: Unmatched::default(),
             queue: Queue::default(),
             queue_text: None,
             has_queue_changed: false,
@@ -86,7 +99,9 @@ impl Capture {
     }
 
     pub(super) async fn run(mut self, start: Start) {
+        let checked = self.check_lists(&start).await;
         let outcome = match start {
+            _ if checked.is_err() => checked,
             Start::SnapshotOnly(progress) => self.snapshot_only(progress).await,
             Start::Finished => Ok(()),
             Start::NewSlot => self.start_new().await,
@@ -97,6 +112,50 @@ impl Capture {
             Err(error) => drop(self.batches.send(Err(error)).await),
             Ok(()) => self.batches.closed().await,
         }
+    }
+
+    /// Reports patterns that select nothing, and tables that the lists have gained since their snapshot.
+    async fn check_lists(&mut self, start: &Start) -> Result<()> {
+        let (settings, config) = (&self.settings, &self.settings.config);
+        let captured = publication::captured(&self.catalog.tables().await?, settings)?;
+        let columns = self.catalog.column_names(&captured).await?;
+        let names = |it: &Listed| Names::new(&it.schema, &it.name, columns.get(&it.oid).into_iter().flatten());
+        self.unmatched = Unmatched::find(config, "schema", &Vec::from_iter(captured.iter().map(names)))?;
+        self.details.insert(coverage::OFFSET_KEY.to_owned(), coverage::lists(config, "schema").into());
+        let progress = match start {
+            Start::Continue(offset) => offset.snapshot.as_ref(),
+            Start::SnapshotOnly(progress) => Some(progress),
+            Start::Finished => None,
+            Start::NewSlot => return Ok(()),
+        };
+        let keeps_snapshot = settings.takes_snapshot() && settings.snapshot_mode() != "always";
+        let Some(previous) = self.previous.as_ref().filter(|_| keeps_snapshot) else { return Ok(()) };
+        let mut tables = self.tables().await?;
+        // An unfinished snapshot reads the other tables.
+        tables.retain(|table| progress.is_none_or(|progress| progress.done.contains(&table.oid)));
+        let all = Vec::from_iter(tables.iter().map(names));
+        for index in coverage::added(previous, config, "schema", all.iter())? {
+            let table = &tables[index];
+            if settings.selection.snapshots(&table.id())? && self.catalog.may_have_rows(table).await {
+                coverage::report_added(config, &table.id());
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_publication(&mut self) -> Result<()> {
+        let rows = self
+            .catalog
+            .query("SELECT oid FROM pg_publication WHERE pubname = $1", &[&self.settings.publication()])
+            .await?;
+        let Some(oid) = rows.first().map(|row| get::<u32>(row, 0)).transpose()? else { return Ok(()) };
+        let stored = self.previous.as_ref().and_then(|offset| offset.get(PUBLICATION_KEY));
+        if self.catalog.version >= SILENT_PUBLICATION_VERSION && stored.is_some_and(|stored| *stored != oid) {
+            let message = "the publication was replaced, and the stream lacks any changes from before it existed; take a snapshot";
+            self.settings.copy_differs("publication", "gap", None, message);
+        }
+        self.details.insert(PUBLICATION_KEY.to_owned(), oid.into());
+        Ok(())
     }
 
     async fn snapshot_only(&mut self, progress: Progress) -> Result<()> {
@@ -163,6 +222,7 @@ impl Capture {
             let context = format!("cannot set up the publication {}", self.settings.publication());
             self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
         }
+        self.check_publication().await?;
         let tables = self.tables().await?;
         add_topics(&mut self.topics, &tables, &self.settings)?;
         if self.catalog.value("SELECT current_setting('synchronous_standby_names') LIKE '%*%'").await? {
@@ -201,6 +261,8 @@ impl Capture {
 
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
+        let names = Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|it| &it.name));
+        self.unmatched.note(&names, &self.settings.config);
         Table::new(definition, &self.settings, &self.events)
     }
 
@@ -222,6 +284,7 @@ impl Capture {
             self.host.set_detail("incremental_snapshot", self.queue.detail());
         }
         let mut written = offset.write();
+        written.extend(self.details.clone());
         written.extend(self.queue_text.as_deref().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
         if let Some(fingerprint) = &mut self.fingerprint {
             written.insert(drift::OFFSET_KEY.to_owned(), fingerprint.borrow_and_update().as_str().into());

@@ -224,6 +224,19 @@ impl Catalog {
         self.query(TABLES, &[]).await?.iter().map(listed).collect()
     }
 
+    /// By the OIDs of the tables.
+    pub(super) async fn column_names(&self, tables: &[Listed]) -> Result<HashMap<u32, Vec<String>>> {
+        let sql = "SELECT attrelid, array_agg(attname::text) FROM pg_attribute
+            WHERE attrelid = ANY ($1) AND attnum > 0 AND NOT attisdropped GROUP BY attrelid";
+        let rows = self.query(sql, &[&Vec::from_iter(tables.iter().map(|table| table.oid))]).await?;
+        rows.iter().map(|row| Ok((get(row, 0)?, get(row, 1)?))).collect()
+    }
+
+    /// False only for a table that is known to be empty.
+    pub(super) async fn may_have_rows(&self, table: &Listed) -> bool {
+        self.value(&format!("SELECT EXISTS (SELECT FROM {})", table.sql())).await.unwrap_or(true)
+    }
+
     /// The primary key comes first, then the replica identity.
     pub(super) async fn unique_keys(&self, table: u32) -> Result<Vec<UniqueKey>> {
         self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(unique_key).collect()

@@ -23,7 +23,10 @@ pub(super) const UNSUPPORTED: keys::Unsupported = &[
     ("slot.stream.params", &[]),
     ("sourceinfo.struct.maker", &["io.debezium.connector.postgresql.PostgresSourceInfoStructMaker"]),
     ("table.ignore.builtin", &["true"]),
-    ("topic.naming.strategy", &["io.debezium.schema.SchemaTopicNamingStrategy"]),
+    (
+        "topic.naming.strategy",
+        &["io.debezium.schema.SchemaTopicNamingStrategy", "io.debezium.schema.SchemaUnicodeTopicNamingStrategy"],
+    ),
     ("xmin.fetch.interval.ms", &["0"]),
 ];
 

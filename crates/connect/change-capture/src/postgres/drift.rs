@@ -1,5 +1,5 @@
 //! Polls the catalog for what the stream does not report: DDL that changes rows, and tables that the publication
-//! misses or blocks. Its queries lock no table of the application.
+//! misses or blocks. It reads a table of the application only to see whether an unpublished one is empty.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -88,14 +88,16 @@ pub(super) struct Drift {
     settings: Arc<Settings>,
     catalog: Catalog,
     last: State,
+    /// The captured tables that the publication lacks, and whether that is stored as a difference.
+    unpublished: HashMap<u32, bool>,
     fingerprint: watch::Sender<String>,
 }
 
 impl Drift {
     /// Reads the state that later checks compare with.
     pub(super) async fn new(settings: Arc<Settings>, catalog: Catalog) -> Result<Drift> {
-        let mut drift =
-            Drift { settings, catalog, last: State::default(), fingerprint: watch::channel(String::new()).0 };
+        let fingerprint = watch::channel(String::new()).0;
+        let mut drift = Drift { settings, catalog, last: State::default(), unpublished: HashMap::new(), fingerprint };
         drift.compare(drift.catalog.tables().await?).await?;
         Ok(drift)
     }
@@ -140,8 +142,29 @@ impl Drift {
 
     async fn check(&mut self) -> Result<()> {
         let tables = self.catalog.tables().await?;
-        publication::report(&self.catalog, &self.settings, &tables).await?;
+        self.check_published(&tables).await?;
         self.compare(tables).await
+    }
+
+    /// Reports the captured tables that have rows while the publication lacks them. Publishing them does not repair that.
+    pub(super) async fn check_published(&mut self, tables: &[Listed]) -> Result<()> {
+        let missing = publication::report(&self.catalog, &self.settings, tables).await?;
+        let before = std::mem::take(&mut self.unpublished);
+        for table in tables.iter().filter(|it| missing.contains(&it.oid) || before.contains_key(&it.oid)) {
+            let (id, mut is_stored) = (table.id(), before.get(&table.oid) == Some(&true));
+            if !is_stored && self.catalog.may_have_rows(table).await {
+                let message = "the publication lacks or has lacked the table, so its changes were not captured; add it and \
+                    take an incremental snapshot, or leave it out of the lists";
+                self.settings.copy_differs(&id, "unpublished", Some(&id), message);
+                is_stored = true;
+            }
+            if missing.contains(&table.oid) {
+                self.unpublished.insert(table.oid, is_stored);
+            } else {
+                self.settings.config.warnings().withdraw(&format!("{id} (unpublished)"));
+            }
+        }
+        Ok(())
     }
 
     async fn compare(&mut self, tables: Vec<Listed>) -> Result<()> {

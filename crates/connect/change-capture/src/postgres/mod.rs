@@ -18,6 +18,7 @@ pub mod connection;
 mod drift;
 mod events;
 mod guard;
+mod incarnation;
 mod offset;
 mod pgoutput;
 mod publication;

@@ -256,9 +256,11 @@ fn check_identities<'a>(
     Err(ConfigError::new(MODE, message))
 }
 
-/// Warns of the tables that the publication blocks, and of changes that it does not report.
-pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Listed]) -> Result<()> {
-    let Some(publication) = find(catalog, settings.publication()).await? else { return Ok(()) };
+/// Warns of the tables that the publication blocks, and of changes that it does not report. Returns the captured tables
+/// that it lacks.
+pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Listed]) -> Result<BTreeSet<u32>> {
+    let mut missing = BTreeSet::new();
+    let Some(publication) = find(catalog, settings.publication()).await? else { return Ok(missing) };
     let warnings = settings.config.warnings();
     if !publication.has_all_operations {
         warnings
@@ -277,9 +279,10 @@ pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Lis
             let message = "the publication lacks the table, so its changes are not captured; add it, or leave it out \
                 of the lists";
             settings.warn(&table.id(), "unpublished", message);
+            missing.insert(table.oid);
         }
     }
-    Ok(())
+    Ok(missing)
 }
 
 /// Names those of `tables` whose changes the publication does not report under their own name.

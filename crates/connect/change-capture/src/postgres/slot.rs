@@ -92,10 +92,12 @@ impl Slot {
 }
 
 /// Where to continue in `slot`, or `None` to start again with a new slot. It fails if changes would be missed.
+/// `divergence` says why the slot's WAL is not that of the stored offset.
 pub(super) fn continuation(
     slot: Option<Slot>,
     stored: Option<Offset>,
     wal_end: Lsn,
+    divergence: Option<String>,
     settings: &Settings,
 ) -> Result<Option<Offset>> {
     let name = settings.slot();
@@ -118,8 +120,8 @@ pub(super) fn continuation(
                 stored.resume
             )));
         }
+        Some(_) if let Some(problem) = divergence => (problem, wal_end),
         Some(confirmed) if confirmed <= stored.resume => return Ok(Some(stored)),
-        Some(resume) if trusts_slot => return Ok(Some(Offset { resume, partial: None, ..stored })),
         Some(confirmed) => (format!("is at {confirmed}, ahead of the stored offset"), confirmed),
     };
     let time = jiff::Timestamp::from_microsecond(stored.time_us).ok().filter(|_| stored.time_us > 0);
@@ -128,6 +130,15 @@ pub(super) fn continuation(
         stored.resume,
         time.map(|time| format!(" (reached at {time})")).unwrap_or_default(),
     );
+    if let Some(resume) = confirmed.filter(|_| trusts_slot) {
+        settings.copy_differs(
+            "slot",
+            "gap",
+            None,
+            format_args!("{missed}; `offset.mismatch.strategy` continues at the slot"),
+        );
+        return Ok(Some(Offset { resume, partial: None, ..stored }));
+    }
     if matches!(settings.snapshot_mode(), "when_needed" | "always") {
         let message = format_args!("{missed}; taking a new snapshot, which does not report the rows that were deleted");
         settings.copy_differs("slot", "gap", None, message);

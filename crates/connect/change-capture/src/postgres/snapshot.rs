@@ -16,10 +16,13 @@ use super::publication::{self, Subset};
 use super::slot::{self, Exported};
 use super::table::Table;
 use super::wire::{Purpose, Wire, literal};
+use crate::debezium::waiting::{self, Reread};
 
 /// A transaction that sees the database at one position, and the tables that it has to read.
 pub(super) struct Snapshot {
     wire: Wire,
+    /// The server process of `wire`.
+    process: String,
     pub lsn: Lsn,
     pub progress: Progress,
     pending: Vec<Listed>,
@@ -71,8 +74,10 @@ impl Snapshot {
             }
             false => (BTreeMap::new(), ""),
         };
-        wire.query("SAVEPOINT unlocked").await?;
-        let mut snapshot = Snapshot { wire, lsn, progress, pending, subsets, omitted, source, rows: 0 };
+        // A scan that is run again must return its rows in the same order.
+        let process =
+            wire.query("SET synchronize_seqscans = off; SAVEPOINT unlocked; SELECT pg_backend_pid()").await?.concat();
+        let mut snapshot = Snapshot { wire, process, lsn, progress, pending, subsets, omitted, source, rows: 0 };
         snapshot.check_cursor(capture).await?;
         Ok(snapshot)
     }
@@ -134,17 +139,17 @@ impl Snapshot {
         let subset = self.subsets.remove(&listed.oid).unwrap_or_default();
         let (settings, key) = (capture.settings.clone(), order(capture, listed).await?);
         let scan = Scan::new(capture, listed, subset, self.omitted, key, settings.snapshot_query(&listed.id())).await?;
-        self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.after(self.progress.cursor.as_ref())), b'H').await?;
+        self.start(&scan).await?;
         let first_marker = match &self.progress {
             Progress { cursor: Some(_), .. } => "true",
             Progress { done, .. } if done.is_empty() => "first",
             _ => "first_in_data_collection",
         };
-        let (mut cells, mut rows) = (Vec::new(), 0_u64);
+        let (mut cells, mut rows, mut reread) = (Vec::new(), 0_u64, Reread::default());
         loop {
             let line = match self.wire.reader.next().await.map_err(|error| scan.classify(error))? {
-                (b'd', line) => line,
-                (b'Z', _) => break,
+                (b'd', line) if !reread.skips(Some(&line))? => line,
+                (b'Z', _) if !reread.skips(None)? => break,
                 _ => continue,
             };
             if capture.is_full() {
@@ -152,7 +157,15 @@ impl Snapshot {
                     self.progress.cursor = scan.cursor(listed.oid, &cells);
                 }
                 self.report(capture, listed, rows, total);
+                if waiting::is_blocked(&capture.batches).await {
+                    Box::pin(self.wait_unlocked(capture, listed, &scan)).await?;
+                    reread.restart();
+                    continue;
+                }
                 capture.flush(&self.offset()).await?;
+            }
+            if scan.order.is_none() {
+                reread.add(&line);
             }
             capture.batch_bytes += line.len();
             copy_row(line, &mut cells)?;
@@ -165,6 +178,27 @@ impl Snapshot {
         }
         self.rows += rows;
         Ok(())
+    }
+
+    async fn start(&mut self, scan: &Scan) -> Result<()> {
+        self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.after(self.progress.cursor.as_ref())), b'H').await
+    }
+
+    /// Releases the table until the worker has taken the batch, and then runs the query again. See [`waiting`].
+    async fn wait_unlocked(&mut self, capture: &mut Capture, listed: &Listed, scan: &Scan) -> Result<()> {
+        capture.catalog.execute(&format!("SELECT pg_cancel_backend({})", self.process)).await?;
+        loop {
+            match self.wire.reader.next().await {
+                Ok((b'Z', _)) => break,
+                Err(error) if !error.message.contains("(SQLSTATE 57014)") => return Err(error),
+                _ => {}
+            }
+        }
+        self.wire.query("ROLLBACK TO unlocked").await?;
+        waiting::until_unblocked(&capture.batches).await?;
+        capture.flush(&self.offset()).await?;
+        self.lock(listed).await?;
+        self.start(scan).await
     }
 
     /// Locks the table against DDL. A table that was rewritten after the snapshot's start would look empty.
@@ -214,7 +248,10 @@ impl Scan {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
         let table = capture.table(definition)?;
         if capture.catalog.value(&format!("SELECT row_security_active({}::oid)", listed.oid)).await? {
-            table.warn("row security", "row-level security may hide rows from the snapshot; give the user BYPASSRLS");
+            table.copy_differs(
+                "row security",
+                "row-level security may hide rows from the snapshot; give the user BYPASSRLS",
+            );
         }
         let columns = &table.definition.columns;
         let position = |name: &String| columns.iter().position(|column| column.name == *name);

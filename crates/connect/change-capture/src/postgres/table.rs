@@ -75,9 +75,10 @@ impl Table {
         let convert =
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
         let mut row = Vec::new();
-        for (index, name) in names.iter().enumerate() {
-            if selection.columns.allows(name)? {
-                row.extend(convert(index, selection.mask(name)?));
+        for (index, column) in definition.columns.iter().enumerate() {
+            let name = selection.rule_name(&definition.schema, &definition.name, &column.name, config.warnings())?;
+            if selection.columns.allows(&name)? {
+                row.extend(convert(index, selection.mask(&name)?));
             }
         }
         let row = Fields::new(schema_name("Value"), true, row)?;
@@ -156,6 +157,12 @@ impl Table {
         self.settings.copy_differs(&self.id, kind, Some(&self.id), message);
     }
 
+    /// Stores that a value was not copied exactly. The stored difference outlasts the task, as the value does.
+    #[cold]
+    fn report_value(&self, conversion: &Conversion, kind: &str, message: impl Display) {
+        self.settings.copy_differs(&format!("{}.{}", self.id, conversion.field.name), kind, Some(&self.id), message);
+    }
+
     #[cold]
     fn warn_of(&self, conversion: &Conversion, kind: &str, message: impl Display) {
         self.settings.warn(&format!("{}.{}", self.id, conversion.field.name), kind, message);
@@ -210,7 +217,7 @@ impl Table {
             && let Some(loss) = conversion.codec.loss(text)
         {
             conversion.checks_loss.store(false, Ordering::Relaxed);
-            self.warn_of(conversion, "changed", format_args!("a value has lost {loss}"));
+            self.report_value(conversion, "changed", format_args!("a value has lost {loss}"));
         }
         if conversion.placeholder.as_ref() == Some(value) {
             let message = "a value equals `unavailable.value.placeholder`, so sinks ignore it; choose another one";
@@ -228,7 +235,7 @@ impl Table {
         if !conversion.has_warned.swap(true, Ordering::Relaxed) {
             let outcome = "Such values become null, or the default of a required column, unless \
                 `event.converting.failure.handling.mode` is `fail`";
-            self.warn_of(conversion, "replaced", format_args!("{message}. {outcome}"));
+            self.report_value(conversion, "replaced", format_args!("{message}. {outcome}"));
         }
         Ok(())
     }

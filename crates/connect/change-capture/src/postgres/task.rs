@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use connect_api::{Error, Result, SourceBatch, SourceTask, TaskContext, TaskHost, async_trait};
+use connect_api::{Error, Result, SourceBatch, SourceOffset, SourceTask, TaskContext, TaskHost, async_trait};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -12,6 +12,7 @@ use super::capture::{Capture, Start};
 use super::catalog::Catalog;
 use super::config::Settings;
 use super::drift::Drift;
+use super::incarnation::{self, Incarnation};
 use super::offset::{self, Lsn, Offset, Progress};
 use super::slot;
 use crate::incremental::{Queue, topic};
@@ -36,10 +37,11 @@ impl PostgresTask {
         let catalog = Catalog::connect(&settings.endpoint).await?;
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
         let (settings, host) = (Arc::new(settings), context.host);
+        let mut details = SourceOffset::new();
         let start = if context.is_trial {
             Start::SnapshotOnly(Progress::default())
         } else {
-            plan(&settings, &catalog, &*host).await?
+            plan(&settings, &catalog, &*host, &mut details).await?
         };
         let has_slot = matches!(start, Start::NewSlot | Start::Continue(_));
         let (stored, confirmed) = watch::channel(Lsn::default());
@@ -47,11 +49,19 @@ impl PostgresTask {
         let mut background = JoinSet::new();
         let mut capture =
             Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
+        capture.details = details;
+        if !context.is_trial {
+            capture.previous = host.offset(&offset::partition(settings.prefix())).await?;
+        }
         if has_slot {
-            let drift = Drift::new(settings.clone(), catalog.clone()).await?;
-            if let Some(previous) = host.offset(&offset::partition(settings.prefix())).await? {
+            let mut drift = Drift::new(settings.clone(), catalog.clone()).await?;
+            if let Some(previous) = capture.previous.clone() {
                 drift.check_stored(&previous);
                 *capture.queue_mut() = Queue::read(&previous)?;
+            }
+            // The capture may add tables to the publication, so this comes first.
+            if capture.previous.is_some() && matches!(start, Start::Continue(_)) {
+                drift.check_published(&catalog.tables().await?).await?;
             }
             if let Some(position) = topic::start(&context.connector, capture.queue().topic.clone()) {
                 let (sender, signals) = mpsc::channel(1);
@@ -69,19 +79,30 @@ impl PostgresTask {
     }
 }
 
-async fn plan(settings: &Settings, catalog: &Catalog, host: &dyn TaskHost) -> Result<Start> {
-    let stored = async || {
-        let stored = host.offset(&offset::partition(settings.prefix())).await?;
-        stored.as_ref().map(Offset::read).transpose()
-    };
+/// It adds the server's incarnation to `details`.
+async fn plan(
+    settings: &Settings,
+    catalog: &Catalog,
+    host: &dyn TaskHost,
+    details: &mut SourceOffset,
+) -> Result<Start> {
+    let partition = offset::partition(settings.prefix());
     if !settings.streams() {
-        let progress = stored().await?.map_or_else(|| Some(Progress::default()), |offset| offset.snapshot);
+        let stored = host.offset(&partition).await?.as_ref().map(Offset::read).transpose()?;
+        let progress = stored.map_or_else(|| Some(Progress::default()), |offset| offset.snapshot);
         return Ok(progress.map_or(Start::Finished, Start::SnapshotOnly));
     }
+    let server = Incarnation::current(settings, catalog).await?;
+    details.insert(incarnation::OFFSET_KEY.to_owned(), json!(server).to_string().into());
     // The offset is read last: until the previous task releases the slot, it can store offsets and confirm them.
     let slot = slot::find_released(catalog, settings.slot()).await?;
-    let stored = stored().await?;
-    let offset = slot::continuation(slot, stored, slot::wal_end(catalog).await?, settings)?;
+    let stored = host.offset(&partition).await?;
+    let divergence = match &stored {
+        Some(stored) => server.divergence(stored, settings, catalog).await?,
+        None => None,
+    };
+    let stored = stored.as_ref().map(Offset::read).transpose()?;
+    let offset = slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, settings)?;
     Ok(offset.map_or(Start::NewSlot, Start::Continue))
 }
 

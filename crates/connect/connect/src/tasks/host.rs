@@ -77,7 +77,7 @@ pub(super) type CommitRequest = (SinkOffsets, oneshot::Sender<Result<()>>);
 /// The services that depend on the task's direction.
 pub(super) enum Services {
     Source { offsets: Arc<StoredOffsets>, interrupt: watch::Receiver<bool> },
-    Sink { commits: mpsc::Sender<CommitRequest> },
+    Sink { commits: mpsc::Sender<CommitRequest>, admin: vltava_client::Admin, group: String },
 }
 
 struct Host {
@@ -127,7 +127,7 @@ impl TaskHost for Host {
     }
 
     async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
-        let Services::Sink { commits } = &self.services else {
+        let Services::Sink { commits, .. } = &self.services else {
             return Err(Error::fatal("a source has no consumer group"));
         };
         self.errors.flush().await?;
@@ -135,6 +135,15 @@ impl TaskHost for Host {
         let stopped = || Error::failed("the task has stopped");
         commits.send((offsets, done)).await.map_err(|_| stopped())?;
         outcome.await.map_err(|_| stopped())?
+    }
+
+    async fn committed(&self, topic: &str) -> Result<Vec<Option<connect_api::CommittedOffset>>> {
+        let Services::Sink { admin, group, .. } = &self.services else { return Ok(Vec::new()) };
+        let count = crate::stores::log::partition_count(admin, topic).await?.unwrap_or(0);
+        let partitions = Vec::from_iter((0..count).map(|number| connect_api::TopicPartition::new(topic, number)));
+        let failed = |error| Error::retriable(error).context("cannot read the committed offsets");
+        let mut committed = admin.list_group_offsets(group, Some(&partitions)).await.map_err(failed)?;
+        partitions.iter().map(|partition| committed.remove(partition).unwrap_or(Ok(None)).map_err(failed)).collect()
     }
 
     fn set_detail(&self, name: &str, value: serde_json::Value) {

@@ -52,9 +52,12 @@ pub(super) struct Sender {
     active: ActiveTopics,
     creator: Option<TopicCreator>,
     is_transactional: bool,
+    routes_by_content: bool,
     /// The bytes that the current batch has had so far.
     bytes: usize,
     clock: Clock,
+    /// The last value of [`Record::BROADCAST_ID`].
+    broadcast_id: i64,
 }
 
 impl Sender {
@@ -67,8 +70,10 @@ impl Sender {
             active: ActiveTopics::new(start.control.owner.clone()),
             creator: TopicCreator::new(start)?,
             is_transactional: start.environment.settings.exactly_once,
+            routes_by_content: start.context.config.routes_by_content(),
             bytes: 0,
             clock: Clock::system(),
+            broadcast_id: 0,
         })
     }
 
@@ -126,11 +131,44 @@ impl Sender {
         if self.pipeline.transform(record)? == Verdict::Drop {
             return Ok(None);
         }
-        let encoded = self.pipeline.encode(record).await?;
+        if record.partition == Some(Record::ALL_PARTITIONS) {
+            return Box::pin(self.broadcast(record, now_ms)).await;
+        }
+        self.produce(record, now_ms).await
+    }
+
+    /// Writes a record to each partition of its topic. It waits for all deliveries but the last, which it returns.
+    async fn broadcast(&mut self, record: &Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
         if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
-            if let Some(invalid) = check_topic("topic", &record.topic) {
-                return Err(produce_failure(Error::data(invalid.message)));
-            }
+            creator.ensure(&record.topic).await.map_err(produce_failure)?;
+        }
+        let count = self.producer.partitions_for(&record.topic).await.map_err(|error| send_failure(&error))?;
+        let mut copy = record.clone();
+        if count > 1 {
+            self.broadcast_id = now_ms.max(self.broadcast_id + 1);
+            let numbers = [(Record::BROADCAST_ID, self.broadcast_id), (Record::BROADCAST_PARTITIONS, count as i64)];
+            copy.headers.extend(numbers.map(|(key, number)| connect_api::Header {
+                key: key.into(),
+                data: connect_api::Data::new(connect_api::Schema::of(connect_api::Type::Int64), number),
+            }));
+        }
+        let mut deliveries = Vec::new();
+        for partition in 0..count as i32 {
+            deliveries.extend(self.produce(&mut Record { partition: Some(partition), ..copy.clone() }, now_ms).await?);
+        }
+        let last = deliveries.pop();
+        for delivery in deliveries {
+            delivery.await.map_err(|error| send_failure(&error))?;
+        }
+        Ok(last)
+    }
+
+    async fn produce(&mut self, record: &mut Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
+        let encoded = self.pipeline.encode(record).await?;
+        if self.creator.as_ref().is_some_and(|creator| !creator.knows(&record.topic)) {
+            self.check_name(&record.topic)?;
+        }
+        if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
             Box::pin(creator.ensure(&record.topic)).await.map_err(produce_failure)?;
         }
         let (key, value, headers) = self.pipeline.bytes(encoded);
@@ -156,9 +194,21 @@ impl Sender {
                     return Ok(Some(delivery));
                 }
                 Err(error @ SendError::BufferFull(_)) => self.errors.warn(&error.to_string(), "waiting for Kafka"),
-                Err(error) => return Err(send_failure(&error)),
+                Err(error) => return self.check_name(&record.topic).and(Err(send_failure(&error))),
             }
         }
+    }
+
+    /// An invalid name of a table's or a collection's topic concerns all its records, so it is never tolerated.
+    #[cold]
+    fn check_name(&self, topic: &str) -> Result<(), Failure> {
+        let Some(invalid) = check_topic("topic", topic) else { return Ok(()) };
+        let message = format!(
+            "{}. Rename it with the transform RegexRouter, or with a key such as `topic.namespace.map` or \
+             `route.topic.regex`",
+            invalid.message
+        );
+        Err(produce_failure(if self.routes_by_content { Error::data(message) } else { Error::fatal(message) }))
     }
 }
 
@@ -182,11 +232,16 @@ fn produce_failure(error: Error) -> Failure {
 
 /// Classifies a failed send. It is an error of the kind `Data` only if the record itself is the cause.
 pub(super) fn send_failure(error: &SendError) -> Failure {
-    use ErrorCode::{InvalidRecord, InvalidTimestamp, InvalidTopicException, MessageTooLarge, RecordListTooLarge};
+    use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
     produce_failure(match error.code() {
-        Some(MessageTooLarge | RecordListTooLarge | InvalidRecord | InvalidTimestamp | InvalidTopicException) => {
-            Error::data(error)
-        }
+        Some(MessageTooLarge | RecordListTooLarge) => Error::data(format!(
+            "{error}; raise `producer.override.max.request.size` and the topic's `max.message.bytes`"
+        )),
+        Some(InvalidTimestamp) => Error::data(format!(
+            "{error}; check the time zone of the timestamp, or raise the topic's `message.timestamp.after.max.ms` or \
+             `message.timestamp.before.max.ms`"
+        )),
+        Some(InvalidRecord) => Error::data(format!("{error}; if the topic is compacted, add a key with ValueToKey")),
         Some(ErrorCode::UnknownTopicOrPartition) => Error::failed(format!(
             "{error}; create the topic, or set `topic.creation.default.partitions` and \
              `topic.creation.default.replication.factor`"

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use connect_api::{
     CommittedOffset, ConsumerRecord, Error, ErrorKind, Record, Result, SinkOffsets, SinkRecord, SinkTask, Task,
-    TopicPartition, Verdict,
+    TopicPartition, Verdict, Warnings,
 };
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, RebalanceListener};
 
 use super::control::{Control, until};
@@ -22,6 +22,7 @@ use super::host::{CommitRequest, Services, Start};
 use super::monitor::PLUGIN_PATIENCE;
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
+use super::subscription::{Progress, watch_names};
 use super::topics::ActiveTopics;
 use super::{Client, Target, TaskState};
 use crate::stall::{KAFKA_PATIENCE, Stall};
@@ -160,7 +161,10 @@ pub(super) struct Sink {
     single_records: usize,
     /// The consumer's partitions are paused.
     is_held: bool,
-    _watch: Option<AbortOnDropHandle<()>>,
+    progress: Progress,
+    warnings: Warnings,
+    /// They end with the task.
+    _watches: JoinSet<()>,
 }
 
 impl Sink {
@@ -170,7 +174,9 @@ impl Sink {
         let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
         let errors = ErrorHandler::start(&start, None).await?;
         let (commits, requests) = mpsc::channel(1);
-        let Task::Sink(task) = start.task(errors.clone(), Services::Sink { commits }).await? else {
+        let group = consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
+        let services = Services::Sink { commits, admin: consumer.admin().clone(), group };
+        let Task::Sink(task) = start.task(errors.clone(), services).await? else {
             return Err(Error::fatal("the sink connector started a source task"));
         };
         let (listener, events) = mpsc::unbounded_channel();
@@ -184,8 +190,14 @@ impl Sink {
         let properties = settings.client_properties(Client::Consumer, &start.spec.properties);
         let is_other_cluster =
             settings.bootstrap_servers().is_some_and(|own| properties.get("bootstrap.servers") != Some(own));
-        let watch = || AbortOnDropHandle::new(tokio::spawn(watch_cluster(consumer.admin().clone(), control.clone())));
-        let _watch = is_other_cluster.then(watch);
+        let warnings = start.context.config.warnings().clone();
+        let mut watches = JoinSet::new();
+        if is_other_cluster {
+            watches.spawn(watch_cluster(consumer.admin().clone(), control.clone()));
+        }
+        if start.spec.task == 0 {
+            watches.spawn(watch_names(consumer.admin().clone(), start.common.clone(), warnings.clone()));
+        }
         Ok(Sink {
             task,
             member: Member { consumer, open: BTreeMap::new(), requests, control: control.clone() },
@@ -205,7 +217,9 @@ impl Sink {
             cautious_batches: if caution == Caution::None { 0 } else { CAUTIOUS_BATCHES },
             single_records: if caution == Caution::SingleRecords { SINGLE_RECORDS } else { 0 },
             is_held: false,
-            _watch,
+            progress: Progress::default(),
+            warnings,
+            _watches: watches,
         })
     }
 
@@ -251,13 +265,15 @@ impl Sink {
     }
 
     fn hold(&mut self, is_held: bool) {
+        let by_task = self.task.paused();
         // New partitions start unpaused, so pausing is repeated.
-        if is_held || self.is_held {
+        if is_held || self.is_held || !by_task.is_empty() {
             let consumer = &mut self.member.consumer;
-            let partitions: Vec<_> = consumer.assignment().into_iter().collect();
+            let (paused, running): (Vec<_>, Vec<_>) =
+                consumer.assignment().into_iter().partition(|it| is_held || by_task.contains(it));
             // Neither fails for assigned partitions.
-            let _ = if is_held { consumer.pause(&partitions) } else { consumer.resume(&partitions) };
-            self.is_held = is_held;
+            let _ = consumer.pause(&paused).and(consumer.resume(&running));
+            self.is_held = is_held || !by_task.is_empty();
         }
     }
 
@@ -321,6 +337,7 @@ impl Sink {
         let mut opened = Vec::with_capacity(partitions.len());
         for partition in partitions {
             let offset = committed.remove(&partition).transpose().map_err(failed)?.flatten();
+            self.progress.opened(&partition, offset.as_ref(), &self.warnings);
             opened.push((partition, offset));
         }
         self.member.open.extend(opened.clone());
@@ -335,7 +352,10 @@ impl Sink {
             return Ok(());
         }
         self.member.serve(self.task.close(&partitions)).await?;
-        partitions.iter().for_each(|partition| drop(self.member.open.remove(partition)));
+        for partition in &partitions {
+            let committed = self.member.open.remove(partition).flatten();
+            self.progress.closed(partition, committed.is_some());
+        }
         self.batch.retain(|record| self.member.open.contains_key(&record.origin.partition));
         self.schedule_wake();
         Ok(())
@@ -448,6 +468,7 @@ impl Sink {
             self.errors.call_succeeded(&mut self.attempts);
             self.control.metrics.written.add(count as u64);
             self.single_records = self.single_records.saturating_sub(count);
+            self.progress.taken(&self.batch[..count], &self.warnings);
             self.batch.drain(..count);
             if self.batch.is_empty() || self.control.target() == Target::Stop {
                 break;

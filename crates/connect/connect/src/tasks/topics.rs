@@ -84,7 +84,7 @@ impl Group {
         let mut template = default.map_or_else(|| NewTopic::with_defaults(""), |default| default.template.clone());
         template.partitions = config.integer(&keys[0].name).map(|count| count as i32).or(template.partitions);
         template.replication_factor = config.integer(&keys[1].name).map(|it| it as i16).or(template.replication_factor);
-        template.configs = with_prefix(properties, &key(""));
+        template.configs = ::config::units::all_plain(with_prefix(properties, &key(""))).into_iter().collect();
         template.configs.retain(|key, _| !["partitions", "replication.factor", "include", "exclude"].contains(&&**key));
         let patterns = |suffix| config.patterns(&key(suffix)).map_err(|error| vec![error]);
         Ok(Group { include: patterns("include")?, exclude: patterns("exclude")?, template, prefix: prefix.clone() })

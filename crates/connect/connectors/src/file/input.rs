@@ -125,10 +125,12 @@ impl Follower {
         let mut file = File::open(&path).await.map_err(|error| failed("open", &path, error))?;
         let stored = self.stored.take().filter(|_| self.position > 0);
         if file.metadata().await.is_ok_and(|metadata| metadata.len() < self.position) {
+            self.report_unread();
             return Ok(Some(Progress::Truncated));
         }
         self.head = Head::read(&mut file, 0).await.map_err(|error| failed("read", &path, error))?;
         if stored.is_some_and(|stored| !self.head.starts_with(&stored)) {
+            self.report_unread();
             return Ok(Some(Progress::Replaced));
         }
         self.head.truncate(self.position);
@@ -142,6 +144,15 @@ impl Follower {
         file.seek(SeekFrom::Start(self.position)).await.map_err(|error| failed("seek in", &path, error))?;
         self.file = Some(file);
         Ok(None)
+    }
+
+    /// The stored position is in a file that the task can no longer open.
+    fn report_unread(&self) {
+        let message = format_args!(
+            "the file was replaced or truncated while the task was down; lines after byte {} of the old file were not sent",
+            self.position
+        );
+        self.warnings.copy_differs(&format!("{} (replaced)", self.name), None, message);
     }
 
     async fn read_more(&mut self, buffer: &mut BytesMut) -> Result<bool> {

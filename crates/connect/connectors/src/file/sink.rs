@@ -2,13 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use connect_api::{
-    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Importance, Key, KeyType, Losses,
-    Result, SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, Value, Warnings, async_trait,
+    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, FileAccess, Importance, Key, KeyType,
+    Losses, Result, SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, Value, Warnings, async_trait,
 };
 
 use super::{FILE, failed};
@@ -35,6 +35,8 @@ impl Connector for FileSink {
         let mut sink = Appender {
             path: "standard output".into(),
             file: None,
+            name: context.connector.config.text(FILE).to_owned(),
+            files: context.connector.files.clone(),
             lines: Vec::new(),
             is_dirty: false,
             warnings: context.connector.config.warnings().clone(),
@@ -42,10 +44,8 @@ impl Connector for FileSink {
         if let Some(error) = super::validate(&context.connector).await.pop() {
             return Err(error.into());
         }
-        if let Some(name) = context.connector.config.get(FILE).filter(|_| !context.is_trial) {
-            sink.path = context.connector.files.resolve(FILE, name)?;
-            let path = sink.path.clone();
-            sink.file = Some(Arc::new(sink.run("open", move || open(&path)).await?));
+        if !sink.name.is_empty() && !context.is_trial {
+            sink.open_file().await?;
         }
         Ok(Task::Sink(Box::new(sink)))
     }
@@ -73,6 +73,9 @@ struct Appender {
     path: PathBuf,
     /// `None` for standard output.
     file: Option<Arc<File>>,
+    /// The file as the configuration names it.
+    name: String,
+    files: Arc<dyn FileAccess>,
     /// A buffer that all batches use.
     lines: Vec<u8>,
     /// Whether lines were written since the last fsync.
@@ -81,6 +84,26 @@ struct Appender {
 }
 
 impl Appender {
+    async fn open_file(&mut self) -> Result<()> {
+        self.path = self.files.resolve(FILE, &self.name)?;
+        let path = self.path.clone();
+        self.file = Some(Arc::new(self.run("open", move || open(&path)).await?));
+        Ok(())
+    }
+
+    /// Opens the name again if the file was renamed or deleted, as by a log rotation.
+    async fn follow_name(&mut self) -> Result<()> {
+        let Some(file) = self.file.clone() else { return Ok(()) };
+        let open = self.run("inspect", move || file.metadata()).await?;
+        let named = tokio::fs::metadata(self.files.resolve(FILE, &self.name)?).await;
+        if named.is_ok_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino())) {
+            return Ok(());
+        }
+        let message = "the file was renamed or deleted, so the sink continues in a new one without the earlier lines";
+        self.warnings.warn(&format!("{FILE} (replaced)"), message);
+        self.open_file().await
+    }
+
     async fn run<T: Send + 'static>(
         &self,
         action: &str,
@@ -96,6 +119,9 @@ impl SinkTask for Appender {
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         if records.is_empty() {
             return Ok(());
+        }
+        if !self.is_dirty {
+            self.follow_name().await?;
         }
         let (mut lines, file) = (std::mem::take(&mut self.lines), self.file.clone());
         lines.clear();
@@ -127,7 +153,13 @@ impl SinkTask for Appender {
 
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
         if let Some(file) = self.file.clone().filter(|_| self.is_dirty) {
-            self.run("fsync", move || file.sync_data()).await?;
+            let synced = self.run("fsync", move || file.sync_data().and_then(|()| file.metadata())).await?;
+            if synced.nlink() == 0 {
+                let name = &self.name;
+                return Err(Error::failed(format!(
+                    "{name} was deleted; the restart writes the uncommitted records again"
+                )));
+            }
             self.is_dirty = false;
         }
         Ok(consumed)

@@ -37,7 +37,15 @@ impl Connector for FileSource {
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
-        super::validate(context).await
+        let mut errors = super::validate(context).await;
+        // A transform may still change the topic.
+        if context.config.list("transforms").is_empty() {
+            let topic = context.config.text("topic");
+            let reason = types::validate_topic_name(topic).err().map(|error| error.to_string());
+            let internal = types::is_internal(topic).then(|| "only brokers write to an internal topic".to_owned());
+            errors.extend(reason.or(internal).map(|reason| ConfigError::new("topic", reason)));
+        }
+        errors
     }
 
     fn supports_exactly_once(&self, config: &Config) -> bool {

@@ -112,6 +112,7 @@ async fn source_reads_all_of_a_longer_file_that_replaced_its_own() {
     let mut task = source(&host, &path).await;
     assert!(poll(&host, &mut task).await.is_empty());
     assert_eq!(host.stored().details["replaced"]["position"], 4);
+    assert!(host.warnings().messages().into_values().any(|it| it.contains("after byte 4")));
     assert_eq!(poll(&host, &mut task).await, ["c", "b", "d"]);
 
     fs::write(&path, "while\npaused\n").unwrap();
@@ -161,4 +162,17 @@ async fn sink_appends_after_half_a_line_and_rejects_a_directory() {
     assert_eq!(fs::read_to_string(&path).unwrap(), "half\na\nnull\n{k=1}\n");
     let error = host.start(&FileSink, &[("file", directory.path().to_str().unwrap())]).await.err().unwrap();
     assert!(error.message.contains("not a regular file"), "{error}");
+}
+
+#[tokio::test]
+async fn sink_follows_its_name_and_commits_nothing_to_a_deleted_file() {
+    let (directory, path, host) = setup();
+    let Ok(Task::Sink(mut task)) = host.start(&FileSink, &[("file", path.to_str().unwrap())]).await else {
+        panic!("the sink did not start")
+    };
+    fs::rename(&path, directory.path().join("old.txt")).unwrap();
+    task.put(&[sink_record("a".into())]).await.unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), "a\n");
+    fs::remove_file(&path).unwrap();
+    assert!(task.flush(SinkOffsets::new()).await.unwrap_err().message.contains("was deleted"));
 }

@@ -78,6 +78,11 @@ impl Endpoint {
         parse_url(URL, &fill(template, &topic, &key)).map(Cow::Owned).map_err(Error::data)
     }
 
+    /// Whether a record's content chooses its URL.
+    fn names_records(&self) -> bool {
+        self.config.text(URL).contains("${key}") || (self.fixed_url.is_none() && self.config.routes_by_content())
+    }
+
     /// Sends a body, with retries. An error of the kind `Data` means that the server rejects this body.
     pub(super) async fn send(&self, url: &Url, body: Bytes) -> Result<()> {
         let (mut retries, mut may_renew) = (self.config.count("max.retries"), self.oauth.is_some());
@@ -102,8 +107,10 @@ impl Endpoint {
                         }
                         (408 | 425 | 429 | 500.., _) => (cause, wait),
                         // These concern every record, so tolerating them would empty the topic into the dead letter queue.
-                        (300..=399 | 401 | 403 | 405 | 407, _) => return Err(Error::failed(cause)),
-                        (404, _) if self.fixed_url.is_some() => return Err(Error::failed(cause)),
+                        (300..=399 | 401..=403 | 405..=407 | 411 | 415 | 421 | 426 | 428, _) => {
+                            return Err(Error::failed(cause));
+                        }
+                        (404 | 410 | 423, _) if !self.names_records() => return Err(Error::failed(cause)),
                         _ => return Err(Error::data(cause)),
                     }
                 }

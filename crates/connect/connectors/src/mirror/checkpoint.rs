@@ -57,6 +57,7 @@ impl Connector for MirrorCheckpoint {
         let consumers = listed.found.into_iter().filter(|it| matches!(&*it.protocol_type, "" | "consumer" | "streams"));
         let mut groups: Vec<String> = consumers.map(|it| it.group_id).filter(|id| filter.selects(id)).collect();
         groups.sort_unstable();
+        flow::warn_of_unmatched(&context.config, "groups", &groups)?;
         Ok(flow::deal(GROUPS, groups, max_tasks))
     }
 

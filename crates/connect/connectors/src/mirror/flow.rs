@@ -82,6 +82,19 @@ pub(super) fn matches_any(patterns: &[Pattern], name: &str) -> bool {
     patterns.iter().any(|pattern| pattern.matches(name) == Ok(true))
 }
 
+/// Warns of the patterns in `key` that match none of the `selected` topics or groups.
+pub(super) fn warn_of_unmatched(config: &Config, key: &str, selected: &[String]) -> Result<()> {
+    let is_unmatched = |pattern: &Pattern| !selected.iter().any(|name| pattern.matches(name) == Ok(true));
+    let patterns = config.list(key).into_iter().zip(config.patterns(key)?);
+    let unmatched: Vec<&str> = patterns.filter(|(text, it)| *text != ".*" && is_unmatched(it)).map(|it| it.0).collect();
+    if !unmatched.is_empty() {
+        let remedy = format!("check the pattern, `{key}.exclude` and the source's ACLs");
+        let message = format!("nothing is copied for {}; {remedy}", unmatched.join(", "));
+        config.warnings().warn(&format!("{key} (missing)"), message);
+    }
+    Ok(())
+}
+
 /// One direction between two clusters.
 pub(super) struct Flow {
     pub(super) context: ConnectorContext,

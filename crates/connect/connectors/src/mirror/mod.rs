@@ -9,6 +9,7 @@ mod checkpoint;
 mod flow;
 mod heartbeat;
 mod keys;
+mod origins;
 mod process;
 mod runs;
 mod source;

@@ -1,6 +1,6 @@
 //! `MirrorSourceConnector`: copies the records of topics, with their partitions, timestamps and headers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerError, Producer, ProducerRecord};
 
 use super::flow::{self, Flow};
+use super::origins::{Origin, Origins};
 use super::runs::{Run, Slots};
 use super::target::{self, Copies};
 use super::{keys, wire};
@@ -21,7 +22,6 @@ use super::{keys, wire};
 const PARTITIONS: &str = "task.assigned.partitions";
 /// How often a run that is still growing is written.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-const IDLE_POLL: Duration = Duration::from_secs(60);
 
 pub(crate) struct MirrorSource;
 
@@ -53,6 +53,7 @@ impl Connector for MirrorSource {
         let admin = flow.admin("source")?;
         let listed = admin.list_topics().await.map_err(|error| Error::failed(error).context("the source cluster"))?;
         let topics: Vec<String> = listed.into_iter().map(|topic| topic.name).filter(|name| flow.copies(name)).collect();
+        flow::warn_of_unmatched(&context.config, "topics", &topics)?;
         let mut partitions = Vec::new();
         for (name, described) in admin.describe_topics(topics).await {
             let count = described.map_err(|error| Error::failed(error).context(&name))?.partitions.len();
@@ -105,6 +106,7 @@ struct CopyTask {
     host: Arc<dyn TaskHost>,
     warnings: Warnings,
     consumer: Consumer,
+    origins: Origins,
     partitions: Vec<Copied>,
     indices: BTreeMap<TopicPartition, usize>,
     schema: Schema,
@@ -131,14 +133,21 @@ impl CopyTask {
         let sources: Vec<TopicPartition> = flow::dealt(flow.config(), PARTITIONS).iter().filter_map(parse).collect();
         let mut consumer = flow.consumer("source")?;
         consumer.assign(sources.clone()).map_err(Error::failed)?;
-        let mut partitions = Vec::new();
+        let origins = Origins::new(consumer.admin().clone(), sources.iter().map(|it| it.topic.to_string())).await?;
+        let (mut partitions, mut resumed) = (Vec::new(), BTreeSet::new());
         for source in &sources {
             let offset_key = SourcePartition::from_iter([
                 ("cluster".to_owned(), flow.source.as_str().into()),
                 ("partition".to_owned(), source.partition.into()),
                 ("topic".to_owned(), (*source.topic).into()),
             ]);
-            let moved = match context.host.offset(&offset_key).await?.as_ref().and_then(last_copied) {
+            let stored = context.host.offset(&offset_key).await?;
+            let origin = stored.as_ref().map_or(Origin::Same, |it| origins.of(&source.topic, it));
+            report_origin(config.warnings(), &source.topic, &origin);
+            let last = stored.as_ref().and_then(last_copied);
+            resumed.extend(last.filter(|last| *last >= 0).map(|_| flow.copy_name(&source.topic)));
+            let moved = match last {
+                _ if origin == Origin::Recreated => consumer.seek_to_beginning(std::slice::from_ref(source)),
                 Some(offset @ 0..) => consumer.seek(source, offset + 1),
                 _ if flow.starts_at_end() => consumer.seek_to_end(std::slice::from_ref(source)),
                 _ => consumer.seek_to_beginning(std::slice::from_ref(source)),
@@ -156,7 +165,12 @@ impl CopyTask {
         }
         let (mut jobs, mut syncs) = (JoinSet::new(), None);
         if !context.is_trial {
-            Copies::new(&flow, sources.iter().map(|it| &*it.topic))?.create().await?;
+            let created = Copies::new(&flow, sources.iter().map(|it| &*it.topic))?.create().await?;
+            for name in created.iter().filter(|name| resumed.contains(*name)) {
+                let message = "the copy was deleted, and the new one lacks the records before the stored offsets; to copy \
+                    them again, stop the connector, delete the copy and reset the offsets of its source";
+                config.warnings().copy_differs(&format!("{name} (deleted)"), None, message);
+            }
             start_jobs(&flow, &sources, &mut jobs)?;
             jobs.spawn(watch_source(consumer.admin().clone(), config.warnings().retrying("reach the source cluster")));
             syncs = sync_producer(&flow).await?;
@@ -165,6 +179,7 @@ impl CopyTask {
             host: context.host,
             warnings: config.warnings().clone(),
             consumer,
+            origins,
             partitions,
             indices: sources.into_iter().zip(0..).collect(),
             schema: Schema::of(Type::Bytes).with_optional(true),
@@ -204,8 +219,8 @@ impl CopyTask {
             });
         }
         for (index, offset) in last {
-            let offset = SourceOffset::from_iter([("offset".to_owned(), offset.into())]);
-            batch.offsets.push((self.partitions[index].offset_key.clone(), Some(offset)));
+            let Copied { source, offset_key, .. } = &self.partitions[index];
+            batch.offsets.push((offset_key.clone(), Some(self.origins.offset(&source.topic, offset))));
         }
         if self.syncs.is_some() && !origins.is_empty() {
             self.in_flight.push_back(origins);
@@ -223,6 +238,8 @@ impl CopyTask {
             let message = format_args!("{partition} from offset {offset} to {first}: {reason}");
             self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
             self.host.skip_at(&format_args!("{partition} at offset {offset}"), first.abs_diff(offset), reason);
+        } else {
+            report_origin(&self.warnings, &partition.topic, &Origin::Recreated);
         }
         Ok(())
     }
@@ -253,12 +270,16 @@ impl SourceTask for CopyTask {
         if self.next_sync.is_some_and(|due| due <= Instant::now()) {
             self.write_runs().await;
         }
-        let timeout = self.next_sync.map_or(IDLE_POLL, |due| due - Instant::now());
+        let timeout = self.next_sync.map_or(self.origins.due, |due| due.min(self.origins.due)) - Instant::now();
         let polled = tokio::select! {
             biased;
             polled = self.consumer.poll(timeout) => polled,
             () = self.host.interrupted() => return Ok(SourceBatch::default()),
         };
+        // The consumer reads a recreated topic from the old offset without an error, if the topic has reached it.
+        if polled.is_err() || self.origins.due <= Instant::now() {
+            self.origins.check().await?;
+        }
         let moved = match polled {
             Ok(records) => return Ok(self.batch(records.into_iter())),
             Err(ConsumerError::OffsetOutOfRange { partition, offset }) => {
@@ -298,6 +319,20 @@ impl SourceTask for CopyTask {
             producer.close().await;
         }
     }
+}
+
+fn report_origin(warnings: &Warnings, topic: &str, origin: &Origin) {
+    let message = match origin {
+        Origin::Same => return,
+        Origin::Recreated => {
+            "the topic was recreated, and is copied from its start; the copy keeps the old topic's records, and lacks \
+             any that were not copied before"
+        }
+        Origin::OtherCluster => {
+            "the stored offsets are from another cluster; unless this one has kept them, stop the connector and reset them"
+        }
+    };
+    warnings.copy_differs(&format!("{topic} (recreated)"), None, message);
 }
 
 async fn sync_producer(flow: &Flow) -> Result<Option<(Producer, String)>> {

@@ -15,7 +15,7 @@ pub(super) const EXCLUDED_CONFIGS: &str = r"follower\.replication\.throttled\.re
 
 /// Creates a compacted internal topic with one partition, unless it exists.
 pub(super) async fn create_internal(admin: &Admin, name: &str, factor: Option<i64>) -> Result<()> {
-    create(admin, vec![NewTopic::new(name, 1, 1).config("cleanup.policy", "compact")], factor).await
+    create(admin, vec![NewTopic::new(name, 1, 1).config("cleanup.policy", "compact")], factor).await.map(drop)
 }
 
 /// Turns off the deletion by age in an internal topic that has it.
@@ -28,11 +28,13 @@ pub(super) async fn keep_compacted(admin: &Admin, name: &str) -> Result<()> {
     admin.alter_configs(vec![change], Execution::Apply).await.into_values().try_for_each(|it| it.map_err(Error::failed))
 }
 
-async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -> Result<()> {
+/// Returns the names of the topics that did not exist.
+async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -> Result<Vec<String>> {
     let existing = admin.list_topics().await.map_err(Error::failed)?;
     topics.retain(|topic| existing.iter().all(|it| it.name != topic.name));
+    let missing: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     if topics.is_empty() {
-        return Ok(());
+        return Ok(missing);
     }
     let brokers = admin.nodes().await.map_err(Error::failed)?.len() as i64;
     let factor = factor.filter(|factor| *factor > 0).map(|factor| factor.min(brokers) as i16);
@@ -41,7 +43,7 @@ async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -
         tolerate(outcome.map(drop), ErrorCode::TopicAlreadyExists)
             .map_err(|it| it.context(format!("cannot create {name}")))?;
     }
-    Ok(())
+    Ok(missing)
 }
 
 fn tolerate(outcome: Result<(), AdminError>, harmless: ErrorCode) -> Result<()> {
@@ -68,8 +70,8 @@ impl Copies {
         })
     }
 
-    /// Creates the missing copies, and adds their missing partitions.
-    pub(super) async fn create(&self) -> Result<()> {
+    /// Creates the missing copies, and adds their missing partitions. Returns the names of the new copies.
+    pub(super) async fn create(&self) -> Result<Vec<String>> {
         let mut configs = self.source_configs().await?;
         let mut wanted = Vec::new();
         for (topic, described) in self.source.describe_topics(self.names.keys()).await {
@@ -77,7 +79,7 @@ impl Copies {
             let configs = configs.remove(&topic).unwrap_or_default();
             wanted.push(NewTopic { configs, ..NewTopic::new(&self.names[&topic], partitions, 1) });
         }
-        create(&self.target, wanted.clone(), self.config.integer("replication.factor")).await?;
+        let created = create(&self.target, wanted.clone(), self.config.integer("replication.factor")).await?;
         let present = self.target.describe_topics(self.names.values()).await;
         let grown = wanted.into_iter().filter_map(|topic| {
             let (total, count) = (topic.partitions?, present.get(&topic.name)?.as_ref().ok()?.partitions.len());
@@ -87,7 +89,7 @@ impl Copies {
             // Another task may have added them meanwhile.
             tolerate(outcome, ErrorCode::InvalidPartitions).map_err(|it| it.context(format!("cannot grow {name}")))?;
         }
-        Ok(())
+        Ok(created)
     }
 
     /// The configurations that are set on each topic of the source, without the excluded ones.

@@ -73,6 +73,8 @@ pub(super) struct Connection {
     next_ping: Instant,
     /// Nothing has arrived since the last ping.
     is_silent: bool,
+    /// The server had a session for the client id.
+    pub is_resumed: bool,
 }
 
 impl Connection {
@@ -92,7 +94,7 @@ impl Connection {
 
     async fn subscribe(server: &Server, context: &ConnectorContext, is_trial: bool) -> Result<Connection> {
         let config = &context.config;
-        let id = config.get("mqtt.client.id").map_or_else(|| format!("vltava-{}", context.name), str::to_owned);
+        let id = client_id(context);
         let mut connect = Connect::new(if is_trial { format!("{id}-trial") } else { id });
         connect.keep_alive = config.count("mqtt.keepalive.time.interval.seconds") as u16;
         connect.clean_session = is_trial || config.flag("mqtt.clean.session.enabled");
@@ -100,11 +102,15 @@ impl Connection {
         let keep_alive = Duration::from_secs(connect.keep_alive.into());
         let stream = server.dial().await.map_err(Error::failed)?;
         let next_ping = Instant::now() + keep_alive;
-        let mut connection = Connection { stream, input: BytesMut::new(), keep_alive, next_ping, is_silent: false };
+        let mut connection =
+            Connection { stream, input: BytesMut::new(), keep_alive, next_ping, is_silent: false, is_resumed: false };
         connection.send([Packet::Connect(connect)]).await?;
         loop {
             match connection.buffered()? {
-                Some(Packet::ConnAck(response)) if response.code == ConnectReturnCode::Success => break,
+                Some(Packet::ConnAck(response)) if response.code == ConnectReturnCode::Success => {
+                    connection.is_resumed = response.session_present;
+                    break;
+                }
                 Some(Packet::ConnAck(response)) => {
                     return Err(Error::failed(format!(
                         "it rejects the client ({:?}); check `mqtt.username` and `mqtt.password`",
@@ -199,6 +205,10 @@ impl Connection {
         self.stream.write_all(&output).await.map_err(lost)?;
         self.stream.flush().await.map_err(lost)
     }
+}
+
+pub(super) fn client_id(context: &ConnectorContext) -> String {
+    context.config.get("mqtt.client.id").map_or_else(|| format!("vltava-{}", context.name), str::to_owned)
 }
 
 /// The filter of a shared subscription. A trial that joined the group would take messages from its other members.

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use connect_api::{
     ConfigError, Connector, ConnectorContext, ConnectorType, Data, Delivered, Description, Header, Key, KeyType,
-    Record, Result, Schema, SourceBatch, SourceTask, Task, TaskContext, TaskHost, Text, Type, async_trait,
+    Record, Result, Schema, SourceBatch, SourceOffset, SourcePartition, SourceTask, Task, TaskContext, TaskHost, Text,
+    Type, async_trait,
 };
 use rumqttc::{Publish, QoS};
 
@@ -79,8 +80,20 @@ impl Connector for MqttSource {
                 config.warnings().warn(key, message);
             }
         }
+        let session =
+            SourcePartition::from_iter([("client.id".to_owned(), connection::client_id(&context.connector).into())]);
+        let is_persistent = !context.is_trial && !config.flag("mqtt.clean.session.enabled");
+        // Read before the connection, which creates the session.
+        let had_session = is_persistent && context.host.offset(&session).await?.is_some();
+        let connection = Connection::open(&context.connector, context.is_trial).await?;
+        if had_session && !connection.is_resumed {
+            let message = "the MQTT server has lost the session, so messages from while the task was down are missing; \
+                make the server keep its sessions across restarts";
+            config.warnings().copy_differs("mqtt.client.id (session)", None, message);
+        }
         Ok(Task::Source(Box::new(Subscription {
-            connection: Connection::open(&context.connector, context.is_trial).await?,
+            connection,
+            new_session: (is_persistent && !had_session).then_some(session),
             topic: context.connector.config.text("kafka.topic").into(),
             host: context.host,
             schemas: [Type::String, Type::Bytes, Type::Int32, Type::Boolean].map(Schema::of),
@@ -93,6 +106,8 @@ impl Connector for MqttSource {
 struct Subscription {
     host: Arc<dyn TaskHost>,
     connection: Connection,
+    /// The first batch gives it an offset, from which later tasks know that the server must have the session.
+    new_session: Option<SourcePartition>,
     topic: Text,
     schemas: [Schema; 4],
     /// The packet ids of each batch that is not delivered yet.
@@ -119,6 +134,10 @@ impl Subscription {
 #[async_trait]
 impl SourceTask for Subscription {
     async fn poll(&mut self) -> Result<SourceBatch> {
+        if let Some(session) = self.new_session.take() {
+            let exists = SourceOffset::from_iter([("session".to_owned(), true.into())]);
+            return Ok(SourceBatch { offsets: vec![(session, Some(exists))], ..SourceBatch::default() });
+        }
         let messages = self.connection.receive(self.host.interrupted()).await?;
         let ids: Vec<u16> = messages.iter().filter(|it| it.qos != QoS::AtMostOnce).map(|it| it.pkid).collect();
         let ticket = (!ids.is_empty()).then_some(0);

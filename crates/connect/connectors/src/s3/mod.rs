@@ -38,6 +38,10 @@ impl Connector for S3Sink {
         ConnectorType::Sink
     }
 
+    fn unsupported(&self, config: &Config) -> Vec<ConfigError> {
+        config::unsupported(config)
+    }
+
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let mut errors = config::unsupported(&context.config);
         errors.extend(Settings::new(&context.config).err());

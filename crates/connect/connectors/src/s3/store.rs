@@ -1,11 +1,13 @@
 //! The client of the bucket.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use connect_api::{Config, ConfigError, Error, Result};
+use connector_support::reused_offsets;
 use reqwest::Url;
-use store::{ErrorKind, StoreConfig, StoreProvider};
+use store::{ErrorKind, StoreConfig, StoreError, StoreProvider};
 use tokio::runtime::Handle;
 
 /// The limit on one upload.
@@ -22,15 +24,42 @@ pub(super) struct Object {
     pub records: usize,
 }
 
+/// Whether an object that has an upload's name can be from an earlier attempt of the same plan.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Attempt {
+    #[default]
+    First,
+    /// It can, and then has the same content.
+    Repeated,
+    /// It is taken to be, although its content may differ.
+    Rebuilt,
+}
+
+/// What the bucket has under an upload's name.
+enum Existing {
+    Nothing,
+    Same,
+    Other,
+    Unreadable,
+}
+
 pub(super) struct Store {
     client: store::Store,
     writes_tags: bool,
+    overwrites: bool,
+    /// False once the store has rejected `If-None-Match`.
+    has_conditional_writes: AtomicBool,
 }
 
 impl Store {
     pub(super) fn new(config: &Config) -> Result<Store, ConfigError> {
         let client = client(config, config.count("s3.part.retries"), UPLOAD_TIMEOUT)?;
-        Ok(Store { client, writes_tags: config.flag("s3.object.tagging") })
+        Ok(Store {
+            client,
+            writes_tags: config.flag("s3.object.tagging"),
+            overwrites: reused_offsets::overwrites(config),
+            has_conditional_writes: AtomicBool::new(true),
+        })
     }
 
     /// Finds a wrong address, bucket or key by listing an unused prefix. The sink needs no permission to list.
@@ -56,7 +85,8 @@ impl Store {
         }
     }
 
-    pub(super) async fn upload(&self, object: &Object) -> Result<()> {
+    /// The error is fatal only if an object with other records has the name.
+    pub(super) async fn upload(&self, object: &Object, attempt: Attempt) -> Result<()> {
         let tags = [
             ("startOffset", object.first_offset.to_string()),
             ("endOffset", object.last_offset.to_string()),
@@ -64,11 +94,56 @@ impl Store {
         ];
         let tags = if self.writes_tags { &tags[..] } else { &[] };
         let name = object.name.strip_prefix('/').unwrap_or(&object.name);
-        // The store's remedies name a node's keys, so only the problem is reported.
-        self.client.put_tagged(name, object.content.clone(), tags).await.map_err(|error| match error.kind() {
-            ErrorKind::Unavailable => Error::retriable(error.problem()),
-            _ => Error::failed(error.problem()),
-        })
+        let replace = async || self.client.put_tagged(name, object.content.clone(), tags).await.map_err(failure);
+        if self.overwrites || attempt == Attempt::Rebuilt {
+            return replace().await;
+        }
+        let mut exists = false;
+        if self.has_conditional_writes.load(Ordering::Relaxed) {
+            match self.client.create_tagged(name, object.content.clone(), tags).await {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => exists = true,
+                // If the cause is not the condition, the unconditional write reports it.
+                Err(error) if error.kind() == ErrorKind::Misconfigured => {}
+                outcome => return outcome.map_err(failure),
+            }
+        }
+        let remedy = match self.existing(name, &object.content).await? {
+            Existing::Same => return Ok(()),
+            Existing::Other => "set another `topics.dir`",
+            Existing::Unreadable if exists && attempt == Attempt::First => {
+                "set another `topics.dir`, or grant s3:GetObject so that the sink can compare them"
+            }
+            Existing::Nothing | Existing::Unreadable => {
+                replace().await?;
+                self.has_conditional_writes.store(exists, Ordering::Relaxed);
+                return Ok(());
+            }
+        };
+        Err(reused_offsets::failure(format_args!("the object {name}"), remedy))
+    }
+
+    async fn existing(&self, name: &str, content: &[Bytes]) -> Result<Existing> {
+        let length: usize = content.iter().map(Bytes::len).sum();
+        match self.client.get(name, length as u64).await {
+            Ok(stored) if stored.iter().eq(content.iter().flatten()) => Ok(Existing::Same),
+            Ok(_) => Ok(Existing::Other),
+            Err(error) => match error.kind() {
+                ErrorKind::NotFound => Ok(Existing::Nothing),
+                // It is longer.
+                ErrorKind::Corrupt => Ok(Existing::Other),
+                ErrorKind::Unavailable => Err(failure(error)),
+                _ => Ok(Existing::Unreadable),
+            },
+        }
+    }
+}
+
+/// The store's remedies name a node's keys, so only the problem is reported.
+#[allow(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+fn failure(error: StoreError) -> Error {
+    match error.kind() {
+        ErrorKind::Unavailable => Error::retriable(error.problem()),
+        _ => Error::failed(error.problem()),
     }
 }
 

@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use super::budget::{Account, Usage};
 use super::config::{Settings, Tombstones};
 use super::plan::Plan;
-use super::store::{Object, Store};
+use super::store::{Attempt, Object, Store};
 use super::window::{Encoder, Entry, Window};
 
 const MAX_CONCURRENT_UPLOADS: usize = 8;
@@ -31,6 +31,7 @@ struct Partition {
     plan: Option<Plan>,
     /// The plan's objects that are built but not yet uploaded.
     objects: Vec<Object>,
+    attempt: Attempt,
 }
 
 impl Partition {
@@ -194,17 +195,33 @@ impl Writer {
         let plan = partition.plan.insert(plan);
         self.host.commit([(name.clone(), plan.to_commit())].into()).await?;
         if partition.window.records > 0 {
+            // Compaction or a new configuration can change a replay's objects. But the first plan of a recreated topic
+            // finds those of the old topic, so it replaces nothing unless it has lost records.
+            let is_whole_first = plan.start == 0 && partition.window.records as i64 == plan.end;
+            if partition.attempt == Attempt::Repeated && !is_whole_first {
+                partition.attempt = Attempt::Rebuilt;
+            }
             let build = std::mem::take(&mut partition.window).finish(name, &self.settings);
             partition.objects =
                 tokio::task::spawn_blocking(build).await.map_err(Error::failed)?.map_err(Error::failed)?;
         }
         while !partition.objects.is_empty() {
             let rest = partition.objects.len().saturating_sub(MAX_CONCURRENT_UPLOADS);
-            try_join_all(partition.objects[rest..].iter().map(|object| self.store.upload(object))).await?;
+            let uploads = partition.objects[rest..].iter().map(|object| self.store.upload(object, partition.attempt));
+            if let Err(error) = try_join_all(uploads).await {
+                if error.kind == ErrorKind::Fatal {
+                    // A restart that found the plan would take the other object for its own.
+                    self.host.commit([(name.clone(), CommittedOffset::new(plan.start))].into()).await?;
+                } else if partition.attempt == Attempt::First {
+                    partition.attempt = Attempt::Repeated;
+                }
+                return Err(error);
+            }
             partition.objects.truncate(rest);
         }
         self.host.commit([(name.clone(), CommittedOffset::new(plan.end))].into()).await?;
         (partition.plan, partition.deadline_ms) = (None, None);
+        partition.attempt = Attempt::First;
         Ok(())
     }
 }
@@ -213,8 +230,8 @@ impl Writer {
 fn rewound(record: &SinkRecord, expected: i64) -> Error {
     let (name, offset) = (&record.origin.partition, record.origin.offset);
     Error::fatal(format!(
-        "{name} went back from offset {expected} to {offset}, so it was truncated or created again; set another \
-         topics.dir, or restart the task to let new objects overwrite those with the same names"
+        "{name} went back from offset {expected} to {offset}, so it was truncated or recreated, and new objects \
+         would have the names of old ones; set another `topics.dir`"
     ))
 }
 
@@ -227,7 +244,8 @@ impl SinkTask for S3Task {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (name, committed) in partitions {
             let plan = committed.as_ref().and_then(Plan::parse);
-            self.partitions.insert(name.clone(), Partition { plan, ..Partition::default() });
+            let attempt = if plan.is_some() { Attempt::Repeated } else { Attempt::First };
+            self.partitions.insert(name.clone(), Partition { plan, attempt, ..Partition::default() });
         }
         Ok(())
     }

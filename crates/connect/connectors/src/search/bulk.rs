@@ -1,9 +1,9 @@
 //! Sends operations in bulk requests, and handles the result of each item. The last record of a key always wins.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
-use connect_api::{Config, Error, Result, SinkOffsets, SinkRecord, TaskHost};
+use connect_api::{Config, Error, Result, SinkOffsets, SinkRecord, TaskHost, TopicPartition};
 use serde_json::Value;
 
 use super::document::{Operation, Version};
@@ -20,6 +20,16 @@ const MALFORMED: [&str; 7] = [
     "mapper_exception",
 ];
 
+/// The reasons with which those errors concern the index or the server instead.
+const ABOUT_TARGET: [&str; 6] = [
+    "no write index",
+    "op_type of create",
+    "pipeline with id",
+    "Limit of total fields",
+    "unknown parameter",
+    "unrecognized parameter",
+];
+
 /// Operations that need no retry, in order. The flag is set if the document is from a higher offset.
 type Results<'a> = Vec<(Operation<'a>, bool)>;
 
@@ -27,10 +37,18 @@ pub(super) struct Writer {
     pub server: Server,
     pub config: Config,
     pub host: Arc<dyn TaskHost>,
+    /// The partitions that the task has opened at a committed offset.
+    pub resumed: BTreeSet<TopicPartition>,
 }
 
 fn is_malformed(response: &Response) -> bool {
-    let is_about_target = || ["no write index", "op_type of create"].iter().any(|it| response.describe().contains(it));
+    let is_about_target = || {
+        let error = &response.body["error"];
+        let reasons = [&error["reason"], &error["caused_by"]["reason"]].map(|it| it.as_str().unwrap_or_default());
+        // An error that quotes the record's value is about that value.
+        !reasons[0].contains("Preview of field's value")
+            && ABOUT_TARGET.iter().any(|phrase| reasons.iter().any(|reason| reason.contains(phrase)))
+    };
     response.status == 413 || (MALFORMED.contains(&response.error_type()) && !is_about_target())
 }
 
@@ -96,6 +114,7 @@ impl Writer {
         results: &mut Results<'a>,
     ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
         let (mut again, mut repeated, mut cause) = (Vec::new(), HashSet::new(), None);
+        let mut existing = Vec::new();
         for (mut operation, item) in sent {
             // The document is deleted already. A delete with a higher version has no alias to fence it, so a late copy
             // could remove a document that starts at version 0 after `index.gc_deletes`.
@@ -123,6 +142,9 @@ impl Writer {
                 let is_tolerated = self.config.text("behavior.on.malformed.documents") != "fail";
                 self.reject(operation.record, Error::data(item.describe()), is_tolerated).await?;
                 continue;
+            } else if item.status == 409 && operation.action == "create" {
+                existing.push((operation, item));
+                continue;
             } else if item.status == 409 && is_ordered_by_server {
                 self.host.skip(operation.record, "a document with this id exists, and this record may not replace it");
                 continue;
@@ -137,6 +159,9 @@ impl Writer {
             }
             repeated.extend(operation.id.clone());
             again.push(operation);
+        }
+        if !existing.is_empty() {
+            super::existing::check(self, &existing).await?;
         }
         Ok((again, cause))
     }

@@ -9,6 +9,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use connect_api::{Config, Error, Result, SinkOffsets, Text, TopicPartition};
 use connector_support::hex::hex;
+use connector_support::inexact;
 use md5::{Digest, Md5};
 use reqwest::Method;
 use serde_json::json;
@@ -122,9 +123,10 @@ async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
          `monitor` on the cluster, or set `index.gc_deletes` to 1h or more"
     );
     if server.requests_in_doubt() > 0 {
-        return Err(Error::fatal(format!("a request got no result, and {message}; then restart the task")));
+        let subject = format!("{index} (late request)");
+        return inexact::report_event(&server.config, &subject, format_args!("a request got no result, and {message}"));
     }
-    connector_support::inexact::report_risk(&server.config, NULLS, message)
+    inexact::report_risk(&server.config, NULLS, message)
 }
 
 /// Returns whether `index.gc_deletes` is long enough afterwards.

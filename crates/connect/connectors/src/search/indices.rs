@@ -73,9 +73,8 @@ impl Indices {
         let has_syntax =
             name.starts_with(['-', '_', '+']) || name.contains(|letter: char| "\\/*?\"<>|, #:".contains(letter));
         if has_syntax || name.len() > MAX_NAME_BYTES || matches!(&*name, "" | "." | "..") {
-            return Err(Error::data(format!(
-                "`{name:.300}` is no valid index name; rename the topic with RegexRouter"
-            )));
+            let message = format!("`{name:.300}` is no valid index name; rename the topic with RegexRouter");
+            return Err(if config.routes_by_content() { Error::data(message) } else { Error::fatal(message) });
         }
         Ok(name)
     }

@@ -9,13 +9,15 @@
 mod bulk;
 mod conflicts;
 mod document;
+mod existing;
 mod fence;
 mod indices;
 mod keys;
 mod running;
 mod server;
+mod targets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -31,6 +33,7 @@ use document::{Encoder, Operation, Version};
 use fence::Fences;
 use indices::Indices;
 use server::Server;
+use targets::Targets;
 
 const SHORT_NAMES: &[&str] = &["elasticsearch-sink", "opensearch-sink"];
 
@@ -49,7 +52,10 @@ impl Connector for SearchSink {
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let mut errors = keys::check(&context.config);
-        errors.extend(Server::new(context).await.err());
+        match Server::new(context).await {
+            Ok(server) if errors.is_empty() => errors.extend(server.validate().await),
+            outcome => errors.extend(outcome.err()),
+        }
         errors
     }
 
@@ -61,13 +67,16 @@ impl Connector for SearchSink {
         let config = &context.connector.config;
         // A configuration that another worker has stored was not validated here.
         keys::check(config).pop().map_or(Ok(()), Err)?;
-        let writer =
-            Writer { server: Server::new(&context.connector).await?, config: config.clone(), host: context.host };
+        let server = Server::new(&context.connector).await?;
+        // Without this, a task whose topics are empty would run with a wrong address or password.
+        server.connect().await?;
+        let writer = Writer { server, config: config.clone(), host: context.host, resumed: BTreeSet::new() };
         Ok(Task::Sink(Box::new(SearchTask {
             conflicts: Conflicts::default(),
             fences: Fences::new(&context.connector.name, config),
             in_doubt: 0,
             indices: Indices::new(config),
+            targets: Targets::new(config),
             encoder: Encoder::new(config),
             writer,
         })))
@@ -76,6 +85,7 @@ impl Connector for SearchSink {
 
 struct SearchTask {
     indices: Indices,
+    targets: Targets,
     encoder: Encoder,
     writer: Writer,
     conflicts: Conflicts,
@@ -90,7 +100,7 @@ impl SearchTask {
         for SinkRecord { origin, .. } in records {
             start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
         }
-        let start = self.conflicts.limit(start);
+        let start = self.targets.stamp(self.conflicts.limit(start));
         self.guard(&mut lanes, &start).await?;
         let waits = self.writer.config.text(keys::CONFLICTS) == "fail";
         let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
@@ -134,8 +144,17 @@ impl SearchTask {
 
 #[async_trait]
 impl SinkTask for SearchTask {
+    async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
+        for (partition, committed) in partitions {
+            let Some(committed) = committed.as_ref().filter(|it| it.offset > 0) else { continue };
+            self.targets.open(partition, committed);
+            self.writer.resumed.insert(partition.clone());
+        }
+        Ok(())
+    }
+
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let Writer { server, config, host } = &self.writer;
+        let Writer { server, config, host, .. } = &self.writer;
         let count = config.count("max.in.flight.requests");
         let mut lanes: Vec<Vec<Operation<'_>>> = std::iter::repeat_with(Vec::new).take(count).collect();
         for record in records {
@@ -146,6 +165,7 @@ impl SinkTask for SearchTask {
             let index = self.indices.prepare(server, &record.record).await;
             match index.and_then(|index| self.encoder.encode(index, record)) {
                 Ok(operation) => {
+                    self.targets.note(server, &operation).await?;
                     // The operations on one document share a lane, which has one request in flight.
                     let mut hasher = DefaultHasher::new();
                     operation.id.as_ref().ok_or(record.origin.offset).hash(&mut hasher);
@@ -160,11 +180,13 @@ impl SinkTask for SearchTask {
     }
 
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
-        Ok(self.conflicts.limit(consumed))
+        self.targets.check_written(&self.writer.server).await?;
+        Ok(self.targets.stamp(self.conflicts.limit(consumed)))
     }
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         self.conflicts.close(partitions);
+        self.writer.resumed.retain(|partition| !partitions.contains(partition));
         self.fences.expire(|partition| partitions.contains(partition));
         Ok(())
     }

@@ -15,6 +15,7 @@ use types::Backoff;
 const URL: &str = "connection.url";
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
 const BULK_FIELDS: &str = "error,items.*.status,items.*.error";
 const CONDITIONAL_BULK_FIELDS: &str = "error,items.*.status,items.*.error,items.*._seq_no,items.*._primary_term";
@@ -48,8 +49,11 @@ impl Response {
 
     pub(super) fn describe(&self) -> String {
         let reason = self.body["error"]["reason"].as_str().or(self.body["error"].as_str()).unwrap_or_default();
-        let remedy =
-            if matches!(self.status, 401 | 403) { "; check `connection.username` and its privileges" } else { "" };
+        let remedy = match self.status {
+            401 => "; check `connection.username` and `connection.password`",
+            403 => "; check `connection.username` and its privileges",
+            _ => "",
+        };
         format!("the server responds with {} {}: {reason:.300}{remedy}", self.status, self.error_type())
     }
 
@@ -109,6 +113,29 @@ impl Server {
         })
     }
 
+    /// Finds rejected credentials. A server that is down does not make the configuration invalid.
+    pub(super) async fn validate(&self) -> Option<ConfigError> {
+        let request = self.authenticated(Method::GET, self.url(0, &[], &[])).timeout(VALIDATION_TIMEOUT);
+        let rejected = send(request).await.ok().filter(|response| response.status == 401)?;
+        Some(ConfigError::new("connection.password", rejected.describe()))
+    }
+
+    /// Fails unless a node accepts the credentials. The user need not have the privilege for the request itself.
+    pub(super) async fn connect(&self) -> Result<()> {
+        match self.call(Method::GET, &[], Vec::new()).await? {
+            response if response.status == 401 => Err(Error::failed(response.describe())),
+            _ => Ok(()),
+        }
+    }
+
+    fn authenticated(&self, method: Method, url: Url) -> reqwest::RequestBuilder {
+        let request = self.client.request(method, url);
+        match self.config.get("connection.username") {
+            Some(user) => request.basic_auth(user, self.config.get("connection.password")),
+            None => request,
+        }
+    }
+
     /// The number of bulk requests so far that got no result. The server may yet execute them.
     pub(super) fn requests_in_doubt(&self) -> usize {
         self.in_doubt.load(Ordering::Relaxed)
@@ -143,10 +170,7 @@ impl Server {
         let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
         let mut retrying = self.config.warnings().retrying("send a request to the cluster");
         loop {
-            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, query));
-            if let Some(user) = self.config.get("connection.username") {
-                request = request.basic_auth(user, self.config.get("connection.password"));
-            }
+            let mut request = self.authenticated(method.clone(), self.url(first.wrapping_add(retries), path, query));
             if is_compressed {
                 request = request.header(CONTENT_ENCODING, "gzip");
             }

@@ -36,15 +36,25 @@ pub(super) struct Address {
 }
 
 impl Address {
+    /// The kind of database in a URL, and the text behind it.
+    pub(super) fn dialect(url: &str) -> Option<(Dialect, &str)> {
+        match url.strip_prefix("jdbc:").unwrap_or(url).split_once(':')? {
+            ("postgresql" | "postgres", rest) => Some((Dialect::Postgres, rest)),
+            ("mysql" | "mariadb", rest) => Some((Dialect::MySql, rest)),
+            ("sqlite", rest) => Some((Dialect::Sqlite, rest)),
+            _ => None,
+        }
+    }
+
     /// Errors do not quote the URL, which may contain a password.
     pub(super) fn parse(config: &Config) -> Result<Address, ConfigError> {
         let text = config.text(URL_KEY);
         let text = text.strip_prefix("jdbc:").unwrap_or(text);
-        let (dialect, rest) = match text.split_once(':') {
-            Some(("postgresql" | "postgres", rest)) => (Dialect::Postgres, rest),
-            Some(("mysql" | "mariadb", rest)) => (Dialect::MySql, rest),
-            Some(("sqlite", rest)) => (Dialect::Sqlite, rest),
-            _ => return Err(invalid("use jdbc:postgresql://, jdbc:mysql://, jdbc:mariadb:// or jdbc:sqlite:")),
+        let Some((dialect, rest)) = Address::dialect(text) else {
+            return Err(invalid(
+                "use jdbc:postgresql://, jdbc:mysql://, jdbc:mariadb:// or jdbc:sqlite:. Other databases need Apache \
+                 Kafka's worker with a JDBC driver: see docs/how-to/apache-worker.md",
+            ));
         };
         if !dialect.is_built() {
             return Err(dialect.left_out());

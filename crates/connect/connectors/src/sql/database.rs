@@ -43,6 +43,8 @@ pub(super) enum Kind {
     Bits(Option<usize>),
     /// One of PostgreSQL's geometric types.
     Geometry,
+    /// `geometry` or `geography`.
+    PostGis,
     Hstore,
     Array(Box<Kind>),
     /// A column of SQLite without a declared type.

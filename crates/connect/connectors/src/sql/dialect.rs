@@ -14,6 +14,29 @@ pub(super) enum Dialect {
     Sqlite,
 }
 
+/// A constraint that a row has violated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Violation {
+    Unique,
+    ForeignKey,
+    NotNull,
+}
+
+impl Violation {
+    /// Finds it by the code at the end of a driver's error, or by SQLite's message.
+    pub(super) fn of(error: &Error) -> Option<Violation> {
+        let is = |codes: &[&str], sqlite: &str| {
+            codes.iter().any(|code| error.message.ends_with(&format!(" {code})")))
+                || error.message.contains(&format!(": {sqlite} constraint failed"))
+        };
+        match () {
+            () if is(&["23505", "23P01", "1062"], "UNIQUE") => Some(Violation::Unique),
+            () if is(&["23503", "1451", "1452"], "FOREIGN KEY") => Some(Violation::ForeignKey),
+            () => is(&["23502", "1364"], "NOT NULL").then_some(Violation::NotNull),
+        }
+    }
+}
+
 impl Dialect {
     pub(super) fn is_built(self) -> bool {
         (self != Dialect::MySql || cfg!(feature = "mysql")) && (self != Dialect::Sqlite || cfg!(feature = "sqlite"))
@@ -107,11 +130,23 @@ impl Dialect {
     }
 
     /// The clause that makes an insert an upsert. Both lists have quoted names, and there is at least one key.
-    pub(super) fn on_conflict(self, keys: &[&str], others: &[&str]) -> String {
+    pub(super) fn on_conflict(self, keys: &[&str], others: &[&str], is_primary_key: bool) -> String {
         let assign = |names: &[&str], value: fn(&str) -> String| {
             names.iter().map(|name| format!("{name} = {}", value(name))).collect::<Vec<_>>().join(", ")
         };
         match self {
+            // MySQL updates a row that any unique key matches. If that is another row, this sum overflows, and the
+            // driver reports a duplicate.
+            Dialect::MySql if is_primary_key => {
+                let is_same = Vec::from_iter(keys.iter().map(|key| format!("{key} <=> VALUES({key})"))).join(" AND ");
+                let (first, rest) = (keys[0], if others.is_empty() { &keys[1..] } else { others });
+                let value = if others.is_empty() { format!("VALUES({first})") } else { first.to_owned() };
+                let separator = if rest.is_empty() { "" } else { ", " };
+                let changes = assign(rest, |name| format!("VALUES({name})"));
+                format!(
+                    " ON DUPLICATE KEY UPDATE {first} = IF(~0 + (NOT ({is_same})), {value}, {first}){separator}{changes}"
+                )
+            }
             Dialect::MySql => {
                 let names = if others.is_empty() { keys } else { others };
                 format!(" ON DUPLICATE KEY UPDATE {}", assign(names, |name| format!("VALUES({name})")))
@@ -146,7 +181,9 @@ impl Dialect {
             // MySQL's default collations would make one row of keys that differ in case.
             (Kind::Text | Kind::Any, _) if is_key => ["TEXT", "VARCHAR(256) COLLATE utf8mb4_bin", "TEXT"],
             (Kind::Text | Kind::Any, _) => ["TEXT", "LONGTEXT", "TEXT"],
-            (Kind::Json | Kind::Array(_) | Kind::Geometry | Kind::Hstore, _) => ["JSONB", "JSON", "TEXT"],
+            (Kind::Json | Kind::Array(_) | Kind::Geometry | Kind::PostGis | Kind::Hstore, _) => {
+                ["JSONB", "JSON", "TEXT"]
+            }
             (Kind::Uuid, _) => ["UUID", "CHAR(36)", "TEXT"],
             (Kind::Bytes, _) if is_key => ["BYTEA", "VARBINARY(1024)", "BLOB"],
             (Kind::Bytes | Kind::Bits(_), _) => ["BYTEA", "LONGBLOB", "BLOB"],

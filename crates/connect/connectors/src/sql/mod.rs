@@ -67,3 +67,11 @@ async fn connect(context: &ConnectorContext, access: Access) -> Result<Box<dyn D
 fn connection_error(error: connect_api::Error) -> ConfigError {
     ConfigError::new(URL_KEY, error.message.trim_start_matches("`connection.url`: "))
 }
+
+/// The error for a JDBC URL that only a Java driver can use. One with a placeholder is judged when it is resolved.
+fn unsupported_url(config: &Config) -> Option<ConfigError> {
+    let is_literal = config.get(URL_KEY).is_some_and(|url| url.starts_with("jdbc:"));
+    let has_placeholder = config.text(URL_KEY).contains("${");
+    let is_known_kind = Address::dialect(config.text(URL_KEY)).is_some();
+    Address::parse(config).err().filter(|_| is_literal && !(has_placeholder && is_known_kind))
+}

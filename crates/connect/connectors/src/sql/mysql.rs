@@ -100,8 +100,14 @@ fn classify(error: mysql_async::Error, access: Access) -> Error {
     };
     let message = format!("{} (error {})", server.message, server.code);
     match (server.code, server.state.get(..2).unwrap_or_default()) {
+        // The overflow in `Dialect::on_conflict`.
+        (1690, _) if message.contains('~') => {
+            Error::data("another row has the same value in a unique key (error 1062)")
+        }
         // Too many columns, a long row, an invalid column name, truncation, no default, an invalid value, a check.
         (1117 | 1118 | 1166 | 1265 | 1364 | 1366 | 3819, _) | (_, "22" | "23" | "45") => Error::data(message),
+        // Text outside the column's character set, or another SRID than the column's.
+        (1300 | 3643 | 3854 | 3988, _) => Error::data(message),
         // A full disk, a lock timeout, an interrupted query, a killed or idle connection.
         (1021 | 1205 | 1317 | 1927 | 4031, _) | (_, "08" | "40") => Error::retriable(message),
         // After a failover, a writer may still be connected to the read-only server.

@@ -59,7 +59,9 @@ impl Postgres {
         let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| code.starts_with(prefix));
         // After a failover, a writer may still be connected to the standby.
         let is_on_standby = code == "25006" && self.access == Access::Write;
-        if is_in(&["21", "22", "23", "44", "54", "P0001"]) {
+        // An exhausted sequence and a missing partition are errors of the table, whatever the row.
+        let lacks_partition = code == "23514" && error.as_db_error().is_some_and(|it| it.constraint().is_none());
+        if code != "2200H" && !lacks_partition && is_in(&["21", "22", "23", "44", "54", "P0001"]) {
             Error::data(describe(error))
         } else if is_on_standby || is_in(&["08", "40", "53", "55P03", "57"]) {
             Error::retriable(describe(error))
@@ -134,6 +136,7 @@ fn kind(column_type: &Type, modifier: i32) -> Kind {
     let digits = u8::try_from(modifier).unwrap_or(6);
     match (column_type, column_type.kind()) {
         (_, types::Kind::Array(item)) => Kind::Array(Box::new(kind(item, modifier))),
+        _ if matches!(column_type.name(), "geometry" | "geography") => Kind::PostGis,
         (_, types::Kind::Domain(base)) => kind(base, modifier),
         (&Type::BOOL, _) => Kind::Boolean,
         (&Type::INT2, _) => Kind::Integer(16),

@@ -166,3 +166,14 @@ async fn null_field_stays_null_and_a_rejected_record_can_be_skipped() {
     assert_eq!(*seen.lock().unwrap(), [r#"/ - {"a":null}"#]);
     assert!(host.skipped()[0].starts_with("t-0@0: the server responds with 400"));
 }
+
+#[tokio::test]
+async fn error_about_the_endpoint_is_no_bad_record() {
+    let (url, _) = server(|line, _| (if line.starts_with("/type") { 415 } else { 404 }, "")).await;
+    for (path, is_about_record) in [("type/${key}", false), ("${topic}", false), ("${key}", true)] {
+        let host = Arc::default();
+        let mut task = start(&host, &[("http.url", &format!("{url}/{path}"))]).await.unwrap();
+        assert_eq!(task.put(&[record("k", "v")]).await.is_ok(), is_about_record, "{path}");
+        assert_eq!(host.stored().rejected.len(), usize::from(is_about_record), "{path}");
+    }
+}

@@ -36,6 +36,16 @@ fn apache_class_has_apache_intervals() {
     assert_eq!(["mirror-source", "org.apache.kafka.connect.mirror.MirrorSourceConnector"].map(seconds), [30, 600]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mirror_names_the_patterns_without_a_topic() {
+    let broker = testkit::TestBroker::in_memory().await;
+    let servers = broker.address().to_string();
+    let config = config("mirror-source", &[("source.cluster.bootstrap.servers", &servers), ("topics", "order.*")]);
+    let context = connect_api::ConnectorContext::new("m", config, Arc::new(connect_api::testing::TestHost::default()));
+    assert!(crate::connector("mirror-source").tasks(&context, 1).await.unwrap().is_empty());
+    assert!(context.config.warnings().messages()["topics (missing)"].contains("order.*"));
+}
+
 #[tokio::test]
 async fn file_connectors_report_changed_values_and_a_position_inside_a_line() {
     let directory = tempfile::tempdir().unwrap();

@@ -105,4 +105,17 @@ async fn records_are_copied_and_offsets_are_translated_exactly() {
     source.delete_records([(TopicPartition::new("orders", 1), 10)]).await;
     assert_eq!(copy(&host, &servers, 1).await, ["f"]);
     assert!(host.skipped()[0].starts_with("orders-1 at offset 8"));
+
+    // The new topic is longer than the stored offset, so only its id shows that it is another one.
+    assert!(!host.warnings().messages().contains_key("orders (recreated)"));
+    source.delete_topics(["orders"]).await;
+    assert!(source.create_topics([NewTopic::new("orders", 2, 1)], Execution::Apply).await["orders"].is_ok());
+    let producer = Producer::new(ProducerConfig::new(&*servers[0])).unwrap();
+    let values = Vec::from_iter((0..20).map(|number| number.to_string()));
+    for value in &values {
+        let record = ProducerRecord::to("orders").partition(1).timestamp_ms(7).headers(&[("h", None)]).value(value);
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    assert_eq!(copy(&host, &servers, 1).await[0], "0");
+    assert!(host.warnings().messages().contains_key("orders (recreated)"));
 }

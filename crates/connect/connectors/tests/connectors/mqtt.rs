@@ -29,10 +29,10 @@ impl Mosquitto {
         command.stderr(Stdio::null()).status().unwrap().success()
     }
 
-    async fn subscribe(&self) -> Box<dyn SourceTask> {
+    async fn subscribe(&self, host: &Arc<TestHost>) -> Box<dyn SourceTask> {
         let uri = format!("tcp://127.0.0.1:{}", self.1);
         let config = [("mqtt.server.uri", &*uri), ("mqtt.topics", "sensors/#")];
-        match Arc::new(TestHost::default()).start(&*crate::connector("mqtt-source"), &config).await.unwrap() {
+        match host.start(&*crate::connector("mqtt-source"), &config).await.unwrap() {
             Task::Source(task) => task,
             Task::Sink(_) => panic!("a sink"),
         }
@@ -67,7 +67,9 @@ async fn only_messages_that_kafka_has_are_acknowledged() {
     let Some(server) = Mosquitto::start().await else { return };
     // The retained message shows that the subscription is in place.
     assert!(server.publish(&["-t", "sensors/r", "-r", "-m", "retained"]));
-    let mut task = server.subscribe().await;
+    let host = Arc::<TestHost>::default();
+    let mut task = server.subscribe(&host).await;
+    host.store(&task.poll().await.unwrap());
     until(&mut *task, "retained", true).await;
     assert!(server.publish(&["-t", "sensors/a", "-m", "delivered"]));
     assert_eq!(until(&mut *task, "delivered", true).await, ["sensors/a delivered"]);
@@ -75,10 +77,15 @@ async fn only_messages_that_kafka_has_are_acknowledged() {
     assert_eq!(until(&mut *task, "in flight", false).await, ["sensors/b in flight"]);
     drop(task);
     assert!(server.publish(&["-t", "sensors/c", "-m", "while down"]));
-    let mut task = server.subscribe().await;
+    let mut task = server.subscribe(&host).await;
     assert_eq!(until(&mut *task, "retained", true).await, ["sensors/b in flight", "sensors/c while down"]);
     drop(server);
     assert!(task.poll().await.unwrap_err().message.contains("connection to the MQTT server"));
+
+    let is_reported = || host.warnings().messages().contains_key("mqtt.client.id (session)");
+    assert!(!is_reported());
+    Mosquitto::start().await.unwrap().subscribe(&host).await;
+    assert!(is_reported(), "a new server has no session");
 }
 
 #[tokio::test]

@@ -317,6 +317,30 @@ async fn partition_that_goes_back_fails_the_task() {
 }
 
 #[tokio::test]
+async fn recreated_topic_replaces_no_object_even_in_a_replay() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let own = [("flush.size", "2")];
+    // The same records again are no conflict.
+    for _ in 0..2 {
+        start(&bucket, &own).await.1.put(&numbers(2)).await.unwrap();
+    }
+    let recreated = records("t", ["8", "9"].map(plain));
+    // The first task cannot take its plan back, so the second one finds it.
+    let (host, mut task) = start_named(&config(&bucket, &own), "reused", 1).await;
+    task.put(&recreated).await.unwrap_err();
+    let (partition, plan) = host.stored().committed.pop_first().unwrap();
+    for committed in [None, Some(plan)] {
+        let (host, mut task) = start(&bucket, &own).await;
+        task.open(&[(partition.clone(), committed)]).await.unwrap();
+        assert!(task.put(&recreated).await.unwrap_err().message.contains("behavior.on.reused.offset"));
+        assert_eq!(host.stored().committed, offsets(0));
+    }
+    assert_eq!(bucket.objects().await.into_values().collect::<Vec<_>>(), ["0\n1\n"]);
+    start(&bucket, &[own[0], ("behavior.on.reused.offset", "overwrite")]).await.1.put(&recreated).await.unwrap();
+    assert_eq!(bucket.objects().await.into_values().collect::<Vec<_>>(), ["8\n9\n"]);
+}
+
+#[tokio::test]
 async fn separator_keeps_its_blanks_and_harmless_keys_are_accepted() {
     let Some(bucket) = Bucket::create().await else { return };
     let own = [

@@ -5,12 +5,14 @@ use std::sync::{Arc, Mutex};
 
 use axum::http::{Method, StatusCode, Uri};
 use connect_api::testing::TestHost;
-use connect_api::{Data, ErrorKind, Header, SinkRecord, SinkTask};
+use connect_api::{CommittedOffset, Data, ErrorKind, Header, SinkOffsets, SinkRecord, SinkTask, TopicPartition};
 use runtime::Random;
 use serde_json::{Value, json};
 
 use crate::servers::opensearch::OpenSearch;
 use crate::sinks::{plain, record, records, rejected, sink, start, typed};
+
+const WARN: (&str, &str) = ("inexact.copy.handling.mode", "warn");
 
 /// A task with the configuration of the manual, and further keys.
 async fn task(url: &str, extra: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
@@ -59,8 +61,22 @@ async fn flaky_proxy(server: OpenSearch, random: Random, sent: Arc<Mutex<Vec<Str
     url
 }
 
-/// Writes, deletes and bad documents, with replays, late requests and a recreated topic.
-/// Each key ends with its last valid record.
+/// Each task gets the records of its partitions, all at the same time.
+async fn put_shares(tasks: &mut [(Arc<TestHost>, Box<dyn SinkTask>)], records: &[SinkRecord]) {
+    let count = tasks.len();
+    let puts = tasks.iter_mut().enumerate().map(async |(number, (_, task))| {
+        let own = records.iter().filter(|it| it.origin.partition.partition as usize % count == number);
+        let own = Vec::from_iter(own.cloned());
+        // Without records, a task would take the replay to be over.
+        if !own.is_empty() || records.is_empty() {
+            task.put(&own).await.unwrap();
+        }
+    });
+    futures_util::future::join_all(puts).await;
+}
+
+/// Writes, deletes and bad documents in three partitions and two tasks, with replays, late requests and a recreated
+/// topic. Each key ends with its last valid record.
 async fn index_equals_the_topic(seed: u64) {
     let Some(server) = OpenSearch::get().await else { return };
     let (random, topic) = (Random::seeded(seed), format!("Copy-{seed}"));
@@ -76,7 +92,8 @@ async fn index_equals_the_topic(seed: u64) {
         let config = [&config[..], &[("behavior.on.version.conflict", on_conflict)]].concat();
         let (mut batch, mut invalid) = (Vec::new(), Vec::new());
         for offset in first_offset..first_offset + 60 {
-            let (key, document) = (format!("k\"/{}", random.next_u64() % 12), json!({"n": random.next_u64() as i64}));
+            let number = random.next_u64() % 12;
+            let (key, document) = (format!("k\"/{number}"), json!({"n": random.next_u64() as i64}));
             let value = match random.next_u64() % 8 {
                 0 => {
                     expected.remove(&key);
@@ -91,22 +108,26 @@ async fn index_equals_the_topic(seed: u64) {
                     typed(r#"{"type":"struct","fields":[{"field":"n","type":"int64"}]}"#, &document.to_string())
                 }
             };
-            batch.push(record(&topic, offset, Data::schemaless(key), value));
+            let mut record = record(&topic, offset, Data::schemaless(key), value);
+            record.origin.partition.partition = number as i32 % 3;
+            batch.push(record);
         }
         for replayed in [&batch[..], &batch[40..]] {
-            let (host, mut task) = task(&url, &config).await;
+            let mut tasks = [task(&url, &config).await, task(&url, &config).await];
             let (first, rest) = replayed.split_at(10);
-            task.put(first).await.unwrap();
+            put_shares(&mut tasks, first).await;
             if method == "insert" && first[0].origin.offset == 1040 {
                 assert_eq!(server.documents(&topic.to_lowercase()).await, expected, "a replay went back, seed {seed}");
             }
-            task.put(rest).await.unwrap();
-            assert!(task.flush(BTreeMap::new()).await.unwrap().is_empty(), "seed {seed}");
-            task.put(&[]).await.unwrap();
+            put_shares(&mut tasks, rest).await;
+            for (_, task) in &mut tasks {
+                assert!(task.flush(BTreeMap::new()).await.unwrap().is_empty(), "seed {seed}");
+            }
+            put_shares(&mut tasks, &[]).await;
             // Every request arrives once more, the oldest last.
             let late: String = sent.lock().unwrap().drain(..).rev().collect();
             assert!(server.request(Method::POST, "/_bulk", late).await.0.is_success());
-            let mut found = rejected(&host);
+            let mut found = Vec::from_iter(tasks.iter().flat_map(|(host, _)| rejected(host)));
             found.sort_unstable();
             invalid.retain(|offset| *offset >= replayed[0].origin.offset);
             assert_eq!((&server.documents(&topic.to_lowercase()).await, &found), (&expected, &invalid), "seed {seed}");
@@ -175,6 +196,11 @@ async fn request_delayed_past_gc_deletes_does_not_restore_a_document() {
         task.put(&batch[1..]).await.unwrap();
         assert_eq!(task.put(&batch).await.map_err(|error| error.kind), expected);
     }
+    server.call(Method::PUT, "/late/_settings", json!({"gc_deletes": "59m"})).await;
+    let (host, mut task) = task(&delaying_proxy(server.clone(), Arc::default(), false).await, &[WARN]).await;
+    task.put(&batch[1..]).await.unwrap();
+    task.put(&batch).await.unwrap();
+    assert!(host.warnings().messages().contains_key("late (late request)"));
 }
 
 /// A new task cannot know whether the previous one has left a request.
@@ -321,14 +347,73 @@ async fn data_streams_aliases_and_version_headers() {
     ];
     let timed = json!({"n": 5, "@timestamp": 1_704_067_200_000_i64});
     for (config, index, expected) in [(stream, "logs-web-app", timed), (alias, "real", json!({"n": 5}))] {
-        let (host, mut task) = task(&server.url, &config).await;
+        let (host, mut task) = task(&server.url, &[&config[..], &[WARN]].concat()).await;
         task.put(&[(0, 5), (1, 4)].map(versioned)).await.unwrap();
         assert_eq!((json!(server.documents(index).await), host.skipped().len()), (json!({"1": expected}), 1));
     }
 }
 
 #[tokio::test]
-async fn wrong_password_or_an_incomplete_response_fails_the_task() {
+async fn reused_offset_replaces_no_document() {
+    let Some(server) = OpenSearch::get().await else { return };
+    let day = |day: i64| records("reused", (0..3).map(|line| plain(&format!(r#"{{"day":{day},"line":{line}}}"#))));
+    let keyless = ("key.ignore", "true");
+    for (records, on_reuse, fails, stored) in
+        [(1, "fail", false, 1), (1, "fail", false, 1), (2, "fail", true, 1), (2, "overwrite", false, 2)]
+    {
+        let (host, mut task) = task(&server.url, &[keyless, ("behavior.on.reused.offset", on_reuse)]).await;
+        assert_eq!(task.put(&day(records)).await.err().map(|it| it.kind), fails.then_some(ErrorKind::Fatal));
+        assert_eq!(
+            Vec::from_iter(server.documents("reused").await.into_values().map(|it| it["day"].clone())),
+            [stored; 3]
+        );
+        assert!(host.skipped().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn rolled_over_alias_moved_key_and_replaced_index_are_reported() {
+    let Some(server) = OpenSearch::get().await else { return };
+    let keyed = |topic| [record(topic, 0, Data::schemaless(1), plain("{}"))];
+    let end = |topic| SinkOffsets::from([(TopicPartition::new(topic, 0), CommittedOffset::new(1))]);
+    let keeps = ("behavior.on.null.values", "ignore");
+    server.call(Method::PUT, "/rolled-000001", json!({"aliases": {"rolled": {"is_write_index": true}}})).await;
+    let (_, mut strict) = task(&server.url, &[keeps, ("inexact.copy.handling.mode", "strict")]).await;
+    strict.put(&keyed("rolled")).await.unwrap();
+    server.call(Method::POST, "/rolled/_rollover", Value::Null).await;
+    assert!(strict.flush(end("rolled")).await.unwrap_err().message.contains("several indices"));
+
+    let (_, mut first) = task(&server.url, &[keeps]).await;
+    first.put(&keyed("gone")).await.unwrap();
+    let committed = Vec::from_iter(first.flush(end("gone")).await.unwrap().into_iter().map(|(at, it)| (at, Some(it))));
+    for (index, is_deleted, expected) in [
+        ("gone", false, None),
+        ("gone", true, Some("gone (replaced)")),
+        ("rolled-000001", false, Some("gone (several indices)")),
+    ] {
+        if is_deleted {
+            server.call(Method::DELETE, "/gone", Value::Null).await;
+        }
+        let (host, mut next) = task(&server.url, &[keeps]).await;
+        let mut batch = keyed("gone");
+        batch[0].record.topic = index.into();
+        next.open(&committed).await.unwrap();
+        next.put(&batch).await.unwrap();
+        assert_eq!(Vec::from_iter(host.warnings().messages().into_keys()), Vec::from_iter(expected));
+    }
+}
+
+#[tokio::test]
+async fn limit_of_the_index_is_no_bad_record() {
+    let Some(server) = OpenSearch::get().await else { return };
+    server.call(Method::PUT, "/full", json!({"settings": {"mapping.total_fields.limit": 1}})).await;
+    let (host, mut task) = task(&server.url, &[("key.ignore", "true")]).await;
+    let error = task.put(&records("full", [plain(r#"{"a":1,"b":2}"#)])).await.unwrap_err();
+    assert_eq!((error.kind, rejected(&host)), (ErrorKind::Failed, vec![]), "{error}");
+}
+
+/// It accepts the user `u` with the password `p`, and its responses have no results.
+async fn empty_server() -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = listener.local_addr().unwrap().to_string();
     let router = axum::Router::new().fallback(|headers: axum::http::HeaderMap, _: String| async move {
@@ -338,17 +423,30 @@ async fn wrong_password_or_an_incomplete_response_fails_the_task() {
         )
     });
     tokio::spawn(async { axum::serve(listener, router).await });
-    for (password, part) in [("wrong", "401"), ("p", "lacks the results")] {
-        let (_, mut task) = task(&url, &[("connection.username", "u"), ("connection.password", password)]).await;
-        let error = task.put(&[record("t", 0, Data::schemaless(1), plain("{}"))]).await.unwrap_err();
-        assert!(error.kind == ErrorKind::Failed && error.message.contains(part), "{error}");
-    }
+    url
+}
+
+#[tokio::test]
+async fn wrong_password_is_invalid_and_an_incomplete_response_fails_the_task() {
+    let url = empty_server().await;
+    let wrong = [("connection.url", &*url), ("connection.username", "u"), ("connection.password", "wrong")];
+    let error = start(&Arc::default(), "elasticsearch-sink", &wrong).await.err().unwrap();
+    assert!(error.message.starts_with("`connection.password`"), "{error}");
+    let (_, mut task) = task(&url, &[("connection.username", "u"), ("connection.password", "p")]).await;
+    let error = task.put(&[record("t", 0, Data::schemaless(1), plain("{}"))]).await.unwrap_err();
+    assert!(error.kind == ErrorKind::Failed && error.message.contains("lacks the results"), "{error}");
 }
 
 #[tokio::test]
 async fn index_map_may_name_only_the_default_index() {
+    let url = empty_server().await;
     for (map, is_valid) in [("A:a, b:b", true), ("A:a,b:c", false), ("a", false)] {
-        let config = [("connection.url", "127.0.0.1"), ("topic.index.map", map)];
+        let config = [
+            ("connection.url", &*url),
+            ("connection.username", "u"),
+            ("connection.password", "p"),
+            ("topic.index.map", map),
+        ];
         assert_eq!(start(&Arc::default(), "elasticsearch-sink", &config).await.is_ok(), is_valid, "{map}");
     }
 }

@@ -50,7 +50,17 @@ impl<'a> Encoder<'a> {
     }
 
     fn mismatch(&self, id: NodeId, tree: &Tree) -> DataError {
-        DataError::new(format_args!("expected {}, found {}", self.schema.describe(id), tree.summary()))
+        let node = self.schema.node(id);
+        let temporal = match &node.kind {
+            Kind::Union(branches) => branches.iter().find_map(|branch| self.schema.node(*branch).temporal()),
+            _ => node.temporal(),
+        };
+        let expected = match (temporal.map(example), &node.kind) {
+            (Some(example), Kind::Union(_)) => format!("{} with {example}", self.schema.describe(id)),
+            (Some(example), _) => example.to_owned(),
+            (None, _) => self.schema.describe(id),
+        };
+        DataError::new(format_args!("expected {expected}, found {}", tree.summary()))
     }
 
     fn default(&mut self, id: NodeId, default: &Tree, depth: usize) -> Encoded {
@@ -237,6 +247,16 @@ fn may_accept(node: &Node, tree: &Tree) -> bool {
         | (Kind::Array(_), Value::Array(_))
         | (Kind::Record(_) | Kind::Map(_), Value::Object(_)) => true,
         _ => false,
+    }
+}
+
+/// The text form of a date or a time. An error that named only Avro's `int` would invite `20260304` for a date.
+fn example(temporal: Temporal) -> &'static str {
+    match temporal {
+        Temporal::Date => "a date such as 2026-03-04",
+        Temporal::Time(_) => "a time such as 12:30:00",
+        Temporal::Timestamp(_) => "a timestamp such as 2026-03-04T12:30:00Z",
+        _ => "a timestamp such as 2026-03-04T12:30:00",
     }
 }
 

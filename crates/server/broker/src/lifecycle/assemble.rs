@@ -216,7 +216,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         work: node.memory.work.clone(),
     };
     let remote = node.store.clone().map(|store| {
-        Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone())
+        Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone(), disk)
     });
     let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone(), persister.clone()));
     let wal = remote.clone().map(|remote| Arc::new(Wal::new(remote, shared_groups.clone(), disk, background.clone())));

@@ -108,7 +108,10 @@ fn load(
     online.iter().for_each(|directory| directory.expect_tiered_logs());
     for (directory, loaded) in online.iter().zip(load_all(&online, &options_of, threads)) {
         match loaded {
-            Ok(loaded) => found.push((directory.clone(), loaded)),
+            Ok(loaded) => {
+                directory.enable_journal(settings.get_long("vltava.log.journal.bytes") as u64);
+                found.push((directory.clone(), loaded));
+            }
             Err(error) => directory.fail(&failures.take(directory.path(), error)?),
         }
     }

@@ -174,6 +174,11 @@ impl Server {
         Box::pin(async move { process.stop(&mut sockets).await })
     }
 
+    /// The client of its object store.
+    pub fn store(&self) -> Option<&store::Store> {
+        self.node.store.as_ref()
+    }
+
     /// Is this node the active controller?
     pub fn is_active_controller(&self) -> bool {
         self.node.kraft.is_active_here()

@@ -75,17 +75,30 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     found
 }
 
+/// Is this broker elected for a partition of `__consumer_offsets` that a restore has left in the bucket?
+fn awaits_restored_offsets(node: &Node) -> bool {
+    let image = node.cluster.image();
+    let Some(topic) = image.topic(types::CONSUMER_OFFSETS) else { return false };
+    let Some(replicas) = node.broker().partitions.topic(types::CONSUMER_OFFSETS) else { return false };
+    topic.partitions.iter().filter(|it| it.1.leader == node.id).any(|(number, registration)| {
+        replicas.partition(*number).is_some_and(|it| object_storage::wal::needs_rebuild(&it, registration, &image))
+    })
+}
+
 fn store(node: &Node, has_tiered: bool) -> Vec<Condition> {
     const NO_STORE: &str = "it has replicas of tiered topics, but no vltava.store.url";
+    const NO_OFFSETS: &str = "it has no vltava.store.url, so it cannot read the restored group offsets, and \
+                              __consumer_offsets has no leader";
     match &node.broker().remote {
         Some(remote) => {
             let problem = remote.problem().or_else(|| remote.store.failure().map(Into::into));
             Vec::from_iter(problem.map(|it| STORE_FAILING.because(it)))
         }
-        None if has_tiered => {
+        None if has_tiered || awaits_restored_offsets(node) => {
+            let cause = if has_tiered { NO_STORE } else { NO_OFFSETS };
             let claim = node.cluster.image().store_claim();
-            let wrong_url = claim.map(|it| object_storage::remote::wrong_url(&it, NO_STORE));
-            wrong_url.into_iter().chain([STORE_FAILING.because(NO_STORE)]).collect()
+            let wrong_url = claim.map(|it| object_storage::remote::wrong_url(&it, cause));
+            wrong_url.into_iter().chain([STORE_FAILING.because(cause)]).collect()
         }
         None => Vec::new(),
     }

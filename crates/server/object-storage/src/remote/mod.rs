@@ -9,6 +9,8 @@
 
 mod cache;
 mod catalog;
+mod claim_file;
+pub(crate) mod claim_report;
 mod cursor;
 mod feed;
 mod fetch;
@@ -75,6 +77,8 @@ pub enum RemoteError {
     Lost { own_incarnation: u64 },
     #[error("the controller has not recorded the cluster's object store yet ({0})")]
     NotRecorded(ErrorCode),
+    #[error("cannot record the cluster's object store: {0}")]
+    ClaimFile(String),
     #[error("the object store lacks {0}")]
     WrongStore(String),
     #[error(
@@ -162,13 +166,17 @@ impl Remote {
         client: TopicClient,
         throttles: Arc<Throttles>,
         tasks: Group,
+        disk: &runtime::Disk,
     ) -> Arc<Remote> {
         let cache_bytes = logs.settings.get_long("vltava.store.cache.bytes") as usize;
         let remote = Arc::new(Remote {
             catalog: Default::default(),
             stats: Default::default(),
             config: logs.settings.store(),
-            ownership: owner::Ownership::new(logs.conditions.raiser()),
+            ownership: owner::Ownership::new(
+                logs.conditions.raiser(),
+                claim_file::ClaimFile::load(disk, &logs.settings),
+            ),
             checks: tokio::sync::Semaphore::new(MAX_CHECKS),
             cache: cache::Cache::new(cache_bytes - cache_bytes / 6),
             fetches: fetch::Fetches::new(cache_bytes / 6),

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `vltava/owner` in the store | which cluster owns it, and in which incarnation |
 //! | `vltava/<incarnation>/lineage` | which metadata log that cluster has |
-//! | the claim in the metadata log | which store the cluster uses, and in which incarnation |
+//! | the claim in the metadata log, or else in a file (`claim_file`) | which store the cluster uses, and in which incarnation |
 //!
 //! A lost one is written again from the other two. Only `vltava restore` and `vltava store claim` change the owner.
 
@@ -22,6 +22,7 @@ use tiering::{Lineage, Owner, PartitionCatalog, PartitionId, Segment};
 use tokio::time::Instant;
 use types::ErrorCode;
 
+use super::claim_file::ClaimFile;
 use super::objects::download;
 use super::{CATALOG_TOPIC, Remote, RemoteError};
 
@@ -41,16 +42,18 @@ pub(super) struct Ownership {
     pub(super) problem: Mutex<Option<RemoteError>>,
     /// Set once a controller has rejected the claim.
     next_offer: Mutex<Option<Instant>>,
+    file: ClaimFile,
     raiser: Raiser,
 }
 
 impl Ownership {
-    pub(super) fn new(raiser: Raiser) -> Ownership {
+    pub(super) fn new(raiser: Raiser, file: ClaimFile) -> Ownership {
         Ownership {
             check: Default::default(),
             owner: Mutex::default(),
             problem: Mutex::default(),
             next_offer: Mutex::default(),
+            file,
             raiser,
         }
     }
@@ -111,7 +114,13 @@ impl Remote {
         self.claim().is_some_and(|it| it.is_read_only)
     }
 
+    /// The later of the two claims. For one incarnation, the metadata log decides.
     fn claim(&self) -> Option<StoreClaim> {
+        let on_disk = self.ownership.file.claim().filter(|it| it.cluster_id == self.cluster_id.as_str());
+        on_disk.into_iter().chain(self.recorded_claim()).max_by_key(|it| it.incarnation)
+    }
+
+    fn recorded_claim(&self) -> Option<StoreClaim> {
         self.logs.cluster.image().store_claim().filter(|it| it.cluster_id == self.cluster_id.as_str())
     }
 
@@ -340,9 +349,21 @@ impl Remote {
         }
     }
 
-    /// Returns when the metadata has a claim of this incarnation, or the controller does not support claims.
+    /// Returns when the metadata log or this broker's disk has a claim of this incarnation.
     async fn record_claim(&self, owner: &Owner) -> Result<(), RemoteError> {
-        let is_recorded = || self.claim().is_some_and(|it| it.incarnation >= owner.incarnation);
+        self.offer_claim(owner).await?;
+        if self.claim().is_some_and(|it| it.incarnation >= owner.incarnation) {
+            return Ok(());
+        }
+        let claim = claim_of(&self.store, &self.cluster_id, owner.incarnation);
+        let file = self.ownership.file.clone();
+        let written = self.blocking(move || Ok(file.write(claim))).await?;
+        written.map_err(|error| RemoteError::ClaimFile(error.to_string()))
+    }
+
+    /// Returns when the metadata has a claim of this incarnation, or the controller does not support claims.
+    async fn offer_claim(&self, owner: &Owner) -> Result<(), RemoteError> {
+        let is_recorded = || self.recorded_claim().is_some_and(|it| it.incarnation >= owner.incarnation);
         let next_offer = *self.ownership.next_offer.lock();
         if is_recorded() || next_offer.is_some_and(|at| tasks::now() < at) {
             return Ok(());
@@ -356,7 +377,9 @@ impl Remote {
             Err(code) if next_offer.is_none() => Err(RemoteError::NotRecorded(code)),
             _ => {
                 if next_offer.is_none() {
-                    tracing::info!("the controller cannot record the object store, so a wrong URL can go unnoticed");
+                    tracing::info!(
+                        "the controller cannot record the object store, so this broker records it on its disk"
+                    );
                 }
                 *self.ownership.next_offer.lock() = Some(tasks::now() + OFFER_INTERVAL);
                 Ok(())

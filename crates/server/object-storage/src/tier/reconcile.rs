@@ -3,13 +3,18 @@
 //!
 //! After `vltava store claim`, the leader also removes the segments from the catalog that the store has lost.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use replicas::partition::Tiered;
-use tiering::{Chain, Event, Segment, State};
+use store::ErrorKind;
+use tiering::{Chain, Event, Owner, Segment, State};
+use types::Offset;
 
 use super::leader::Leader;
-use crate::remote::RemoteError;
+use crate::remote::{RemoteError, claim_report};
 
 /// The segments whose records share a batch.
 const MAX_SEGMENTS_IN_BATCH: usize = 256;
@@ -55,10 +60,10 @@ impl Leader<'_> {
         if !self.partition.log().is_tiered() {
             return Ok(());
         }
-        let marker = format!("{}/checked-{}", self.id.directory(), owner.incarnation);
+        let marker = claim_report::marker(&self.id, owner.incarnation);
         match remote.store.get(&marker, 0).await {
             Err(error) if error.is_not_found() => {
-                self.drop_lost_segments(owner.accepts_loss).await?;
+                self.drop_lost_segments(&owner).await?;
                 remote.store.put(&marker, Default::default()).await?;
             }
             read => drop(read?),
@@ -69,7 +74,7 @@ impl Leader<'_> {
     }
 
     /// Those that are still on the disk are then copied again, and `close_gap` moves the log start past the others.
-    async fn drop_lost_segments(&mut self, accepts_loss: bool) -> Result<(), RemoteError> {
+    async fn drop_lost_segments(&mut self, owner: &Owner) -> Result<(), RemoteError> {
         let remote = self.remote;
         remote.catch_up(self.id.key()).await?;
         self.reconciled_at = None;
@@ -77,7 +82,8 @@ impl Leader<'_> {
         let segments = remote.catalog.segments(self.id.key()).ok_or(RemoteError::Loading)?;
         let paths = remote.list_paths(&self.id).await?;
         let mut lost = Vec::new();
-        for segment in segments.into_iter().filter(|it| accepts_loss || it.start >= self.partition.local_start()) {
+        for segment in segments.into_iter().filter(|it| owner.accepts_loss || it.start >= self.partition.local_start())
+        {
             // Aiven's plug-in can store a segment outside the partition's directory.
             let is_lost = match &segment.location {
                 None => !paths.contains(&segment.path(&self.id)),
@@ -88,6 +94,7 @@ impl Leader<'_> {
             };
             lost.extend(is_lost.then_some((segment, Event::DeleteStarted)));
         }
+        self.report_loss(owner, &lost).await?;
         for some in lost.chunks(MAX_SEGMENTS_IN_BATCH) {
             remote.owner().await?;
             self.check()?;
@@ -98,6 +105,28 @@ impl Leader<'_> {
         }
         self.next_gap_search = tasks::now();
         Ok(())
+    }
+
+    /// Writes down the offsets that only these segments have. The first report stays, because a repeated check no longer
+    /// finds the segments that the catalog has dropped.
+    async fn report_loss(&self, owner: &Owner, lost: &[(Arc<Segment>, Event)]) -> Result<(), RemoteError> {
+        let ids: BTreeSet<_> = lost.iter().map(|it| it.0.id).collect();
+        let chain = self.chain()?;
+        let local_start = self.partition.local_start();
+        let mut offsets: Vec<Range<Offset>> = Vec::new();
+        for piece in chain.within(chain.log().start..local_start).iter().filter(|it| ids.contains(&it.segment.id)) {
+            let start = offsets.pop_if(|last| last.end == piece.start).map_or(piece.start, |last| last.start);
+            offsets.push(start..piece.end.min(local_start));
+        }
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(partition = %self.partition, ?offsets, "the claim gives up records that are neither in the store nor on the disk");
+        let name = claim_report::name(&self.id, owner.incarnation);
+        match self.remote.store.create(&name, claim_report::encode(&offsets)).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Do other segments or the disk have the records of a replacement that the catalog lists as unfinished?

@@ -3,18 +3,20 @@
 //! The claim starts a new incarnation. The running brokers find it within seconds, record it in the metadata log, and
 //! upload again what their disks hold.
 
-use metadata::controller::RESTORED_EPOCH_STEP;
 use store::{Store, StoreError};
-use tiering::wal::Section;
 use tiering::{Lineage, Owner};
 use types::Uuid;
 
-use super::objects::{self, KEEP, MAX_REQUESTS_IN_FLIGHT};
+use super::LostOffsets;
+use super::diverged::Diverged;
+use super::objects::{self, KEEP};
 use super::takeover::{self, Owners, TAKEOVER_WAIT};
 use crate::remote::incarnations;
 
 /// The owner while the previous one is being stopped.
 const NO_CLUSTER: &str = "(an unfinished claim)";
+/// The partitions that an error names.
+const MAX_NAMED: usize = 10;
 
 /// A claim of a store.
 #[derive(Clone, Debug, Default)]
@@ -38,9 +40,11 @@ pub struct Claimed {
     pub incarnation: u64,
     /// The incarnations whose objects were set aside.
     pub abandoned: Vec<u64>,
+    /// The records that went with them.
+    pub lost: Vec<LostOffsets>,
 }
 
-/// Why a store was not claimed. Nothing has changed, unless a request failed.
+/// Why a store was not claimed. Nothing has changed, unless a request failed or `take_over` has stopped the owner.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClaimError {
@@ -59,15 +63,22 @@ pub enum ClaimError {
     /// The store has nothing of this cluster.
     #[error(
         "{0} lacks this cluster's objects; check the URL, or add --accept-loss to give up the records that are no longer \
-         on a disk"
+         on a disk, which are those before each partition's first local offset in `vltava topics describe`"
     )]
     Empty(String),
     /// Records were produced to another cluster.
     #[error(
-        "a restored cluster has written {0} objects with records of its own; add --accept-loss to set them aside, or \
-         keep that cluster and stop this one"
+        "a restored cluster has written records of its own ({}); add --accept-loss to set them aside, or keep that \
+         cluster and stop this one",
+        summary(.0)
     )]
-    Diverged(usize),
+    Diverged(Vec<LostOffsets>),
+}
+
+fn summary(lost: &[LostOffsets]) -> String {
+    let mut parts: Vec<String> = lost.iter().take(MAX_NAMED).map(ToString::to_string).collect();
+    parts.extend((lost.len() > MAX_NAMED).then(|| format!("and {} more", lost.len() - MAX_NAMED)));
+    parts.join(", ")
 }
 
 impl Claim {
@@ -101,34 +112,30 @@ impl Claim {
         let incarnation = owners.as_ref().map_or(0, |it| it.highest).max(self.incarnation).saturating_add(1);
         let mut abandoned = incarnations(store).await?;
         abandoned.retain(|it| (self.incarnation + 1..incarnation).contains(it));
-        if !self.accept_loss {
-            self.check_complete(store, lineage.is_some(), &abandoned).await?;
+        if !self.accept_loss && lineage.is_none() {
+            return Err(ClaimError::Empty(store.url().to_owned()));
         }
+        let mut diverged = self.find_accepted(store, &abandoned).await?;
         if other.is_some() && self.take_over {
             store.put(Owner::NAME, Owner::new(NO_CLUSTER, incarnation).encode()).await?;
             tasks::sleep(TAKEOVER_WAIT).await;
+            // That cluster may have written until now. It stays stopped, and its own claim can continue it.
+            diverged = self.find_accepted(store, &abandoned).await?;
         }
-        for number in &abandoned {
-            takeover::abandon(store, *number).await?;
-        }
+        diverged.set_aside(store).await?;
         // A cluster with another metadata log is not admitted by the copy.
         let lineage = lineage.unwrap_or_else(|| Lineage::new(None, std::iter::empty()));
         store.put(&Lineage::name(incarnation), lineage.of_cluster(&self.cluster_id).encode()).await?;
         self.copy_offsets(store, incarnation).await?;
         let owner = Owner::new(&self.cluster_id, incarnation);
         store.put(Owner::NAME, Owner { is_claimed: true, accepts_loss: self.accept_loss, ..owner }.encode()).await?;
-        Ok(Claimed { incarnation, abandoned })
+        Ok(Claimed { incarnation, abandoned, lost: diverged.lost_offsets() })
     }
 
-    async fn check_complete(&self, store: &Store, has_lineage: bool, abandoned: &[u64]) -> Result<(), ClaimError> {
-        if !has_lineage {
-            return Err(ClaimError::Empty(store.url().to_owned()));
-        }
-        let mut count = 0;
-        for number in abandoned {
-            count += takeover::own_segments(store, *number).await?.len() + own_wal_objects(store, *number).await?;
-        }
-        if count > 0 { Err(ClaimError::Diverged(count)) } else { Ok(()) }
+    async fn find_accepted(&self, store: &Store, abandoned: &[u64]) -> Result<Diverged, ClaimError> {
+        let diverged = Diverged::find(store, abandoned).await?;
+        let lost = diverged.lost_offsets();
+        if self.accept_loss || lost.is_empty() { Ok(diverged) } else { Err(ClaimError::Diverged(lost)) }
     }
 
     /// A restore reads the groups' offsets of the last incarnation, whose brokers may not have written all of them yet.
@@ -145,18 +152,6 @@ impl Claim {
         }
         Ok(())
     }
-}
-
-/// The number of an incarnation's WAL objects with records that were produced since its restore.
-async fn own_wal_objects(store: &Store, incarnation: u64) -> Result<usize, StoreError> {
-    let is_own = |it: &Section| it.batch_epoch / RESTORED_EPOCH_STEP == it.leader_epoch / RESTORED_EPOCH_STEP;
-    let mut count = 0;
-    for some in objects::list_wal(store, vec![objects::wal(incarnation)]).await?.chunks(MAX_REQUESTS_IN_FLIGHT) {
-        for directory in objects::read_directories(store, some).await {
-            count += usize::from(objects::if_readable(directory)?.is_some_and(|it| it.sections.iter().any(is_own)));
-        }
-    }
-    Ok(count)
 }
 
 /// The id of the cluster that owns a store, if any.

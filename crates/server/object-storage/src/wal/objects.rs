@@ -5,6 +5,7 @@
 //!  <incarnation>/metadata/<offset>                        a KRaft snapshot; 0 is the one that a restore has made
 //!  <incarnation>/offsets/<partition>/<leader epoch>       a record batch with the offsets of one group coordinator
 //!  <incarnation>/challenge                                empty; a running owner deletes it within a second
+//!  <incarnation>/epochs                                   marks with the leader epochs at which a restore started
 //!  marks/<incarnation>-<broker>                           log start and tiered offsets
 //!  receipts/<incarnation>-<broker>                        what the broker has written; broker -1 is the restore
 //!  keep/<topic id>/<partition>/<leader epoch>             empty; WAL objects of earlier epochs are not deleted
@@ -45,6 +46,10 @@ pub(super) fn offsets(incarnation: u64, partition: i32) -> String {
 
 pub(super) fn marks(incarnation: u64, broker: NodeId) -> String {
     format!("{MARKS}/{incarnation}-{broker}")
+}
+
+pub(super) fn epochs(incarnation: u64) -> String {
+    format!("vltava/{incarnation}/epochs")
 }
 
 pub(super) fn challenge(incarnation: u64) -> String {

@@ -6,9 +6,9 @@ use metadata::ClusterImage;
 use store::Store;
 use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX};
 
+use super::diverged::ABANDONED_SUFFIX;
 use super::objects::{self, ABANDONED};
 use super::restore::{RestoreError, newest_image};
-use super::takeover::ABANDONED_SUFFIX;
 use super::{is_tiered, takeover};
 
 /// An object that nothing refers to.

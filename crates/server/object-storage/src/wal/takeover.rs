@@ -1,19 +1,18 @@
-//! What `vltava restore` and `vltava store claim` share: finding the last owner of a bucket, testing whether it still
-//! runs, and setting aside the incarnations that nothing continues.
+//! What `vltava restore` and `vltava store claim` share: finding the last owner of a bucket, and testing whether it
+//! still runs.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use records::MetadataRecord;
+use metadata::ClusterImage;
+use metadata::image::Endpoint;
 use replicas::checkpoint::Checkpoint;
 use store::{ErrorKind, Store, StoreError};
-use tiering::{Lineage, MANIFEST_SUFFIX, Owner, PartitionId};
-use types::{NO_NODE, TimestampMs};
+use tiering::{Lineage, Owner};
+use types::TimestampMs;
 
 use super::OWNER_LEASE;
-use super::objects::{self, ABANDONED, MARKS, MAX_BACKUP_BYTES, if_readable, retried};
-use super::receipts::{self, Receipts};
-use super::segments::read_manifest;
+use super::objects::{self, MAX_BACKUP_BYTES, if_readable, retried};
+use super::receipts::Receipts;
 use crate::remote::incarnations;
 
 /// After this time, a cluster that has lost the bucket acknowledges no more records of mode `never`.
@@ -23,8 +22,6 @@ pub(super) const CHALLENGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the owner has to respond before the takeover begins.
 pub(super) const CHALLENGE_WAIT: Duration = Duration::from_millis(2_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Ends the manifest of a segment that an abandoned incarnation has written.
-pub(super) const ABANDONED_SUFFIX: &str = ".abandoned";
 
 /// Who has used a bucket.
 pub(super) struct Owners {
@@ -133,56 +130,33 @@ pub(super) async fn copy(store: &Store, from: &str, to: &str) -> Result<(), Stor
     }
 }
 
-async fn rename(store: &Store, from: &str, to: &str) -> Result<(), StoreError> {
-    copy(store, from, to).await?;
-    retried(|| store.delete(from)).await
+/// An owner of release 0.1.0. It does not respond to challenges, and while it is idle it sends no request to the bucket.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SilentOwner {
+    /// Its id.
+    pub cluster_id: String,
+    /// The listeners of its brokers, from its last backup.
+    pub endpoints: Vec<Endpoint>,
 }
 
-/// The manifests of the segments with records that were produced to the cluster which a restore made in this incarnation.
-pub(super) async fn own_segments(store: &Store, incarnation: u64) -> Result<Vec<String>, StoreError> {
-    let is_restored = if_readable(store.size(&receipts::name(incarnation, NO_NODE)).await)?.is_some();
-    let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await?.filter(|_| is_restored) else {
-        return Ok(Vec::new());
-    };
+/// The last owner of a bucket, if only its brokers' listeners can show whether it runs.
+pub async fn silent_owner(store: &Store) -> Result<Option<SilentOwner>, StoreError> {
+    let Some(Owners { last, .. }) = Owners::read(store).await? else { return Ok(None) };
+    // Every later release adds the id when it starts.
+    if read_lineage(store, last.incarnation).await?.is_some_and(|it| it.cluster_id.is_some()) {
+        return Ok(None);
+    }
+    let Some(image) = read_image(store, last.incarnation).await? else { return Ok(None) };
+    let endpoints = image.brokers().values().flat_map(|it| it.endpoints.iter().cloned()).collect();
+    Ok(Some(SilentOwner { cluster_id: last.cluster_id, endpoints }))
+}
+
+/// The newest metadata backup of exactly this incarnation, if it can be read.
+pub(super) async fn read_image(store: &Store, incarnation: u64) -> Result<Option<ClusterImage>, StoreError> {
+    let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await? else { return Ok(None) };
     let snapshot = if_readable(objects::read(store, &name, MAX_BACKUP_BYTES, Checkpoint::decode).await)?;
-    let records = snapshot.map(|it| it.records).unwrap_or_default();
-    let directories = retried(|| store.list_directories("")).await?;
-    let topics: BTreeMap<_, _> = directories.iter().filter_map(|it| Some((objects::topic_id_in(it)?, it))).collect();
-    let mut found = Vec::new();
-    for record in &records {
-        let MetadataRecord::Partition(partition) = record else { continue };
-        let Some(directory) = topics.get(&partition.topic_id) else { continue };
-        let step = metadata::controller::RESTORED_EPOCH_STEP;
-        let topic = directory.strip_suffix(&format!("-{}", partition.topic_id)).unwrap_or_default();
-        let directory = PartitionId::new(topic, partition.topic_id, partition.partition_id).directory();
-        // A restore raises the leader epochs by more than a step, so they tell the clusters' records apart.
-        for object in retried(|| store.list(&directory)).await? {
-            let Some(path) = object.name.strip_suffix(MANIFEST_SUFFIX) else { continue };
-            let Some(manifest) = if_readable(read_manifest(store, path).await)? else { continue };
-            if manifest.segment.last_epoch().is_some_and(|it| it / step == partition.leader_epoch / step) {
-                found.push(object.name);
-            }
-        }
-    }
-    Ok(found)
-}
-
-/// Moves an incarnation's objects to where no broker and no restore reads them. Its leader epochs are higher than those
-/// of the cluster that continues, so its records would otherwise win. It can be repeated after an interruption.
-pub(super) async fn abandon(store: &Store, incarnation: u64) -> Result<(), StoreError> {
-    for manifest in own_segments(store, incarnation).await? {
-        rename(store, &manifest, &format!("{manifest}{ABANDONED_SUFFIX}")).await?;
-    }
-    let mut names = Vec::new();
-    for directory in [format!("vltava/{incarnation}"), MARKS.to_owned(), receipts::DIRECTORY.to_owned()] {
-        let is_shared = directory == MARKS || directory == receipts::DIRECTORY;
-        let listed = retried(|| store.list(&directory)).await?.into_iter().map(|it| it.name);
-        names.extend(listed.filter(|name| !is_shared || objects::incarnation_in(name) == Some(incarnation)));
-    }
-    // The lineage keeps the number from being used again, and lets that cluster claim the bucket in its turn.
-    names.retain(|name| *name != Lineage::name(incarnation) && *name != objects::challenge(incarnation));
-    for name in names {
-        rename(store, &name, &name.replacen("vltava", ABANDONED, 1)).await?;
-    }
-    Ok(())
+    let mut image = ClusterImage::new();
+    let is_valid = snapshot.is_some_and(|snapshot| snapshot.records.iter().all(|it| image.apply(it).is_ok()));
+    Ok(is_valid.then_some(image))
 }

@@ -466,7 +466,7 @@ async fn fsync_if_required(
     let named = fetch.partitions.iter().filter_map(|(key, _)| partitions.get(key));
     let due: Vec<_> =
         named.map(|(partition, _)| partition).filter(|it| always || it.log().needs_sync(now_ms)).collect();
-    due.iter().for_each(|partition| partition.begin_sync_up_to(partition.log_end()));
+    Partition::begin_syncs(due.iter().map(|&partition| (partition, partition.log_end())));
     let mut failed = Vec::new();
     for partition in due {
         let mut code = ErrorCode::RequestTimedOut;

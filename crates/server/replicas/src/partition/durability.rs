@@ -2,15 +2,17 @@
 //!
 //! With two or more replicas in sync, `acks=all` means that all of them have the records. With one — replication factor 1, or a
 //! set that has shrunk — another machine does not have them, so this one syncs first. One sync is under way per log;
-//! everything that arrives meanwhile joins the next. Where many logs of a directory are to be synced, they take turns (`sync_turns`).
+//! everything that arrives meanwhile joins the next. Many logs of a directory share one fsync of its journal (`sync_turns`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use tokio::time::Instant;
 use types::{ErrorCode, Offset, TimestampMs, canary};
 
-use super::{Partition, Waiter, Waiters};
+use super::sync_turns::Next;
+use super::{Partition, PartitionContext, Waiter, Waiters};
 
 /// `vltava.durability`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,17 +96,28 @@ impl Partition {
         }
     }
 
+    /// The same for several partitions of a node, which can then share one fsync.
+    pub fn begin_syncs<'p>(wanted: impl Iterator<Item = (&'p Arc<Partition>, Offset)>) {
+        let mut by_directory: BTreeMap<usize, Vec<Arc<Partition>>> = BTreeMap::new();
+        for (partition, end) in wanted {
+            if partition.log.synced_offset() < end && partition.want_sync(end) {
+                by_directory.entry(partition.directory()).or_default().push(partition.clone());
+            }
+        }
+        by_directory.into_iter().for_each(|(directory, partitions)| schedule(directory, partitions));
+    }
+
     /// Starts a sync on a thread that may wait, unless one is under way: then its end starts the next.
     fn begin_sync(self: &Arc<Partition>, end: Offset) {
+        if self.want_sync(end) {
+            schedule(self.directory(), vec![self.clone()]);
+        }
+    }
+
+    /// Returns true if the caller has set the flag, and so must schedule the sync.
+    fn want_sync(&self, end: Offset) -> bool {
         self.syncing.wanted.fetch_max(end, Ordering::SeqCst);
-        if self.syncing.is_under_way.swap(true, Ordering::SeqCst) {
-            return;
-        }
-        let directory = self.directory();
-        if self.context.sync_turns.take(directory, || self.clone()) {
-            let partition = self.clone();
-            tasks::spawn_blocking(move || sync_in_turn(partition, directory));
-        }
+        !self.syncing.is_under_way.swap(true, Ordering::SeqCst)
     }
 
     /// Whoever calls this has set the flag. True: it stays set, because somebody waits for the next sync already.
@@ -114,6 +127,11 @@ impl Partition {
             tracing::error!(partition = %self, %error, "cannot fsync a log");
             self.sync_failed.store(true, Ordering::Release);
         }
+        self.end_sync()
+    }
+
+    /// The second half of [`Partition::sync_now`].
+    fn end_sync(&self) -> bool {
         let is_wanted = self.syncing.wanted.swap(0, Ordering::SeqCst) > self.log.synced_offset().max(0);
         let goes_on = is_wanted && !self.sync_failed.load(Ordering::Acquire);
         // In one order with the waiters' count: one that enters now either sees the flag down or is woken.
@@ -123,12 +141,58 @@ impl Partition {
     }
 }
 
+/// Starts the syncs of partitions whose flags the caller has set.
+fn schedule(directory: usize, partitions: Vec<Arc<Partition>>) {
+    let Some(context) = partitions.first().map(|partition| partition.context.clone()) else { return };
+    match context.sync_turns.schedule(directory, partitions) {
+        Next::Alone(partitions) => partitions.into_iter().for_each(|partition| sync_alone(partition, directory)),
+        Next::Round(round) => tasks::spawn_blocking(move || sync_in_rounds(&context, round, directory)),
+        Next::Wait => {}
+    }
+}
+
+fn sync_alone(partition: Arc<Partition>, directory: usize) {
+    if partition.context.sync_turns.take(directory, || partition.clone()) {
+        tasks::spawn_blocking(move || sync_in_turn(partition, directory));
+    }
+}
+
 /// Syncs a log that has a turn in this directory, and then those that wait for one.
 fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
     let mut next = Some(partition);
     while let Some(partition) = next {
-        let again = partition.sync_now().then(|| partition.clone());
-        next = partition.context.sync_turns.end(directory, again);
+        let turns = &partition.context.sync_turns;
+        let is_wanted = partition.sync_now();
+        let keeps_turn = is_wanted && !turns.is_crowded(directory);
+        next = turns.end(directory, keeps_turn.then(|| partition.clone()));
+        if is_wanted && !keeps_turn {
+            schedule(partition.directory(), vec![partition]);
+        }
+    }
+}
+
+/// Runs rounds of a directory's journal for as long as many logs wait.
+fn sync_in_rounds(context: &PartitionContext, mut round: Vec<Arc<Partition>>, directory: usize) {
+    loop {
+        let logs: Vec<_> = round.iter().map(|partition| partition.log.clone()).collect();
+        let result = storage::sync_through_journal(&logs);
+        if let Some(flush) = result.flush {
+            // A failure takes the directory offline, which reports it.
+            tasks::spawn_blocking(move || drop(flush.run()));
+        }
+        let mut again = Vec::new();
+        for (partition, is_durable) in round.into_iter().zip(result.is_durable) {
+            if !is_durable {
+                sync_alone(partition, directory);
+            } else if partition.end_sync() {
+                again.push(partition);
+            }
+        }
+        match context.sync_turns.end_round(directory, again) {
+            Next::Round(next) => round = next,
+            Next::Alone(rest) => return rest.into_iter().for_each(|partition| sync_alone(partition, directory)),
+            Next::Wait => return,
+        }
     }
 }
 

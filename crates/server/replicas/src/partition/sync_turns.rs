@@ -1,8 +1,10 @@
-//! `SyncTurns`: how many logs of a directory are synced at once.
+//! `SyncTurns`: which logs of a directory are fsynced alone, and which share a round of its journal.
 //!
-//! A device syncs several files in little more time than one, and a file system makes one entry in its journal for all of them. Hundreds
-//! gain nothing more and take a thread each, so the others wait for a turn, in their order. What is written to them meanwhile is
-//! synced with them.
+//! A few logs are fsynced alone and at once, so they wait for nobody and are written once. With more, one thread takes
+//! all that are waiting into a round, and those that arrive meanwhile into the next.
+//!
+//! The logs that a round leaves out are fsynced alone too. A device fsyncs several files in little more time than one,
+//! but hundreds gain nothing more and take a thread each, so the others wait for a turn, in their order.
 
 use std::collections::VecDeque;
 
@@ -10,6 +12,8 @@ use parking_lot::Mutex;
 
 /// Logs of one directory that are synced at once.
 const AT_ONCE: usize = 64;
+/// Up to this many logs of a directory do not use its journal.
+const FEW: usize = 2;
 
 /// The turns of each directory, and the logs that wait for one.
 #[derive(Debug)]
@@ -19,12 +23,55 @@ pub struct SyncTurns<L>(Vec<Mutex<Turns<L>>>);
 struct Turns<L> {
     taken: usize,
     waiting: VecDeque<L>,
+    /// The logs of the next round; `None` while no thread runs rounds.
+    round: Option<Vec<L>>,
+}
+
+/// What the holder of some logs must do with them.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next<L> {
+    /// Take a turn for each.
+    Alone(Vec<L>),
+    /// Run a round, and then call [`SyncTurns::end_round`].
+    Round(Vec<L>),
+    /// Nothing: they are in the next round of another thread.
+    Wait,
+}
+
+impl<L> Turns<L> {
+    fn start(&mut self, logs: Vec<L>) -> Next<L> {
+        let is_round = !logs.is_empty() && self.taken + logs.len() > FEW;
+        self.round = is_round.then(Vec::new);
+        if is_round { Next::Round(logs) } else { Next::Alone(logs) }
+    }
 }
 
 impl<L> SyncTurns<L> {
     pub fn new(directories: usize) -> SyncTurns<L> {
-        let free = || Mutex::new(Turns { taken: 0, waiting: VecDeque::new() });
+        let free = || Mutex::new(Turns { taken: 0, waiting: VecDeque::new(), round: None });
         SyncTurns(std::iter::repeat_with(free).take(directories).collect())
+    }
+
+    /// These logs of a directory need an fsync.
+    pub(super) fn schedule(&self, directory: usize, mut logs: Vec<L>) -> Next<L> {
+        let Some(turns) = self.0.get(directory) else { return Next::Alone(logs) };
+        let mut turns = turns.lock();
+        let Some(round) = &mut turns.round else { return turns.start(logs) };
+        round.append(&mut logs);
+        Next::Wait
+    }
+
+    /// A round ends, and these of its logs need another fsync. The result also has those that arrived meanwhile.
+    pub(super) fn end_round(&self, directory: usize, mut again: Vec<L>) -> Next<L> {
+        let Some(turns) = self.0.get(directory) else { return Next::Alone(again) };
+        let mut turns = turns.lock();
+        again.extend(turns.round.take().into_iter().flatten());
+        turns.start(again)
+    }
+
+    /// Should a log that has a turn give it up, and be scheduled anew?
+    pub(super) fn is_crowded(&self, directory: usize) -> bool {
+        self.0.get(directory).map(Mutex::lock).is_some_and(|turns| turns.round.is_some() || turns.taken > FEW)
     }
 
     /// Takes a turn in a directory. False: there is none, and the log will be handed to somebody who ends his.
@@ -53,6 +100,20 @@ impl<L> SyncTurns<L> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn few_logs_go_alone_and_many_share_rounds() {
+        let turns = SyncTurns::new(2);
+        assert_eq!(turns.schedule(0, vec![1, 2]), Next::Alone(vec![1, 2]));
+        assert!(turns.take(0, || 1) && turns.take(0, || 2) && !turns.is_crowded(0));
+        assert_eq!(turns.schedule(0, vec![3]), Next::Round(vec![3]));
+        assert!(turns.is_crowded(0) && !turns.is_crowded(1));
+        assert_eq!((turns.schedule(0, vec![4]), turns.schedule(0, vec![5])), (Next::Wait, Next::Wait));
+        assert_eq!((turns.end(0, None), turns.end(0, None)), (None, None));
+        assert_eq!(turns.end_round(0, vec![3]), Next::Round(vec![3, 4, 5]));
+        assert_eq!(turns.end_round(0, vec![4]), Next::Alone(vec![4]));
+        assert_eq!(turns.schedule(0, vec![6]), Next::Alone(vec![6]), "the rounds have ended");
+    }
 
     #[test]
     fn who_finds_no_turn_follows_in_order() {

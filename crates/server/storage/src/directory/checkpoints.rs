@@ -10,13 +10,13 @@ use types::{Offset, TopicPartition};
 
 use super::LogDirectory;
 use super::changes::Listing;
-use super::load::on_threads;
 use crate::error::StorageError;
 use crate::format::clean_shutdown;
 use crate::format::logs_checkpoint::{self, ClosedLog};
 use crate::format::offset_checkpoint::{self, Offsets};
 use crate::log::Log;
 use crate::names;
+use crate::threads::on_threads;
 
 /// A checkpoint starts a thread for each this many changed logs. The file system merges concurrent fsyncs.
 const LOGS_PER_THREAD: usize = 32;
@@ -49,7 +49,8 @@ impl LogDirectory {
     /// The second part, which needs all logs of the directory.
     pub fn write_checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         self.write_recovery_points(logs)?;
-        self.write_log_starts(logs)
+        self.write_log_starts(logs)?;
+        self.health.journal.checkpoint(&self.health)
     }
 
     /// Writes the recovery points as they are.
@@ -240,12 +241,14 @@ impl LogDirectory {
     /// Closes the logs cleanly and marks the directory as clean. `broker_epoch` goes into the mark, -1 where there is none. After
     /// an error there is no mark, and the next start recovers. Several threads let the file system put syncs together.
     pub fn close(&self, logs: &[Arc<Log>], broker_epoch: i64, threads: usize) -> Result<(), StorageError> {
+        self.health.journal.disable();
         let closed: Result<Vec<_>, _> = on_threads(threads, logs, |log| self.close_log(log)).into_iter().collect();
         let mut closed: Vec<ClosedLog> = closed?.into_iter().flatten().collect();
         closed.sort_unstable_by(|one, other| one.partition.cmp(&other.partition));
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         self.write_high_watermarks(logs)?;
+        self.remove_journal()?;
         if broker_epoch >= 0 {
             self.health.run.discard();
         }

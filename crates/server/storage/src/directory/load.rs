@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
 use types::{CLUSTER_METADATA, Offset, TopicPartition};
 
 use super::LogDirectory;
@@ -21,6 +20,7 @@ use crate::log::{Changes, Hints, Log, Removal};
 use crate::names::{self, DirectoryName};
 use crate::options::LogOptions;
 use crate::segment::Home;
+use crate::threads::on_threads;
 
 /// A log that cannot be used, though its directory can.
 #[derive(Clone, Debug)]
@@ -126,6 +126,7 @@ impl LogDirectory {
         let mut last = self.last_run()?;
         let mut run = self.read_run();
         last.is_same_boot &= !run.as_ref().is_some_and(RunFile::names_other_boot);
+        self.replay_journal(last.is_same_boot)?;
         let stopped_run = run.take_if(|_| last.mark.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
         let closed_end = |partition: &TopicPartition| run.as_ref().map_or(0, |run| run.closed_end(partition));
@@ -386,7 +387,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
+    pub(super) fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
         let kind = if error.is_full() { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
         DirectoryError::io("write", &self.path.join(name), io::Error::new(kind, error.to_string()))
     }
@@ -460,27 +461,4 @@ impl LogDirectory {
             _ => Ok(()),
         }
     }
-}
-
-/// Does something with each item, on at most so many threads; the results are in the items' order. One thread is this one, so that
-/// a simulation stays what it is.
-pub(super) fn on_threads<T: Sync, R: Send>(threads: usize, items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    if threads <= 1 || items.len() <= 1 {
-        return items.iter().map(work).collect();
-    }
-    let results: Mutex<BTreeMap<usize, R>> = Mutex::default();
-    let next = AtomicUsize::new(0);
-    std::thread::scope(|scope| {
-        for _ in 0..threads.min(items.len()) {
-            scope.spawn(|| {
-                loop {
-                    let index = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(item) = items.get(index) else { break };
-                    let result = work(item);
-                    results.lock().insert(index, result);
-                }
-            });
-        }
-    });
-    results.into_inner().into_values().collect()
 }

@@ -6,6 +6,7 @@ mod checkpoints;
 mod copies;
 mod deferred;
 mod identity;
+mod journal;
 mod load;
 mod many;
 mod missing;

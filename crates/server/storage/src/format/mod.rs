@@ -5,6 +5,7 @@ pub(crate) mod clean_shutdown;
 pub(crate) mod deletions;
 pub(crate) mod epoch_file;
 pub(crate) mod index;
+pub(crate) mod journal;
 pub(crate) mod logs_checkpoint;
 pub(crate) mod offset_checkpoint;
 pub(crate) mod padding;

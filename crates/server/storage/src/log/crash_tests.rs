@@ -14,7 +14,7 @@ use runtime::{Fault, Random};
 use super::Append;
 use super::tests::plain;
 use crate::error::StorageError;
-use script::{Step, script, with_moves, with_retention};
+use script::{Step, script, with_journal, with_moves, with_retention};
 use world::World;
 
 /// Runs a test of one seed; where it fails, says which one it was.
@@ -198,6 +198,19 @@ fn log_that_moves_is_whole_wherever_the_power_is_cut() {
 #[test]
 fn retention_takes_nothing_that_is_not_committed_wherever_the_power_is_cut() {
     cut_power_everywhere(types::test_size::seeds(500..502).map(|seed| (seed, with_retention(seed, 10))), false);
+}
+
+#[test]
+fn journaled_records_survive_a_power_cut_or_a_failure_of_any_operation() {
+    cut_power_everywhere(types::test_size::seeds(600..604).map(|seed| (seed, with_journal(seed, 8))), false);
+    fail_everywhere(types::test_size::seeds(700..702).map(|seed| (seed, with_journal(seed, 8))));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn journaled_records_survive_in_many_scripts() {
+    cut_power_everywhere((5000..5150).map(|seed| (seed, with_journal(seed, 14))), true);
+    fail_everywhere((6000..6100).map(|seed| (seed, with_journal(seed, 14))));
 }
 
 #[test]

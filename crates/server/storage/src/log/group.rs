@@ -209,7 +209,10 @@ impl Log {
                 self.home.health().fail(&error);
             }
             open.active.headroom.forget();
-            return Err(open.active.segment.failed("append to", error));
+            let error = open.active.segment.failed("append to", error);
+            // Only an fsync of the segment keeps those bytes from coming back. A failure takes the directory offline.
+            let _ = self.leave_journal(Offset::MAX);
+            return Err(error);
         }
         self.note_write(began, group.position - start + zeros);
         self.take_in(open, group, bytes, options)

@@ -21,6 +21,7 @@ mod group;
 mod header_check;
 mod headroom;
 mod index_check;
+mod journaled;
 mod leader_epochs;
 mod memory;
 mod prefix;
@@ -78,6 +79,7 @@ pub use verify::{Gaps, Verified};
 pub(crate) use abort_replay::AbortReplay;
 pub(crate) use discarded::CopySource;
 pub(crate) use gaps::is_gap_marker;
+pub(crate) use journaled::Unsynced;
 pub(crate) use recovery::{Changes, Hints, load};
 pub(crate) use relocate::Relocation;
 
@@ -188,8 +190,9 @@ pub struct Log {
     refusals: admission::Refusals,
     topic_id: Uuid,
     epochs: RwLock<EpochsOnDemand>,
-    /// Everything before this offset is synced.
+    /// The segments are fsynced up to this offset.
     synced: AtomicI64,
+    journaled: journaled::Journaled,
     /// Everything before this offset is synced, and recovery must not truncate it.
     recovery_point: AtomicI64,
     /// The highest recovery point there ever was: the directory's file may still have it after a truncation.
@@ -281,6 +284,7 @@ impl Log {
             epochs: RwLock::new(EpochsOnDemand::Latest(summary.latest_epoch)),
             writer: Mutex::new(Writer::default()),
             synced: AtomicI64::new(summary.recovery_point),
+            journaled: journaled::Journaled::default(),
             recovery_point: AtomicI64::new(summary.recovery_point),
             promised: AtomicI64::new(summary.recovery_point),
             truncations: AtomicU64::new(0),
@@ -396,8 +400,13 @@ impl Log {
         self.state.peek(|state| state.segments.len())
     }
 
-    /// Everything before this offset survives a crash.
+    /// Everything before this offset survives a crash, in the segments or in the directory's journal.
     pub fn synced_offset(&self) -> Offset {
+        self.flushed_offset().max(self.journaled.end.load(Ordering::Acquire))
+    }
+
+    /// The segments themselves are fsynced up to this offset.
+    pub(crate) fn flushed_offset(&self) -> Offset {
         self.synced.load(Ordering::Acquire)
     }
 
@@ -493,7 +502,7 @@ impl Log {
     /// Lets go the files of closed segments; they are opened again when somebody reads them. What is not synced yet stays open: the system
     /// tells those who have a file open that its content did not reach the disk.
     pub fn release_files(&self) {
-        let (synced, state) = (self.synced_offset(), self.state.load());
+        let (synced, state) = (self.flushed_offset(), self.state.load());
         let ends = state.segments.iter().skip(1).map(|next| next.base_offset).chain([state.end.offset]);
         for (segment, _) in state.segments.iter().zip(ends).filter(|(_, end)| *end <= synced) {
             segment.release();

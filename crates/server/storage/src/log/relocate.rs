@@ -163,6 +163,7 @@ impl Log {
         } else {
             relocation.future.will_be(&name);
         }
+        self.forget_journal();
         let former = self.home.settle_in(relocation.future);
         self.state.load().segments.iter().for_each(|segment| segment.forget_files());
         let end = self.log_end_offset();

@@ -171,6 +171,8 @@ impl Log {
         let mut writer = self.writer.lock();
         if writer.delete() {
             self.home.health().remove_log();
+            // A start replays the journal only into partitions that are in use.
+            self.leave_journal(Offset::MAX)?;
         }
         self.home.set_aside()
     }

@@ -38,7 +38,7 @@ impl Log {
         if has_gap {
             // A mark that is there belongs to a segment that was truncated away.
             self.home.remove(&mark(offset))?;
-        } else if self.synced_offset() < offset {
+        } else if self.flushed_offset() < offset {
             self.home.open(&mark(offset), Open::Create)?;
             self.seams.lock().insert(offset);
         }

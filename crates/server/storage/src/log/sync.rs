@@ -43,6 +43,7 @@ impl Log {
         let synced = if canary::planted("sync-skips-old-segments") { segments.len().saturating_sub(1) } else { 0 };
         let written = sealed.and_then(|()| segments[synced..].iter().try_for_each(|segment| segment.sync()));
         let marked = written.and_then(|()| self.unmark_seams_if_possible(end));
+        let marked = marked.and_then(|()| self.note_flushed(state.end.place));
         if let Err(error) = marked.and_then(|()| self.home.sync_names()) {
             // After a failed sync nobody can tell what is on disk, a full disk included: the pages may be marked clean. But the
             // files of a deleted log may be gone, and the disk is well.
@@ -104,7 +105,7 @@ impl Log {
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
             self.finish_writing(open)?;
-        } else if self.synced_offset() < self.log_end_offset() {
+        } else if self.flushed_offset() < self.log_end_offset() {
             self.sync_up_to(self.log_end_offset())?;
             let state = self.state.load();
             let first = state.floor(self.recovery_point()).unwrap_or(0);
@@ -112,6 +113,9 @@ impl Log {
             self.promise(self.log_end_offset());
         } else if !writer.is_deleted() {
             self.write_missing_snapshot()?;
+        }
+        if !writer.is_deleted() {
+            self.leave_journal(Offset::MAX)?;
         }
         self.close_seams()?;
         writer.close();
@@ -162,7 +166,7 @@ impl Log {
         let segment: Arc<Segment> = open.active.segment.clone();
         // A sync that began before the cut does not cover it.
         drop(self.sync_turn.lock());
-        if self.synced_offset() >= self.log_end_offset() {
+        if self.flushed_offset() >= self.log_end_offset() {
             self.seal_before(self.log_end_offset())?;
             self.seal(&segment)?;
         }
@@ -177,6 +181,7 @@ impl Log {
             open.producers.snapshots.remove(&offset);
         }
         self.write_epochs(true)?;
+        self.leave_journal(Offset::MAX)?;
         self.home.sync_names()?;
         self.promise(self.log_end_offset());
         Ok(())

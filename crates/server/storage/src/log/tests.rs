@@ -7,6 +7,7 @@ mod checkpoints;
 mod concurrent;
 mod epochs;
 mod gaps;
+mod journal;
 pub(super) mod moves;
 mod old_formats;
 mod padding;

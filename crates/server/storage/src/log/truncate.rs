@@ -117,6 +117,7 @@ impl Log {
         let position = find_batch(&segment, offset, size)?.map_or(size, |(position, _)| position);
         let log_end = end_before(&segment, position)?;
         let turn = self.sync_turn.lock();
+        self.leave_journal_in_turn(Offset::MAX)?;
         self.lower(log_end);
         // Readers go first, then the files, the latest first: whenever this is interrupted, what is left is a log.
         self.publish(|state, _| {
@@ -160,6 +161,7 @@ impl Log {
     fn lower(&self, log_end: Offset) {
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
+        self.journaled.end.fetch_min(log_end - 1, Ordering::AcqRel);
         let before = self.recovery_point.fetch_min((log_end - 1).max(0), Ordering::AcqRel);
         self.promised.fetch_max(before, Ordering::AcqRel);
         self.purged.cleaned_end.fetch_min(log_end, Ordering::Relaxed);
@@ -183,6 +185,7 @@ impl Log {
     pub(super) fn remove_all(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         let state = self.state.load();
         let turn = self.sync_turn.lock();
+        self.leave_journal_in_turn(Offset::MAX)?;
         self.lower(offset);
         self.publish(|state, transactions| {
             state.segments = Arc::new([]);

@@ -293,7 +293,7 @@ impl Log {
         let state = self.state.load();
         let [.., earlier, last] = closed(&state) else { return Ok(()) };
         if self.home.disk.descriptors() >= Descriptors::Half {
-            if self.synced_offset() < last.base_offset {
+            if self.flushed_offset() < last.base_offset {
                 // Of two who sync one file at once, only one hears of a failure.
                 let _turn = self.sync_turn.lock();
                 self.seal(earlier)?;

@@ -18,6 +18,7 @@ use runtime::Disk;
 
 use super::run_journal::RunJournal;
 use crate::error::StorageError;
+use crate::journal::Journal;
 
 /// What a slow write adds to a directory's slowness; a fast one subtracts 1. One slow write does not make the
 /// directory slow, because its thread may only have been preempted.
@@ -55,6 +56,7 @@ impl Room {
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) run: RunJournal,
+    pub(crate) journal: Journal,
     has_padding: AtomicBool,
     /// Counts the logs and copies that were set aside.
     pub(crate) strays_added: AtomicUsize,

@@ -314,6 +314,12 @@ impl Home {
         self.with_file("sync", name, sync).map(|_| ())
     }
 
+    /// Would [`Home::sync_names`] have to start an fsync?
+    pub(crate) fn has_unsynced_names(&self) -> bool {
+        let flags = [&self.names_changed, &self.identity_changed, &self.has_unsynced_line];
+        flags.iter().any(|flag| flag.load(Ordering::Acquire))
+    }
+
     /// Makes new and removed names durable, where there are any. Nobody tries it again after a failure, so that takes the directory
     /// offline, also where the disk is only full.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {

@@ -104,7 +104,10 @@ pub(super) async fn change(context: Context) -> Outcome {
     // The message has no value, which may be a secret.
     let (change, done) = match form.is_checked("reset") {
         true => (ConfigChange::delete(&key), format!("Removed the dynamic value of {key} for {owner}.")),
-        false => (ConfigChange::set(&key, form.raw("value")), format!("Changed {key} for {owner}.")),
+        false => (
+            ConfigChange::set(&key, config::units::plain(&key, form.raw("value"))),
+            format!("Changed {key} for {owner}."),
+        ),
     };
     // The form does not show a secret, so an untouched one would erase it.
     if form.is_checked("secret") && !form.is_checked("reset") {

@@ -12,6 +12,8 @@ use super::oidc;
 use crate::records::MaskingRules;
 
 const DEFAULT_LISTENER: &str = "http://localhost:9080";
+/// The port of a Connect worker that is named only by its host.
+const CONNECT_PORT: u16 = 8083;
 const DEFAULT_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
 /// The default topics of tiered storage, the Schema Registry and Connect.
 const SERVICE_TOPICS: [&str; 5] =
@@ -188,6 +190,8 @@ pub(crate) fn list<'a>(keys: &'a Properties, key: &str) -> Vec<&'a str> {
 
 fn service_url(keys: &Properties, key: &str) -> Result<Option<String>, ConfigError> {
     let Some(text) = get(keys, key) else { return Ok(None) };
+    let is_host_of_worker = key.starts_with("connect.") && !text.contains([':', '/']);
+    let text = &if is_host_of_worker { format!("http://{text}:{CONNECT_PORT}") } else { text.to_owned() };
     let is_valid = reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
     match is_valid && !text.contains(['@', ',']) {
         true => Ok(Some(text.trim_end_matches('/').to_owned())),

@@ -78,7 +78,10 @@ pub(super) async fn submit(context: Context) -> Outcome {
     let key = form.get("key").to_owned();
     let (change, done) = match form.is_checked("reset") {
         true => (ConfigChange::delete(&key), format!("{key} is no longer set on this topic.")),
-        false => (ConfigChange::set(&key, form.get("value")), format!("{key} is now {}.", form.get("value"))),
+        false => (
+            ConfigChange::set(&key, config::units::plain(&key, form.get("value"))),
+            format!("{key} is now {}.", form.get("value")),
+        ),
     };
     let changes = [(ConfigResource::topic(name), vec![change])];
     let Err(error) = only(context.admin().alter_configs(changes, Execution::Apply).await) else {

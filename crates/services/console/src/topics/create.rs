@@ -76,7 +76,7 @@ fn configs(form: &mut Form) -> BTreeMap<String, String> {
             None => form.reject("configs", format!("Line {} is not in the form key=value.", index + 1)),
         }
     }
-    configs
+    config::units::all_plain(configs).into_iter().collect()
 }
 
 fn field_of(error: &AdminError, form: &Form) -> &'static str {

@@ -102,9 +102,12 @@ fn decide(instance: &Instance, problems: &[String]) -> Result<(), Fault> {
     if problems.is_empty() || instance.config.accepts_changed_stores {
         return Ok(());
     }
+    // A reset does not reach these stores.
+    let is_local = instance.plan.stores.iter().any(|it| it.changelog.is_none() && !it.in_memory && !it.is_global);
+    let local = if is_local { ", delete their `state.dir`" } else { "" };
     Err(Fault::Fatal(StreamsError::ChangedStore(format!(
         "{}. To keep the state, undo the change. To compute it again from the input, use a new application id, or stop \
-         all instances and run `{}`. To continue with the stores as they are, run once with \
+         all instances{local} and run `{}`. To continue with the stores as they are, run once with \
          `state.changed.action=accept`; a store with a new name then starts empty. On Apache Kafka, a streams group \
          keeps its first topology, so also set `group.protocol=classic` unless the application id is new",
         problems.join("; "),

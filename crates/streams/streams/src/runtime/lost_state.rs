@@ -23,7 +23,6 @@ pub(super) type Commits = BTreeMap<TopicPartition, CommittedOffset>;
 const MAX_MARKERS: i64 = 8;
 
 /// What is known about one partition of a store.
-#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Evidence<'a> {
     store: &'a Arc<StoreInfo>,
     changelog: TopicPartition,
@@ -135,8 +134,8 @@ impl Evidence<'_> {
         stop(
             instance,
             &format!(
-                "{}. The state directory is unchanged. To keep the state of a store on disk, {first}start only {holder} \
-             with `state.lost.action=rewrite`{risk}",
+                "{}. The state directory is unchanged. To keep the state of a store on disk, {first}start only \
+                 {holder} with `state.lost.action=rewrite`{risk}",
                 self.explain(loss)
             ),
         )

@@ -7,7 +7,7 @@ use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
-use crate::schemas::connection;
+use crate::schemas::connection::{self, LOCAL_URL};
 
 /// The names of the two parts of a record, in the order of every pair in this module.
 pub(super) const PARTS: [&str; 2] = ["key", "value"];
@@ -58,6 +58,8 @@ pub(crate) struct Decoding {
     wanted: [bool; 2],
     /// Whether keys are encoded again, to warn once if a copy would have other bytes.
     checks_keys: bool,
+    /// Whether to warn of the next record that a terminal would get decoded, and a pipe does not.
+    warns_of_binary: bool,
     parts: [Decoded; 2],
 }
 
@@ -67,6 +69,7 @@ impl Decoding {
         let is_named = named.is_some();
         let client = named.or_else(|| terminal::is_displayed().then(|| connection::unnamed(settings))?);
         Ok(Decoding {
+            warns_of_binary: client.is_none() && connection::is_local(settings),
             decoder: client.map(Decoder::new),
             is_named,
             wanted,
@@ -80,7 +83,15 @@ impl Decoding {
         for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {
             let part = &mut self.parts[index];
             part.outcome = None;
-            let (Some(decoder), Some(bytes), true) = (&self.decoder, bytes, self.wanted[index]) else { continue };
+            let (Some(bytes), true) = (bytes, self.wanted[index]) else { continue };
+            if self.warns_of_binary && seems_framed(bytes, None) {
+                self.warns_of_binary = false;
+                terminal::warn(&format!(
+                    "the records seem to have a schema, and a pipe gets their bytes; add `--registry {LOCAL_URL}` to \
+                     print JSON, or --raw to keep the bytes"
+                ));
+            }
+            let Some(decoder) = &self.decoder else { continue };
             let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
             let header = header.and_then(|header| header.value.as_deref());
             if !seems_framed(bytes, header) {

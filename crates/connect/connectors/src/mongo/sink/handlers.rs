@@ -72,10 +72,15 @@ fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
     let key = take(&mut event, "documentKey");
     match &*event.get_str("operationType").map_err(|_| lacks("operationType"))?.to_lowercase() {
         "update" if !has(&event, "fullDocument") => deltas(config, key?, take(&mut event, "updateDescription")?),
-        kind @ ("insert" | "replace" | "update") => {
-            Ok(vec![Write::replace(key?, take(&mut event, "fullDocument")?, kind != "update")?])
-        }
+        "insert" | "replace" | "update" => Ok(vec![Write::replace(key?, take(&mut event, "fullDocument")?)?]),
         "delete" => Ok(vec![Write::delete(key?)?]),
+        "drop" | "dropdatabase" | "rename" => {
+            let name = |part| event.get_document("ns").ok()?.get_str(part).ok();
+            let name = Vec::from_iter(["db", "coll"].into_iter().filter_map(name)).join(".");
+            let message = "it was dropped or renamed in the source, and the copy keeps its documents; copy it again";
+            config.warnings().copy_differs(&format!("{name} (dropped)"), None, message);
+            Ok(Vec::new())
+        }
         _ => Ok(Vec::new()),
     }
 }
@@ -121,8 +126,8 @@ fn debezium(operation: &str, key: Document, mut event: Document) -> Result<Write
     let is_patch = has(&event, "patch");
     let mut document = take(&mut event, if is_patch { "patch" } else { "after" })?;
     match document.get(ID) {
-        Some(id) => Write::replace(doc! {"_id": id}, document, true),
-        None if !is_patch => Write::replace(key?, document, true),
+        Some(id) => Write::replace(doc! {"_id": id}, document),
+        None if !is_patch => Write::replace(key?, document),
         None => {
             document.remove("$v");
             let is_valid = !document.is_empty() && document.keys().all(|name| name == "$set" || name == "$unset");
@@ -159,7 +164,7 @@ fn row(operation: &str, columns: Document, mut event: Document) -> Result<Write>
     let mut after = take(&mut event, "after")?;
     retain(&mut after, &|name, _| !columns.contains_key(name));
     match operation {
-        _ if operation == "r" || !after.values().any(is_unavailable) => Write::replace(key, after, true),
+        _ if operation == "r" || !after.values().any(is_unavailable) => Write::replace(key, after),
         "c" => Err(Error::data("the row's key has changed, and a TOAST value is missing; set REPLICA IDENTITY FULL")),
         _ => {
             retain(&mut after, &|_, value| !is_unavailable(value));

@@ -1,6 +1,6 @@
 //! The strategies for a document's `_id`.
 
-use connect_api::{Config, ConfigError, Error, Result};
+use connect_api::{Config, ConfigError, Error, Result, SinkRecord};
 use mongodb::bson::oid::ObjectId;
 use mongodb::bson::{Bson, Uuid};
 
@@ -65,15 +65,11 @@ impl Ids {
     }
 
     pub(super) fn make(&self, documents: &mut Documents<'_>) -> Result<Bson> {
-        let origin = &documents.record.origin;
         let id = match self {
             Ids::ObjectId => Some(ObjectId::new().into()),
             Ids::Uuid { is_binary: true } => Some(Uuid::new().into()),
             Ids::Uuid { is_binary: false } => Some(Uuid::new().to_string().into()),
-            // A transform can merge topics, so only the original one makes this id unique.
-            Ids::Position => {
-                Some(format!("{}#{}#{}", origin.partition.topic, origin.partition.partition, origin.offset).into())
-            }
+            Ids::Position => Some(position(documents.record).into()),
             Ids::Fields(side, projection) => {
                 let mut fields = documents.require(*side)?.clone();
                 if let Some(path) = projection.as_ref().and_then(|it| it.emptied(&fields)) {
@@ -91,6 +87,11 @@ impl Ids {
         };
         id.ok_or_else(|| Error::data(format!("the record has no valid id for `{ID_STRATEGY}`")))
     }
+}
+
+/// A transform can merge topics, so only the original one makes this id unique.
+pub(super) fn position(SinkRecord { origin, .. }: &SinkRecord) -> String {
+    format!("{}#{}#{}", origin.partition.topic, origin.partition.partition, origin.offset)
 }
 
 /// An id without any value would merge all such records into one document.

@@ -10,6 +10,7 @@ use crate::mongo::{TOLERANCE, class, count, flag, text, unmet};
 pub(super) const CHAIN: &str = "post.processor.chain";
 pub(super) const DELETES: &str = "delete.on.null.values";
 pub(super) const DELETE_STRATEGY: &str = "delete.writemodel.strategy";
+pub(super) const DUPLICATE_TIMEOUT: &str = "duplicate.key.timeout.ms";
 pub(super) const HANDLER: &str = "change.data.capture.handler";
 pub(super) const ID_STRATEGY: &str = "document.id.strategy";
 pub(super) const MAPPER: &str = "namespace.mapper";
@@ -51,6 +52,9 @@ pub(super) fn keys() -> Vec<Key> {
         text("field.renamer.mapping", "A JSON array of objects with `oldName` and `newName`.").default("[]"),
         text("field.renamer.regexp", "A JSON array of objects with `regexp`, `pattern` and `replace`.").default("[]"),
         count("max.batch.size", "The most writes in a command. 0 means 1000."),
+        count(DUPLICATE_TIMEOUT, "How long a write waits for a unique value that another document has.")
+            .default("30000"),
+        connector_support::reused_offsets::key(),
         flag("bulk.write.ordered", "Not used.")
             .default("true")
             .ignored("writes keep their order, and continue after a tolerated error"),
@@ -104,8 +108,7 @@ pub(super) fn overrides(config: &Config) -> Result<BTreeMap<String, Config>, Con
     }
     let parse = |(topic, properties): (String, Properties)| {
         let own = Config::parse(&keys, &properties).map_err(|mut errors| for_topic(&topic, errors.remove(0)))?;
-        let warnings = config.warnings().clone();
-        own.warnings().forward(move |key, message| warnings.warn(key, message));
+        own.warnings().pass_to(config.warnings());
         Ok((topic, own))
     };
     topics.into_iter().map(parse).collect()

@@ -4,6 +4,7 @@
 //! waits that long, and then for the running commands. An update or a delete carries the end of the lease by the
 //! server's clock, so the server rejects it if it arrives later. Other commands that may have been late are reported.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use connect_api::{CommittedOffset, Config, Error, ErrorKind, Result, SinkOffsets
 use mongodb::bson::{DateTime, Document, doc};
 use tokio::time::Instant;
 
-use super::writes::{Command, INSERT};
+use super::writes::{Command, DELETE, INSERT};
 use crate::mongo::client::{Client, failure};
 use crate::mongo::{Namespace, encode};
 
@@ -27,74 +28,115 @@ pub(super) struct Lease {
     start: Option<(Instant, Option<DateTime>)>,
     /// It exceeds [`TERM`] while commands need longer to reach the server.
     term: Duration,
-    /// Whether the server checks deadlines, if that is known.
-    is_enforced: Option<bool>,
+    /// Where the server accepts the deadline of each command that it was tested for. `None` if it checks none.
+    forms: BTreeMap<Command, Option<Form>>,
+    /// The first offsets of writes that wait. No commit passes them.
+    pub floor: SinkOffsets,
     /// The batch of a command that the server may accept after [`TERM`].
     in_doubt: SinkOffsets,
 }
 
-/// A value for `let`, whose evaluation fails if the command starts after `end`. An upsert's query allows no `$expr`.
-fn deadline(end: DateTime) -> Document {
-    doc! {"lease": {"$toInt": {"$cond": [{"$lt": ["$$NOW", end]}, 0, EXPIRED]}}}
+/// An expression whose evaluation fails if the command starts too late, and its place in the command.
+pub(super) enum Deadline {
+    /// In `let`. An upsert's query allows no `$expr`.
+    InCommand(Document),
+    /// In each statement's `$expr`. Through `mongos`, the `let` of a delete lacks `$$NOW`.
+    InQuery(Document),
 }
 
-/// Sends an expired update that matches no document.
-async fn checks_deadlines(client: &Client, (database, collection): &Namespace) -> Result<bool> {
-    let nothing = doc! {"q": {"_id": {"$in": []}}, "u": {"$unset": {"vltava-lease": 1}}};
-    let command = doc! {"update": collection, "updates": [nothing], "let": deadline(DateTime::from_millis(0))};
-    match client.command(database, encode(&command)?, None).await.map_err(failure) {
-        Err(error) if error.kind == ErrorKind::Retriable => Err(error),
-        Err(error) => Ok(error.message.contains(EXPIRED)),
-        Ok(response) => {
-            let message = response.get_array("writeErrors").and_then(|it| it.get_document(0)?.get_str("errmsg"));
-            Ok(message.is_ok_and(|it| it.contains(EXPIRED)))
+type Form = fn(Document) -> Deadline;
+
+/// Its value is 1.
+fn check(end: DateTime) -> Document {
+    doc! {"$toInt": {"$cond": [{"$lt": ["$$NOW", end]}, 1, EXPIRED]}}
+}
+
+/// Sends expired commands that match no document, and returns the first form that the server rejects for that reason.
+async fn find_form(client: &Client, (database, collection): &Namespace, command: Command) -> Result<Option<Form>> {
+    let (expired, nothing) = (check(DateTime::from_millis(0)), doc! {"$in": []});
+    let (name, list) = command;
+    let mut probes: Vec<(Form, Document)> = Vec::new();
+    if command == DELETE {
+        let statement = doc! {"q": {"_id": &nothing}, "limit": 0};
+        probes.push((Deadline::InCommand, doc! {name: collection, list: [statement], "let": {"lease": &expired}}));
+        let statement = doc! {"q": {"_id": nothing, "$expr": expired}, "limit": 0};
+        probes.push((Deadline::InQuery, doc! {name: collection, list: [statement]}));
+    } else {
+        let statement = doc! {"q": {"_id": nothing}, "u": {"$unset": {"vltava-lease": 1}}};
+        probes.push((Deadline::InCommand, doc! {name: collection, list: [statement], "let": {"lease": expired}}));
+    }
+    for (form, probe) in probes {
+        let is_checked = match client.command(database, encode(&probe)?, None).await.map_err(failure) {
+            Err(error) if error.kind == ErrorKind::Retriable => return Err(error),
+            Err(error) => error.message.contains(EXPIRED),
+            Ok(response) => {
+                let message = response.get_array("writeErrors").and_then(|it| it.get_document(0)?.get_str("errmsg"));
+                message.is_ok_and(|it| it.contains(EXPIRED))
+            }
+        };
+        if is_checked {
+            return Ok(Some(form));
         }
     }
+    Ok(None)
 }
 
-fn first_offsets(records: &[SinkRecord]) -> SinkOffsets {
-    let mut offsets = SinkOffsets::new();
-    for SinkRecord { origin, .. } in records {
-        offsets.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
+/// Gives each partition of `floor` at most its offset there.
+pub(super) fn lower(offsets: &mut SinkOffsets, floor: &SinkOffsets) {
+    for (partition, first) in floor {
+        if offsets.get(partition).is_none_or(|it| it.offset > first.offset) {
+            offsets.insert(partition.clone(), first.clone());
+        }
     }
-    offsets
 }
 
 impl Lease {
     pub(super) fn new(context: &TaskContext) -> Lease {
         let (host, config) = (context.host.clone(), context.connector.config.clone());
-        Lease { host, config, start: None, term: TERM, is_enforced: None, in_doubt: SinkOffsets::new() }
+        let (forms, floor, in_doubt) = Default::default();
+        Lease { host, config, start: None, term: TERM, forms, floor, in_doubt }
+    }
+
+    /// The offsets that are safe to commit while the task writes `records`.
+    fn first_offsets(&self, records: &[SinkRecord]) -> SinkOffsets {
+        let mut offsets = SinkOffsets::new();
+        for SinkRecord { origin, .. } in records {
+            offsets.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
+        }
+        lower(&mut offsets, &self.floor);
+        offsets
     }
 
     fn age(&self) -> Duration {
         self.start.map_or(Duration::MAX, |it| it.0.elapsed())
     }
 
-    /// Call it before each command. It returns the command's `let`, and fails if the group has fenced the task.
+    /// Call it before each command. It fails if the group has fenced the task.
     pub(super) async fn begin(
         &mut self,
         client: &Client,
         namespace: &Namespace,
         command: Command,
         records: &[SinkRecord],
-    ) -> Result<Option<Document>> {
-        if command != INSERT && self.is_enforced.is_none() {
-            self.is_enforced = Some(checks_deadlines(client, namespace).await?);
+    ) -> Result<Option<Deadline>> {
+        if command != INSERT && !self.forms.contains_key(&command) {
+            let form = find_form(client, namespace, command).await?;
+            self.forms.insert(command, form);
         }
         if self.age() >= TERM / 2 {
             let now = Instant::now();
             let hello = client.command("admin", encode(&doc! {"hello": 1})?, None).await.map_err(failure)?;
-            self.host.commit(first_offsets(records)).await?;
+            self.host.commit(self.first_offsets(records)).await?;
             self.start = Some((now, hello.get_datetime("localTime").ok()));
         }
         if self.age() >= self.term {
             return Err(self.retry_if_expired(Error::failed(EXPIRED)));
         }
-        let start = self.start.and_then(|it| it.1).filter(|_| command != INSERT && self.is_enforced == Some(true));
+        let start = self.start.and_then(|it| it.1).zip(self.forms.get(&command).copied().flatten());
         if start.is_none() || self.term > TERM {
-            self.in_doubt = first_offsets(records);
+            self.in_doubt = self.first_offsets(records);
         }
-        Ok(start.map(|it| deadline(it.saturating_add_duration(self.term))))
+        Ok(start.map(|(time, form)| form(check(time.saturating_add_duration(self.term)))))
     }
 
     /// The retry gets a longer lease, so that a slow network does not stop the task.
@@ -118,7 +160,7 @@ impl Lease {
         if self.age() < TERM {
             self.term = TERM;
         } else if !self.in_doubt.is_empty() {
-            self.host.commit(first_offsets(records)).await?;
+            self.host.commit(self.first_offsets(records)).await?;
         }
         self.in_doubt.clear();
         Ok(())
@@ -157,7 +199,8 @@ mod tests {
                 config: config.clone(),
                 start: Some((Instant::now(), None)),
                 term: TERM,
-                is_enforced: None,
+                forms: BTreeMap::new(),
+                floor: SinkOffsets::new(),
                 in_doubt: [(TopicPartition::new("t", 0), CommittedOffset::new(0))].into(),
             };
             if let Some(time) = response_time {

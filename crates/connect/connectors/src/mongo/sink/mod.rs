@@ -1,10 +1,12 @@
 //! The sink.
 //!
 //! ```text
-//! record ─► documents ─► route ─► processors, ids, strategies ─► writes ─► task (ordered commands, retries)
+//! record ─► documents ─► route ─► processors, ids, strategies ─► writes ─► task ─► commands (lease, retries)
 //!                           └───► handlers (change events) ────────┘
 //! ```
 
+mod blocked;
+mod commands;
 mod documents;
 mod handlers;
 mod ids;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use connect_api::{Config, ConfigError, Error, Result, SinkRecord};
 
 use super::documents::{Documents, Side, lookup};
-use super::keys::{self, HANDLER, MAPPER};
+use super::keys::{self, DUPLICATE_TIMEOUT, HANDLER, MAPPER};
 use super::strategies::Strategy;
 use super::writes::Write;
 use crate::mongo::{Namespace, reporting};
@@ -62,6 +62,11 @@ impl Route {
     /// Whether records name their database or collection.
     pub(super) fn is_mapped(&self) -> bool {
         self.fields.iter().any(Option::is_some)
+    }
+
+    /// Whether a later record may free a value that a write finds in a unique index.
+    pub(super) fn waits_for_unique_values(&self) -> bool {
+        self.config.count(DUPLICATE_TIMEOUT) > 0 && self.strategy.as_ref().is_none_or(Strategy::has_stable_ids)
     }
 
     pub(super) fn plan(&self, record: &SinkRecord) -> Result<(Namespace, Vec<Write>)> {

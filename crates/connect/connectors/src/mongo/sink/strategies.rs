@@ -1,11 +1,11 @@
 //! The write model strategies, for records that are documents.
 
 use connect_api::{Config, ConfigError, Error, Result};
-use connector_support::inexact;
+use connector_support::{inexact, reused_offsets};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::documents::{Documents, Side};
-use super::ids::Ids;
+use super::ids::{self, Ids};
 use super::keys::{DELETE_STRATEGY, DELETES, ID_STRATEGY, OVERWRITES, STRATEGY, TIME_FIELD};
 use super::processors::Processor;
 use super::writes::Write;
@@ -34,6 +34,8 @@ pub(super) struct Strategy {
     class: String,
     deletes: bool,
     deletes_by_fields: bool,
+    /// A document whose id is its position is inserted, so that a recreated topic replaces nothing.
+    keeps_positions: bool,
     config: Config,
 }
 
@@ -50,7 +52,9 @@ impl Strategy {
         }
         // A document that was written by its business key does not have that key as its `_id`.
         let deletes_by_fields = config.get(DELETE_STRATEGY).unwrap_or(class).contains("BusinessKey");
+        let replaces = matches!(class, "" | "DefaultWriteModelStrategy" | "ReplaceOneDefaultStrategy");
         Ok(Strategy {
+            keeps_positions: replaces && matches!(ids, Ids::Position) && !reused_offsets::overwrites(config),
             ids,
             chain: Processor::chain(config)?,
             class: class.to_owned(),
@@ -58,6 +62,11 @@ impl Strategy {
             deletes_by_fields,
             config: config.clone(),
         })
+    }
+
+    /// Whether later records can have the id of an earlier one.
+    pub(super) fn has_stable_ids(&self) -> bool {
+        matches!(self.ids, Ids::Fields(..) | Ids::Provided { .. })
     }
 
     pub(super) fn write(&self, documents: &mut Documents<'_>) -> Result<Write> {
@@ -82,6 +91,11 @@ impl Strategy {
                 })
             }
             (Some(value), INSERT) => Write::insert(value),
+            (Some(value), _)
+                if self.keeps_positions && value.get_str(ID).is_ok_and(|it| it == ids::position(documents.record)) =>
+            {
+                Write::insert(value)
+            }
             (Some(value), _) => self.by_id(value),
         }
     }
@@ -110,7 +124,7 @@ impl Strategy {
         } else if self.class.starts_with("Update") {
             Write::update(key, doc! {"$set": value}, true)
         } else {
-            Write::replace(key, value, true)
+            Write::replace(key, value)
         }
     }
 

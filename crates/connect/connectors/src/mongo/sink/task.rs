@@ -1,26 +1,26 @@
-//! Sends writes as ordered commands. `put` returns when the server has acknowledged all of them.
+//! Turns a batch into ordered commands, and handles the writes that the server rejects.
 //!
-//! A retry continues with the unacknowledged command, and repeats its `txnNumber` (a retryable write). So the server
-//! applies each statement once, and rejects a delayed copy of an older command.
+//! `put` returns when the server has acknowledged all writes, except the [blocked](super::blocked) ones. A retry continues
+//! with the unacknowledged command.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use connect_api::{
-    CommittedOffset, Error, ErrorKind, Result, SinkRecord, SinkTask, TaskContext, TaskHost, TopicPartition, async_trait,
+    CommittedOffset, Error, ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, TaskContext, TaskHost,
+    TopicPartition, async_trait,
 };
-use mongodb::ClientSession;
-use mongodb::bson::raw::CString;
-use mongodb::bson::{Bson, Document, RawArrayBuf, RawDocument, doc};
-use mongodb::options::Acknowledgment;
-use tokio::time::Instant;
+use connector_support::reused_offsets;
+use mongodb::bson::{Document, doc};
 
+use super::blocked::{Blocked, Rejected, Round};
+use super::commands::{Commands, DUPLICATE_KEY, Outcome, Rejection, is_duplicate_id};
 use super::keys::TIME_FIELD;
-use super::lease::{self, Lease};
 use super::route::{Route, Routes};
-use super::timeseries;
 use super::writes::{INSERT, UPDATE, Write};
-use crate::mongo::client::{self, Client, Topology, URI, failure};
+use super::{ids, lease, timeseries};
+use crate::mongo::client::failure;
 use crate::mongo::{ID, Namespace, TOLERANCE, encode, tolerates_errors};
 
 const MAX_STATEMENTS: usize = 1000;
@@ -28,16 +28,7 @@ const MAX_STATEMENTS: usize = 1000;
 const MAX_COMMAND_BYTES: usize = 4 << 20;
 /// A full list is emptied.
 const MAX_KNOWN_TIME_SERIES: usize = 1024;
-const INVALID_NAMESPACE: i32 = 73;
-/// For a whole command, these errors concern its options, such as the write concern.
-const OPTION_CODES: [i32; 2] = [2, 9];
-const DUPLICATE_KEY: i32 = 11000;
 const PATH_NOT_VIABLE: i32 = 28;
-/// The errors that concern one document. Tolerating others would empty the topic into the dead letter queue.
-const DOCUMENT_CODES: [i32; 27] = [
-    2, 9, 14, 15, 22, 28, 40, 52, 53, 54, 55, 56, 57, 61, 66, 73, 121, 171, 201, 10334, 11000, 16755, 16766, 17261,
-    17262, 17419, 17420,
-];
 
 struct Pending {
     /// The index in the batch.
@@ -49,65 +40,37 @@ struct Pending {
 
 pub(super) struct WriteTask {
     host: Arc<dyn TaskHost>,
-    client: Client,
+    commands: Commands,
     routes: Routes,
     worker_tolerates: bool,
-    write_concern: Document,
-    /// It marks the commands of all tasks of the connector.
-    comment: String,
-    lease: Lease,
-    /// Until then, a command may start that the session does not order before the next one.
-    wait_until: Option<Instant>,
-    /// `None` if the server has no retryable writes.
-    session: Option<ClientSession>,
-    txn_number: i64,
-    commands: usize,
+    /// The number of commands so far.
+    sent: usize,
     /// The records of the batch that `pending` is from.
     batch: Vec<(TopicPartition, i64)>,
     pending: VecDeque<Pending>,
+    blocked: Blocked,
     /// It shrinks to find the statement for which the server rejects a whole command.
     limit: usize,
     time_series: Vec<Namespace>,
 }
 
-fn write_concern(client: &Client) -> Document {
-    let given = client.driver.write_concern().cloned().unwrap_or_default();
-    let mut concern = match given.w {
-        Some(Acknowledgment::Nodes(count)) => doc! {"w": i64::from(count.max(1))},
-        Some(Acknowledgment::Custom(name)) => doc! {"w": name},
-        _ => doc! {"w": "majority"},
-    };
-    concern.extend(given.journal.map(|it| ("j".to_owned(), Bson::Boolean(it))));
-    concern.extend(given.w_timeout.map(|it| ("wtimeout".to_owned(), Bson::Int64(it.as_millis() as i64))));
-    concern
-}
-
-/// The code and the message of a write error or a write concern error.
-fn describe(error: &RawDocument) -> (i32, Error) {
-    let (code, message) = (error.get_i32("code").unwrap_or(0), error.get_str("errmsg").unwrap_or_default());
-    (code, Error { kind: client::kind_of(code), message: format!("MongoDB: error {code}: {message:.300}") })
+/// For an error after its write has left the queues. A retry of the batch would lose the record.
+fn without_retry(error: Error) -> Error {
+    if error.kind == ErrorKind::Retriable { Error::failed(error) } else { error }
 }
 
 impl WriteTask {
     pub(super) async fn start(context: TaskContext) -> Result<WriteTask> {
         let config = &context.connector.config;
-        let (routes, client) = (Routes::new(config)?, Client::new(&context.connector).await?);
-        let retries = client.topology().await? != Topology::Standalone
-            && !config.text(URI).to_lowercase().contains("retrywrites=false");
         Ok(WriteTask {
-            session: if retries { Some(client.driver.start_session().await.map_err(failure)?) } else { None },
+            routes: Routes::new(config)?,
+            commands: Commands::new(&context).await?,
             worker_tolerates: config.text("errors.tolerance").trim().eq_ignore_ascii_case("all"),
-            write_concern: write_concern(&client),
-            comment: format!("vltava-connect {}", context.connector.name),
-            lease: Lease::new(&context),
-            wait_until: None,
             host: context.host,
-            client,
-            routes,
-            txn_number: 0,
-            commands: 0,
+            sent: 0,
             batch: Vec::new(),
             pending: VecDeque::new(),
+            blocked: Blocked::default(),
             limit: MAX_STATEMENTS,
             time_series: Vec::new(),
         })
@@ -127,7 +90,7 @@ impl WriteTask {
 
     async fn plan(&mut self, records: &[SinkRecord]) -> Result<()> {
         self.pending.clear();
-        self.txn_number += 1;
+        self.commands.start_again();
         for (index, record) in records.iter().enumerate() {
             let route = self.routes.get(&record.record.topic)?;
             match route.plan(record) {
@@ -153,65 +116,64 @@ impl WriteTask {
         let limit = Some(first.route.config.count("max.batch.size")).filter(|it| *it > 0).unwrap_or(MAX_STATEMENTS);
         let fitting = self.pending.iter().take(limit.min(self.limit)).take_while(|it| {
             bytes += it.write.statement.as_bytes().len();
-            bytes <= MAX_COMMAND_BYTES && it.namespace == first.namespace && it.write.command == first.write.command
+            bytes <= MAX_COMMAND_BYTES
+                && it.namespace == first.namespace
+                && it.write.command == first.write.command
+                && !self.blocked.has(&it.namespace, &it.write)
         });
         fitting.count().max(1)
     }
 
     /// Sends one command, and removes the writes that it has applied. Returns the error of the next write, if any.
-    async fn send(&mut self, records: &[SinkRecord]) -> Result<Option<(i32, Error)>> {
+    async fn send(&mut self, records: &[SinkRecord]) -> Result<Option<Rejection>> {
         let (count, first) = (self.next_count(), &self.pending[0]);
-        let ((database, collection), (name, list)) = (&first.namespace, first.write.command);
-        let mut command = doc! {name: collection, "ordered": true, "writeConcern": self.write_concern.clone()};
-        command.insert("comment", &self.comment);
-        if let Some(deadline) = self.lease.begin(&self.client, &first.namespace, first.write.command, records).await? {
-            command.insert("let", deadline);
-        }
-        if self.session.is_some() {
-            command.insert("txnNumber", self.txn_number);
-        }
-        if self.pending.range(..count).any(|it| it.write.has_zero_timestamp) {
-            command.insert("bypassEmptyTsReplacement", true);
-        }
-        let statements = RawArrayBuf::from_iter(self.pending.range(..count).map(|it| &it.write.statement));
-        let mut command = encode(&command)?;
-        command.append(CString::try_from(list).map_err(Error::failed)?, &statements);
-        let is_about_record =
-            |code: i32| DOCUMENT_CODES.contains(&code) && (code != INVALID_NAMESPACE || first.route.is_mapped());
-        let response = self.client.command(database, command, self.session.as_mut()).await;
-        // Only an error of the server has a code.
-        if !response.as_ref().is_err_and(|error| client::code(error) == 0) {
-            self.lease.responded();
-        }
-        let response = match response {
-            Err(error) if is_about_record(client::code(&error)) && !OPTION_CODES.contains(&client::code(&error)) => {
+        let writes = Vec::from_iter(self.pending.range(..count).map(|it| &it.write));
+        match self.commands.send(&first.route, &first.namespace, &writes, records).await? {
+            Outcome::Rejected(rejection) => {
                 self.limit = count.div_ceil(2);
-                return Ok((count == 1).then(|| (client::code(&error), failure(error))));
+                Ok((count == 1).then_some(rejection))
             }
-            response => response.map_err(|it| self.lease.retry_if_expired(failure(it)))?,
-        };
-        if let Ok(error) = response.get_document("writeConcernError") {
-            return Err(describe(error).1);
+            Outcome::Executed { applied, unmatched, rejection } => {
+                if first.write.command == UPDATE && unmatched > 0 {
+                    let origin = &records[first.record].origin;
+                    let position = format!("{} from offset {}", origin.partition, origin.offset);
+                    self.host.skip_at(&position, unmatched as u64, "the updated document does not exist");
+                }
+                self.pending.drain(..applied);
+                self.limit = (self.limit * 2).min(MAX_STATEMENTS);
+                Ok(rejection)
+            }
         }
-        let error = response.get_array("writeErrors").and_then(|it| it.get_document(0)).ok();
-        if let Some((_, error)) = error.map(describe).filter(|(code, _)| !is_about_record(*code)) {
-            return Err(self.lease.retry_if_expired(error));
-        }
-        let applied = error.map_or(count, |it| (it.get_i32("index").unwrap_or(0) as usize).min(count - 1));
-        let unmatched = response.get_i32("n").map_or(0, |matched| applied.saturating_sub(matched as usize));
-        if first.write.command == UPDATE && unmatched > 0 {
-            let origin = &records[first.record].origin;
-            let position = format!("{} from offset {}", origin.partition, origin.offset);
-            self.host.skip_at(&position, unmatched as u64, "the updated document does not exist");
-        }
-        self.pending.drain(..applied);
-        self.limit = (self.limit * 2).min(MAX_STATEMENTS);
-        Ok(error.map(describe))
+    }
+
+    /// Makes the first pending write wait.
+    fn block(&mut self, records: &[SinkRecord], error: Error) -> Result<()> {
+        let Some(Pending { record, route, namespace, write }) = self.pending.pop_front() else { return Ok(()) };
+        let origin = &records[record].origin;
+        self.commands
+            .lease
+            .floor
+            .entry(origin.partition.clone())
+            .or_insert_with(|| CommittedOffset::new(origin.offset));
+        self.blocked.add(route, &namespace, &records[record], write, error)
     }
 
     /// Handles the first pending write, which the server has rejected.
     async fn recover(&mut self, records: &[SinkRecord], code: i32, error: Error) -> Result<()> {
         let is_replay = code == DUPLICATE_KEY && self.is_inserted().await?;
+        if code == DUPLICATE_KEY && !is_replay {
+            let Pending { record, route, namespace: (database, collection), write } = &self.pending[0];
+            let position = ids::position(&records[*record]);
+            if !is_duplicate_id(&error) && write.command == UPDATE && route.waits_for_unique_values() {
+                return self.block(records, error);
+            } else if is_duplicate_id(&error)
+                && write.statement.get_str(ID).is_ok_and(|id| id == position)
+                && !reused_offsets::overwrites(&route.config)
+            {
+                let document = format!("the document {position} of {database}.{collection}");
+                return Err(reused_offsets::failure(document, "set another `collection` or `document.id.strategy`"));
+            }
+        }
         let Some(Pending { record, route, namespace, write }) = self.pending.pop_front() else { return Ok(()) };
         if write.is_delta && (code == PATH_NOT_VIABLE || error.message.contains("must be an array")) {
             // A later event has replaced a part of the path, and will be replayed too. The other paths still count.
@@ -230,9 +192,7 @@ impl WriteTask {
             }
         } else if !is_replay {
             self.pending.retain(|it| it.record != record);
-            // The write is no longer pending, so a retry of this batch would lose the record.
-            let no_retry = |it: Error| if it.kind == ErrorKind::Retriable { Error::failed(it) } else { it };
-            self.reject(&route, &records[record], error).await.map_err(no_retry)?;
+            self.reject(&route, &records[record], error).await.map_err(without_retry)?;
         }
         Ok(())
     }
@@ -245,49 +205,79 @@ impl WriteTask {
         }
         let document = Document::try_from(&write.statement).map_err(Error::failed)?;
         let query = doc! {"_id": {"$eq": document.get(ID)}, "$expr": {"$eq": ["$$ROOT", {"$literal": &document}]}};
-        let response = self.client.command(database, encode(&doc! {"count": collection, "query": query})?, None).await;
+        let response =
+            self.commands.client.command(database, encode(&doc! {"count": collection, "query": query})?, None).await;
         Ok(response.map_err(failure)?.get_i32("n").is_ok_and(|count| count > 0))
     }
 
     async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
-        while let Some(Pending { route, namespace, .. }) = self.pending.front() {
+        while let Some(Pending { route, namespace, write, .. }) = self.pending.front() {
             let route = route.clone();
-            if let Some(end) = self.wait_until {
-                tokio::time::sleep_until(end).await;
-                super::running::wait(&self.client, &route.config, &self.comment).await?;
-                self.wait_until = None;
+            if self.blocked.has(namespace, write) {
+                self.block(records, Error::data("an earlier write of the document waits"))?;
+                continue;
             }
             if route.config.get(TIME_FIELD).is_some() && !self.time_series.contains(namespace) {
-                timeseries::create(&self.client, namespace, &route.config).await?;
+                timeseries::create(&self.commands.client, namespace, &route.config).await?;
                 if self.time_series.len() >= MAX_KNOWN_TIME_SERIES {
                     self.time_series.clear();
                 }
                 self.time_series.push(namespace.clone());
             }
             let rejected = self.send(records).await?;
-            (self.txn_number, self.commands) = (self.txn_number + 1, self.commands + 1);
+            self.sent += 1;
             if let Some((code, error)) = rejected {
                 self.recover(records, code, error).await?;
             }
-            self.lease.finish(records).await?;
-            if self.commands.is_multiple_of(route.config.count("rate.limiting.every.n")) {
+            self.commands.lease.finish(records).await?;
+            if self.sent.is_multiple_of(route.config.count("rate.limiting.every.n")) {
                 let _ =
                     tokio::time::timeout(route.config.millis("rate.limiting.timeout"), self.host.interrupted()).await;
             }
         }
-        Ok(())
+        self.retry_blocked(records).await
+    }
+
+    fn note_blocked(&mut self) {
+        self.commands.lease.floor = self.blocked.start();
+        self.host.set_detail("blocked_documents", Some(self.blocked.len()).filter(|count| *count > 0).into());
+    }
+
+    async fn retry_blocked(&mut self, records: &[SinkRecord]) -> Result<()> {
+        if self.blocked.is_empty() {
+            return Ok(());
+        }
+        let mut rejected: Vec<Rejected> = Vec::new();
+        let outcome =
+            self.blocked.retry(&mut Round { commands: &mut self.commands, records, rejected: &mut rejected }).await;
+        for (route, record, error) in rejected {
+            self.reject(&route, &record, error).await.map_err(without_retry)?;
+        }
+        self.note_blocked();
+        outcome
     }
 }
 
 #[async_trait]
 impl SinkTask for WriteTask {
     async fn open(&mut self, _: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
-        self.wait_until = Some(Instant::now() + lease::TERM);
+        self.commands.wait_for_former_owner();
         Ok(())
     }
 
+    async fn flush(&mut self, mut consumed: SinkOffsets) -> Result<SinkOffsets> {
+        lease::lower(&mut consumed, &self.commands.lease.floor);
+        Ok(consumed)
+    }
+
+    fn wake_after(&self) -> Option<Duration> {
+        self.blocked.wake_after()
+    }
+
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
-        self.lease.release();
+        self.commands.lease.release();
+        self.blocked.close(partitions);
+        self.note_blocked();
         if self.batch.iter().any(|it| partitions.contains(&it.0)) {
             // Another owner may repeat the start of the batch, so the task must not continue in its middle.
             self.batch.clear();
@@ -303,9 +293,7 @@ impl SinkTask for WriteTask {
         let outcome = self.write(records).await;
         if outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Retriable) {
             self.batch = batch;
-            if self.session.is_none() {
-                self.wait_until = Some(Instant::now() + lease::TERM);
-            }
+            self.commands.note_doubt();
         }
         outcome
     }

@@ -1,7 +1,7 @@
 //! The statements of the commands `insert`, `update` and `delete`. A record's data never becomes an operator.
 
 use connect_api::{Error, Result};
-use mongodb::bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
+use mongodb::bson::{Bson, Document, RawDocument, RawDocumentBuf, Timestamp, doc};
 
 use crate::mongo::{ID, encode};
 
@@ -12,13 +12,16 @@ const MAX_STATEMENT_BYTES: usize = (16 << 20) + (8 << 10);
 pub(super) type Command = (&'static str, &'static str);
 pub(super) const INSERT: Command = ("insert", "documents");
 pub(super) const UPDATE: Command = ("update", "updates");
-const DELETE: Command = ("delete", "deletes");
+pub(super) const DELETE: Command = ("delete", "deletes");
 
+#[derive(Clone)]
 pub(super) struct Write {
     pub command: Command,
     pub statement: RawDocumentBuf,
     /// It has the changed paths of an event. In a replay, it can meet a document in which they no longer exist.
     pub is_delta: bool,
+    /// It replaces or deletes its document, so the earlier writes of that document have no effect.
+    pub is_whole: bool,
     /// By default, the server replaces such a field by the current time.
     pub has_zero_timestamp: bool,
 }
@@ -41,7 +44,7 @@ impl Write {
         if statement.as_bytes().len() > MAX_STATEMENT_BYTES {
             return Err(Error::data("the document exceeds MongoDB's limit of 16 MiB"));
         }
-        Ok(Write { command, statement, is_delta: false, has_zero_timestamp })
+        Ok(Write { command, statement, is_delta: false, is_whole: command == DELETE, has_zero_timestamp })
     }
 
     /// It moves `_id` to the front, as the server does.
@@ -50,13 +53,13 @@ impl Write {
         Write::new(INSERT, &id.into_iter().chain(document).collect())
     }
 
-    pub(super) fn replace(key: Document, document: Document, upsert: bool) -> Result<Write> {
+    pub(super) fn replace(key: Document, document: Document) -> Result<Write> {
         let has_zero_timestamp = has_zero_timestamp(&document);
         let replacement = match document.keys().any(|name| name.starts_with('$')) {
             true => Bson::from(vec![doc! {"$replaceWith": {"$literal": document}}]),
             false => Bson::from(document),
         };
-        Ok(Write { has_zero_timestamp, ..Write::update(key, replacement, upsert)? })
+        Ok(Write { has_zero_timestamp, is_whole: true, ..Write::update(key, replacement, true)? })
     }
 
     pub(super) fn update(key: Document, update: impl Into<Bson>, upsert: bool) -> Result<Write> {
@@ -69,6 +72,18 @@ impl Write {
 
     pub(super) fn delete(key: Document) -> Result<Write> {
         Write::new(DELETE, &doc! {"q": equal(key)?, "limit": 1})
+    }
+
+    /// An insert has none.
+    pub(super) fn query(&self) -> Option<&RawDocument> {
+        self.statement.get_document("q").ok().filter(|_| self.command != INSERT)
+    }
+
+    /// The same write with an expression in its query.
+    pub(super) fn with_condition(&self, expression: &Document) -> Result<Write> {
+        let mut statement = Document::try_from(&self.statement).map_err(Error::failed)?;
+        statement.get_document_mut("q").map_err(Error::failed)?.insert("$expr", expression);
+        Ok(Write { statement: encode(&statement)?, ..*self })
     }
 
     /// One delta for each path of this one.

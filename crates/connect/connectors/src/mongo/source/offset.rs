@@ -2,17 +2,21 @@
 //!
 //! `_id` is the last event's id, which in the stream is its resume token. During the copy, the offset also has `copy`,
 //! and our own field `resume` with the token from before the first attempt. A repeated copy streams from there, so it
-//! also reports the deletes of documents that only the first attempt has copied.
+//! also reports the deletes of documents that only the first attempt has copied. A source that copies also has our
+//! field `selection`, a checksum of the keys that chose the copied documents.
 
 use connect_api::{Config, Error, Result, SourceOffset, SourcePartition};
+use md5::{Digest, Md5};
 use mongodb::bson::{RawDocument, RawDocumentBuf, Timestamp};
 
+use super::keys::{self, COPY_PIPELINE, COPY_REGEX};
 use crate::mongo::client::URI;
 use crate::mongo::json::{self, Style};
 use crate::mongo::{ID, encode};
 
 pub(super) const COPY: &str = "copy";
 const RESUME: &str = "resume";
+pub(super) const SELECTION: &str = "selection";
 
 pub(super) fn partition(config: &Config) -> SourcePartition {
     let (scheme, rest) = config.text(URI).trim().split_once("://").unwrap_or_default();
@@ -38,6 +42,12 @@ pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result
         ))),
         _ => Ok(()),
     }
+}
+
+/// `None` if the source copies nothing.
+pub(super) fn selection(config: &Config) -> Option<String> {
+    let texts = ["database", "collection", "pipeline", COPY_PIPELINE, COPY_REGEX].map(|key| config.text(key));
+    keys::copies(config).then(|| connector_support::hex::hex(&Md5::digest(texts.join("\0"))[..4]))
 }
 
 /// The cluster time with which a token starts.

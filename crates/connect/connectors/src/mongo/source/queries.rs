@@ -1,16 +1,17 @@
 //! The aggregations that read the change stream and the existing documents.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use connect_api::{Config, ConfigError, Error, Pattern, Result};
 use futures_util::TryStreamExt;
+use mongodb::bson::oid::ObjectId;
 use mongodb::bson::{Bson, Document, RawArray, RawDocument, Timestamp, doc};
 use mongodb::raw_batch_cursor::RawBatchCursor;
 
 use super::fragments::SPLIT_STAGE;
-use super::keys::{BEFORE, COPY_DISK, COPY_PIPELINE, COPY_REGEX, EXPANDED, FULL, FULL_ONLY, START_TIME};
-use crate::mongo::client::{Client, DriverResult, code, failure};
-use crate::mongo::{Namespace, document, documents, encode, json};
+use super::keys::{BEFORE, COPY_DISK, COPY_PIPELINE, COPY_REGEX, DOCUMENT_KEY, EXPANDED, FULL, FULL_ONLY, START_TIME};
+use crate::mongo::client::{Client, DriverResult, Topology, code, failure};
+use crate::mongo::{ID, Namespace, document, documents, encode, json};
 
 const NOT_SUPPORTED_ON_VIEW: i32 = 167;
 
@@ -28,6 +29,8 @@ pub(super) struct Queries {
     copied: Option<Pattern>,
     collation: Document,
     batch_size: u32,
+    /// The paths in the document key of each collection that is sharded by more than `_id`.
+    key_paths: BTreeMap<Namespace, Vec<String>>,
     pub start_time: Option<Timestamp>,
 }
 
@@ -50,6 +53,7 @@ impl Queries {
             copied: copied.map_err(|why| ConfigError::new(COPY_REGEX, why))?,
             collation: document(config, "collation")?,
             batch_size: sizes.into_iter().filter(|size| *size > 0).min().unwrap_or(1),
+            key_paths: BTreeMap::new(),
             start_time: start_time.map(parse_time).transpose()?,
         })
     }
@@ -102,7 +106,7 @@ impl Queries {
         pipeline.push(doc! {"$replaceWith": {
             "_id": {"_id": "$_id", "copyingData": true},
             "operationType": "insert",
-            "documentKey": {"_id": "$_id"},
+            "documentKey": self.document_key(namespace),
             "fullDocument": "$$ROOT",
             "ns": {"$literal": {"db": database, "coll": collection}},
         }});
@@ -129,6 +133,52 @@ impl Queries {
             }
         }
         client.cursor(database, command, self.batch_size, None).await
+    }
+
+    /// An event's document key has the shard key. A copied document needs the same key, or its changes could be in
+    /// another partition and overtake it.
+    pub(super) async fn read_shard_keys(&mut self, client: &Client, all: &VecDeque<Namespace>) -> Result<()> {
+        for namespace in all {
+            let name = format!("{}.{}", namespace.0, namespace.1);
+            let find = doc! {"find": "collections", "filter": {"_id": &name}, "projection": {"key": 1}};
+            let Some(response) = client.if_allowed("config", find).await? else {
+                let message = "a copied document's key lacks the shard key, so its changes can be in another partition; \
+                    grant `read` on the database `config`, or use `output.schema.key`";
+                self.config.warnings().warn(DOCUMENT_KEY, message);
+                break;
+            };
+            let Some(key) = first_document(&response).and_then(|it| it.get_document("key").ok()) else { continue };
+            let mut paths = Vec::from_iter(key.iter().flatten().map(|(path, _)| path.as_str().to_owned()));
+            if paths.iter().all(|path| path != ID) {
+                paths.push(ID.to_owned());
+            }
+            if paths.len() > 1 {
+                let message = "a document whose shard key changes gets another key, and its records can then be read out \
+                    of order; if that happens, use `output.schema.key` with `documentKey._id`";
+                self.config.warnings().warn(&format!("{name} (shard key)"), message);
+                self.key_paths.insert(namespace.clone(), paths);
+            }
+        }
+        Ok(())
+    }
+
+    /// As in an event, a path is one name with dots, and a missing field is left out.
+    fn document_key(&self, namespace: &Namespace) -> Document {
+        let Some(paths) = self.key_paths.get(namespace) else { return doc! {"_id": "$_id"} };
+        let pairs = Vec::from_iter(paths.iter().map(|path| doc! {"k": path, "v": format!("${path}")}));
+        doc! {"$arrayToObject": {"$filter": {"input": pairs, "cond": {"$ne": [{"$type": "$$this.v"}, "missing"]}}}}
+    }
+
+    /// The name or the pattern in the configuration, if no collection has it. A stream waits for one without an error.
+    pub(super) async fn missing(&self, client: &Client) -> Option<String> {
+        let (database, only) = (self.config.get("database"), self.config.get("collection"));
+        if let Some(database) = database
+            && collections(client, database, only).await.ok()?.is_empty()
+        {
+            return Some(format!("{database}.{}", only.unwrap_or("*")));
+        }
+        let pattern = self.config.get(COPY_REGEX).filter(|_| super::keys::copies(&self.config))?;
+        self.namespaces(client).await.ok()?.is_empty().then(|| format!("`{COPY_REGEX}={pattern}`"))
     }
 
     /// `pipeline` must select the same documents as in the stream, which ignores a collection's default collation.
@@ -166,6 +216,10 @@ impl Queries {
     }
 }
 
+fn first_document(response: &RawDocument) -> Option<&RawDocument> {
+    response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()
+}
+
 /// The names in a list, each with whether it is a plain collection.
 fn names(list: &RawArray) -> impl Iterator<Item = (String, bool)> {
     let entries = list.into_iter().filter_map(|it| it.ok()?.as_document());
@@ -193,7 +247,7 @@ async fn collections(client: &Client, database: &str, only: Option<&str>) -> Dri
 pub(super) async fn oldest_change(client: &Client) -> Result<Option<(Timestamp, bool)>> {
     let find = doc! {"find": "oplog.rs", "limit": 1, "projection": {"ts": 1, "o.msg": 1}};
     Ok(client.if_allowed("local", find).await?.and_then(|response| {
-        let entry = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()?;
+        let entry = first_document(&response)?;
         let message = entry.get_document("o").and_then(|it| it.get_str("msg"));
         Some((entry.get_timestamp("ts").ok()?, message.ok() == Some("initiating set")))
     }))
@@ -204,9 +258,14 @@ pub(super) async fn initiation(client: &Client) -> Result<Option<Timestamp>> {
     if let Some((time, is_initiation)) = oldest_change(client).await? {
         return Ok(is_initiation.then_some(time));
     }
-    // The replica set's id starts with the second of its creation. `$replData` is undocumented, so it may be absent.
-    Ok(client.if_allowed("admin", doc! {"ping": 1, "$replData": 1}).await?.and_then(|response| {
-        let id = response.get_document("$replData").and_then(|it| it.get_object_id("replicaSetId")).ok()?;
-        Some(Timestamp { time: u32::from_be_bytes(*id.bytes().first_chunk()?), increment: 0 })
-    }))
+    let created = |id: ObjectId| Some(Timestamp { time: u32::from_be_bytes(*id.bytes().first_chunk()?), increment: 0 });
+    // An id starts with the second of its creation. `mongos` shows no oplog and no replica set, but the cluster's id.
+    if client.topology().await? == Topology::Sharded {
+        let response = client.if_allowed("config", doc! {"find": "version", "limit": 1}).await?;
+        return Ok(response.and_then(|it| created(first_document(&it)?.get_object_id("clusterId").ok()?)));
+    }
+    // `$replData` is undocumented, so it may be absent.
+    let response = client.if_allowed("admin", doc! {"ping": 1, "$replData": 1}).await?;
+    Ok(response
+        .and_then(|it| created(it.get_document("$replData").and_then(|it| it.get_object_id("replicaSetId")).ok()?)))
 }

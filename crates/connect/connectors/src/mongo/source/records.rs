@@ -125,7 +125,7 @@ impl Records {
         };
         if self.is_document_only && matches!(parts.operation, Some("drop" | "dropDatabase" | "rename")) {
             let message = "a collection was dropped or renamed, and its documents get no records; copy it again";
-            self.config.warnings().warn(FULL_ONLY, format_args!("{topic}: {message}"));
+            self.config.warnings().copy_differs(&format!("{topic} (dropped)"), None, message);
         }
         let value = match parts.full {
             _ if !self.is_document_only => Some(event),
@@ -159,9 +159,11 @@ impl Records {
                 }
                 Ok(self.dead_letter(readable(key), value.map_or_else(|| "{}".to_owned(), readable)))
             }
-            Err(error) => {
-                Err(Error::fatal(format!("{} is invalid, and `errors.tolerance` is not `all`: {error}", position())))
-            }
+            Err(error) => Err(Error::fatal(format!(
+                "{} is invalid: {error}. Correct the schema or the document, use the format `bson`, or move such events to \
+                 a dead letter queue with `{QUEUE}` and `errors.tolerance=all`",
+                position()
+            ))),
         }
     }
 

@@ -28,6 +28,7 @@ const HISTORY_LOST: i32 = 286;
 const STREAM_FATAL: i32 = 280;
 const INVALID_TOKEN: i32 = 260;
 const TOO_LARGE: i32 = 10334;
+const MISSING: &str = "collection (missing)";
 
 /// No record precedes the first stored offset. Otherwise a restart would begin later, and leave a gap after them.
 #[derive(PartialEq)]
@@ -52,6 +53,9 @@ pub(super) struct ChangeTask {
     queries: Queries,
     records: Records,
     partition: SourcePartition,
+    selection: Option<String>,
+    /// The status says that the configuration names no existing collection.
+    is_missing: bool,
     first_offset: FirstOffset,
     /// The stream resumes after it.
     token: RawDocumentBuf,
@@ -83,7 +87,7 @@ async fn locate(queries: &Queries, client: &Client, start: Start<'_>) -> Result<
 impl ChangeTask {
     pub(super) async fn start(context: TaskContext) -> Result<ChangeTask> {
         let config = context.connector.config.clone();
-        let (queries, client) = (Queries::new(&config)?, Client::new(&context.connector).await?);
+        let (mut queries, client) = (Queries::new(&config)?, Client::new(&context.connector).await?);
         let partition = offset::partition(&config);
         let stored = context.host.offset(&partition).await?;
         if stored.is_none() {
@@ -93,7 +97,7 @@ impl ChangeTask {
         let was_copying = stored.as_ref().is_some_and(|it| it.contains_key(offset::COPY));
         match (was_copying, keys::copies(&config), &resume) {
             (false, ..) => {}
-            (_, false, _) => inexact::report(&config, "startup.mode", "an interrupted copy stays incomplete")?,
+            (_, false, _) => inexact::report_event(&config, "startup.mode", "an interrupted copy stays incomplete")?,
             (.., Some(_)) => {
                 config.warnings().warn("startup.mode", "an interrupted copy starts again, so documents repeat")
             }
@@ -101,6 +105,13 @@ impl ChangeTask {
                 let message = "an interrupted copy has no token, so deletes since its first start are missing";
                 inexact::report_risk(&config, "startup.mode", message)?;
             }
+        }
+        let selection = offset::selection(&config);
+        let copied = stored.as_ref().filter(|_| !was_copying).and_then(|it| it.get(offset::SELECTION)?.as_str());
+        if copied.zip(selection.as_deref()).is_some_and(|(copied, selected)| copied != selected) {
+            let message = "the collections or the pipelines have changed since the copy, so newly selected documents have \
+                no records until they change; to copy them, stop the connector and reset its offsets";
+            config.warnings().copy_differs("startup.mode (selection)", None, message);
         }
         let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
         let token = match resume {
@@ -110,12 +121,19 @@ impl ChangeTask {
         let mut copy = None;
         if keys::copies(&config) && (stored.is_none() || was_copying) {
             let after = locate(&queries, &client, Start::Now).await?.1;
-            if client.topology().await? == Topology::Sharded && config.flag(keys::DOCUMENT_KEY) {
-                let message = "a copied document's key lacks the shard key, so its changes can be in another partition";
-                config.warnings().warn(keys::DOCUMENT_KEY, format_args!("{message}; use `output.schema.key`"));
-            }
             let all = queries.namespaces(&client).await?;
+            if client.topology().await? == Topology::Sharded && config.flag(keys::DOCUMENT_KEY) {
+                queries.read_shard_keys(&client, &all).await?;
+            }
             copy = Some(CopyProgress { remaining: all.clone(), all, after, documents: 0 });
+        }
+        let missing = queries.missing(&client).await;
+        match &missing {
+            Some(name) => {
+                let remedy = "check the name, which is case-sensitive, and the user's roles";
+                config.warnings().warn(MISSING, format_args!("the source finds no collection for {name}; {remedy}"));
+            }
+            None => config.warnings().withdraw(MISSING),
         }
         let (records, host, last_heartbeat) = (Records::new(&config)?, context.host, Instant::now());
         Ok(ChangeTask {
@@ -125,6 +143,8 @@ impl ChangeTask {
             queries,
             records,
             partition,
+            selection,
+            is_missing: missing.is_some(),
             first_offset,
             token,
             copy,
@@ -137,7 +157,8 @@ impl ChangeTask {
     }
 
     fn batch(&self, records: Vec<Record>, id: &RawDocument) -> Result<SourceBatch> {
-        let offset = offset::new(id, self.copy.as_ref().map(|_| &*self.token))?;
+        let mut offset = offset::new(id, self.copy.as_ref().map(|_| &*self.token))?;
+        offset.extend(self.selection.as_deref().map(|it| (offset::SELECTION.to_owned(), it.into())));
         Ok(SourceBatch { records, offsets: vec![(self.partition.clone(), Some(offset))], ..SourceBatch::default() })
     }
 
@@ -189,6 +210,9 @@ impl ChangeTask {
             }
             self.fragments.clear();
             (bytes, done, last) = (bytes + whole.as_bytes().len(), done + 1, Some(event));
+        }
+        if last.is_some() && std::mem::take(&mut self.is_missing) {
+            self.config.warnings().withdraw(MISSING);
         }
         let id = last.map(|event| event.get_document(ID)).transpose();
         let id = id.map_err(|_| Error::fatal("`pipeline` must keep the `_id` of each event"))?;

@@ -30,6 +30,8 @@ pub(super) struct Change<'a> {
     pub is_event: bool,
     /// Whether no field was left out for its TOAST placeholder.
     pub is_complete: bool,
+    /// See [`is_uniform`].
+    pub is_uniform: bool,
 }
 
 impl<'a> Change<'a> {
@@ -73,8 +75,23 @@ impl<'a> Change<'a> {
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
         }
         let table = settings.naming.table(&record.record.topic, value.get("source"))?;
-        Ok(Some(Change { table, action, fields, key_count, is_event, is_complete }))
+        let is_uniform = is_event || is_uniform(&record.record);
+        Ok(Some(Change { table, action, fields, key_count, is_event, is_complete, is_uniform }))
     }
+}
+
+/// Whether a record comes from change capture, also if a transform has flattened it. Its row was valid in the source.
+pub(super) fn is_captured(record: &Record) -> bool {
+    operation(&record.value.value).is_some() || record.headers.iter().any(|it| it.key.starts_with("__debezium."))
+}
+
+/// Whether the next records have the same fields. If these do not fit the table, the table is at fault.
+pub(super) fn is_uniform(record: &Record) -> bool {
+    record.value.schema.is_some() || is_captured(record)
+}
+
+pub(super) fn is_truncate(record: &Record) -> bool {
+    operation(&record.value.value) == Some("t")
 }
 
 /// The `op` of a change event.
@@ -285,6 +302,12 @@ impl Naming {
     pub(super) fn separates(&self, topic: &str) -> bool {
         !self.by_topic.contains_key(topic)
             && self.schema_format.iter().chain([&self.table_format]).any(|format| format.contains("${topic}"))
+    }
+
+    /// Whether all records of the record's topic go to `table`, as far as the names show.
+    pub(super) fn is_only_table(&self, record: &SinkRecord, table: &TableName) -> bool {
+        let topic = &*record.origin.partition.topic;
+        (!self.needs_source() && *record.record.topic == *topic) || topic.ends_with(&table.name)
     }
 
     /// Fails if two topics get the same table only because their names are adjusted.

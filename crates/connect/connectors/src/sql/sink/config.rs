@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use connect_api::KeyType::{Boolean, Int, List, String as Text};
 use connect_api::{Config, ConfigError, Key, Warnings};
+use connector_support::reused_offsets;
 use jiff::tz::TimeZone;
 
 use super::DEBEZIUM_CLASS;
@@ -69,6 +70,7 @@ pub(super) fn keys() -> Vec<Key> {
             .default("3000")
             .default_under(DEBEZIUM_CLASS, "500"),
         Key::new("quote.identifiers", Text, "Under Debezium's class name, `true` keeps the case of names."),
+        reused_offsets::key(),
     ];
     [crate::sql::connection_keys(), own].concat()
 }
@@ -166,6 +168,9 @@ pub(super) struct Settings {
     pub uses_defaults: bool,
     pub unavailable: Unavailable,
     pub max_rows: usize,
+    /// Whether rows are named by offsets, and must not replace other rows.
+    pub checks_reuse: bool,
+    pub routes_by_content: bool,
     pub warnings: Warnings,
 }
 
@@ -233,6 +238,8 @@ impl Settings {
             uses_defaults: config.flag("replace.null.with.default"),
             unavailable: Unavailable::new(config.text("unavailable.value.placeholder")),
             max_rows: config.count("batch.size").max(1),
+            checks_reuse: config.text("pk.mode") == "kafka" && !reused_offsets::overwrites(config),
+            routes_by_content: config.routes_by_content(),
             warnings: config.warnings().clone(),
         };
         if settings.key_mode == KeyMode::Kafka && settings.key_fields.is_empty() {

@@ -194,6 +194,14 @@ impl Converter<'_> {
                 false => Value::Bytes(bytes.iter().rev().copied().collect()),
             },
             (Kind::Geometry, _) if let Some(text) = literals::geometry(value) => text.into(),
+            // MySQL's spatial columns take the SRID and then the WKB.
+            (Kind::Bytes, Value::Struct(_) | Value::Map(_)) if let Some((srid, wkb)) = spatial(value) => {
+                Value::Bytes([&srid.to_le_bytes()[..], &wkb[..]].concat().into())
+            }
+            (Kind::PostGis, _) if let Some((srid, wkb)) = spatial(value) => match srid {
+                0 => hex(&wkb).into(),
+                _ => format!("SRID={srid};{}", hex(&wkb)).into(),
+            },
             (Kind::Hstore, _) if let Some(text) = hstore(value) => text.into(),
             (Kind::Interval, _) if let Some(number) = value.as_i64() => {
                 let is_micros = self.is_event || schema.and_then(named_type).is_some();
@@ -452,6 +460,15 @@ fn to_json(schema: Option<&Schema>, value: &Value) -> Result<Value> {
 
 fn base64(text: &str) -> Option<Bytes> {
     BASE64_STANDARD.decode(text).ok().map(Into::into)
+}
+
+/// The SRID and the well-known binary of Debezium's `Point` or `Geometry`, with or without its schema.
+fn spatial(value: &Value) -> Option<(u32, Bytes)> {
+    let wkb = match value.get("wkb")? {
+        Value::Bytes(bytes) => bytes.clone(),
+        other => base64(other.as_str()?)?,
+    };
+    Some((value.get("srid").and_then(Value::as_i64).unwrap_or(0) as u32, wkb))
 }
 
 /// Debezium's `VariableScaleDecimal`, with or without its schema.

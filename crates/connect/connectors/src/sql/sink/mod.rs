@@ -1,17 +1,23 @@
 //! The SQL sink.
 //!
 //! A record becomes a [`change`] with named fields. [`tables`] finds or creates their columns, and [`convert`] makes
-//! parameters for the columns' types. [`task`] runs the [`statement`]s of a batch in one transaction, or
-//! in several if it has [`moves`].
+//! parameters for the columns' types. [`task`] runs the [`statement`]s of a batch in one transaction of its
+//! [`session`], or in several if it has [`moves`].
+//!
+//! Partitions do not keep the source's order between rows. [`conflicts`] and [`truncates`] restore it where it matters.
 
 pub(crate) mod change;
 mod config;
+mod conflicts;
 mod convert;
 mod literals;
 mod moves;
+mod reuse;
+mod session;
 mod statement;
 mod tables;
 mod task;
+mod truncates;
 
 use connect_api::{
     Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Result, Task, TaskContext,
@@ -38,6 +44,10 @@ impl Connector for SqlSink {
 
     fn connector_type(&self) -> ConnectorType {
         ConnectorType::Sink
+    }
+
+    fn unsupported(&self, config: &Config) -> Vec<ConfigError> {
+        config::unsupported(config).into_iter().chain(super::unsupported_url(config)).collect()
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {

@@ -16,7 +16,7 @@ const NEW_KEY: &str = "__debezium.newkey";
 const OLD_KEY: &str = "__debezium.oldkey";
 /// A delete and its tombstone.
 const MAX_DELETES: usize = 2;
-/// Earlier builds committed this metadata with an offset after which the database may have applied moves already.
+/// The metadata of a committed offset after which the database may have applied moves already.
 pub(super) const IN_DOUBT: &str = "vltava:key-updates-in-doubt";
 
 /// Positions in a batch.

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use connect_api::{Error, Result, Value};
 
@@ -18,18 +19,24 @@ const MAX_DELETE_ROWS: usize = 200;
 
 pub(super) struct Table {
     pub columns: Vec<Column>,
+    /// Without its schema.
+    pub name: String,
     pub quoted_name: String,
+    /// For each column, whether a rounded value has been reported.
+    pub has_rounded: Vec<AtomicBool>,
     quoted_columns: Vec<String>,
 }
 
 impl Table {
     pub(super) fn new(name: &TableName, columns: Vec<Column>, dialect: Dialect) -> Table {
         let quoted_columns = columns.iter().map(|column| dialect.quote(&column.name)).collect();
-        Table { columns, quoted_name: dialect.table(name), quoted_columns }
+        let has_rounded = columns.iter().map(|_| AtomicBool::new(false)).collect();
+        Table { columns, name: name.name.clone(), quoted_name: dialect.table(name), has_rounded, quoted_columns }
     }
 }
 
 /// The change of one record, ready for the database.
+#[derive(Clone)]
 pub(super) struct Operation {
     /// The position of the record in its batch.
     pub index: usize,
@@ -45,6 +52,7 @@ pub(super) struct Operation {
 }
 
 /// The row with the values that an operation lacks.
+#[derive(Clone)]
 pub(super) enum OldRow {
     SameKey,
     /// The key was updated from this one.
@@ -56,6 +64,16 @@ pub(super) enum OldRow {
 impl Operation {
     pub(super) fn names(&self) -> Vec<&str> {
         self.columns.iter().map(|position| &*self.table.quoted_columns[*position]).collect()
+    }
+
+    pub(super) fn key(&self) -> &[Value] {
+        &self.parameters[..self.key_count]
+    }
+
+    pub(super) fn has_primary_key(&self) -> bool {
+        let columns = &self.table.columns;
+        self.columns[..self.key_count].iter().all(|position| columns[*position].is_key)
+            && columns.iter().filter(|column| column.is_key).count() == self.key_count
     }
 
     /// Whether its key is only a part of the table's primary key, and so may match several rows.
@@ -210,7 +228,7 @@ fn insert(operation: &Operation, rows: usize, dialect: Dialect) -> String {
     }
     if operation.action != Action::Insert {
         let (keys, others) = names.split_at(operation.key_count);
-        sql.text += &dialect.on_conflict(keys, others);
+        sql.text += &dialect.on_conflict(keys, others, operation.has_primary_key());
     }
     sql.text
 }

@@ -2,19 +2,23 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use connect_api::{Error, Result, Text};
+use connect_api::{Error, ErrorKind, Result, Text};
 
 use super::change::{Change, Field, shared_table};
 use super::config::{Action, Settings};
 use super::convert::{Converter, column_kind};
 use super::statement::{OldRow, Operation, Table};
-use crate::sql::database::{Column, Database, Kind, TableName, find_column};
+use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column};
 use crate::sql::dialect::Dialect;
 
 const MAX_CACHED_TABLES: usize = 10_000;
 /// The sink adds no column beyond this many, which all three databases allow.
 const MAX_COLUMNS: usize = 1000;
+/// After this many consecutive records without a schema that have a field without a column, the table is at fault.
+const MAX_MISFITS: usize = 3;
+const NO_COLUMN: &str = "there is no column";
 
 /// The first topic that was written to each table.
 #[derive(Default)]
@@ -24,7 +28,7 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    /// Rejects a second topic for a table that is named after its topic. A fixed name merges topics on purpose.
+    /// Fails at a second topic for a table that is named after its topic. A fixed name merges topics on purpose.
     pub(super) fn check(&mut self, topic: &Text, table: &TableName, settings: &Settings) -> Result<()> {
         if *topic == self.last_checked {
             return Ok(());
@@ -34,7 +38,8 @@ impl Owners {
         }
         let owner = &*self.topics.entry(settings.dialect.table_identity(table)).or_insert_with(|| topic.clone());
         if owner != topic && settings.naming.separates(owner) && settings.naming.separates(topic) {
-            return Err(Error::data(shared_table(owner, topic, table)));
+            let message = shared_table(owner, topic, table);
+            return Err(if settings.routes_by_content { Error::data(message) } else { Error::fatal(message) });
         }
         if owner != topic && settings.naming.needs_source() {
             settings.warnings.warn(&format!("{table} (merged)"), shared_table(owner, topic, table));
@@ -46,9 +51,20 @@ impl Owners {
 
 /// The known tables.
 #[derive(Default)]
-pub(super) struct Tables(HashMap<TableName, Arc<Table>>);
+pub(super) struct Tables {
+    known: HashMap<TableName, Arc<Table>>,
+    /// See [`MAX_MISFITS`].
+    misfits: HashMap<TableName, usize>,
+    /// Set when [`Tables::prepare`] has created a table.
+    pub has_created: bool,
+}
 
 impl Tables {
+    /// Makes the next changes read their tables again.
+    pub(super) fn forget(&mut self) {
+        self.known.clear();
+    }
+
     /// The operation for the change of the record at `index`. It is `None` if there is nothing to do.
     ///
     /// Call this outside of a transaction, because MySQL commits before each change of a table.
@@ -60,20 +76,71 @@ impl Tables {
         settings: &Settings,
     ) -> Result<Option<Operation>> {
         let is_complete = |table: &&Arc<Table>| missing_columns(&table.columns, change, settings).next().is_none();
-        let table = match self.0.get(&change.table).filter(is_complete) {
+        let table = match self.known.get(&change.table).filter(is_complete) {
             Some(table) => table.clone(),
             None => {
-                let Some(columns) = load(database, change, settings).await? else { return Ok(None) };
-                if self.0.len() >= MAX_CACHED_TABLES {
-                    self.0.clear();
+                if self.known.len() + self.misfits.len() >= MAX_CACHED_TABLES {
+                    *self = Tables::default();
                 }
+                let loaded = load(database, change, settings, &mut self.has_created).await;
+                let Some(columns) = loaded.map_err(|error| self.blame(change, error, settings))? else {
+                    return Ok(None);
+                };
+                check_time_zone(database, &columns, change, settings).await?;
                 let table = Arc::new(Table::new(&change.table, columns, settings.dialect));
-                self.0.insert(change.table.clone(), table.clone());
+                self.known.insert(change.table.clone(), table.clone());
                 table
             }
         };
+        if !self.misfits.is_empty() {
+            self.misfits.remove(&change.table);
+        }
         bind(table, change, index, settings).map(Some)
     }
+
+    /// Keeps an error from being skipped as a bad record if the next records would meet it too.
+    fn blame(&mut self, change: &Change<'_>, error: Error, settings: &Settings) -> Error {
+        let lacks_column = error.message.starts_with(NO_COLUMN);
+        if error.kind != ErrorKind::Data || (settings.routes_by_content && !lacks_column) {
+            return error;
+        } else if change.is_uniform {
+            return Error::failed(error);
+        }
+        let misfits = self.misfits.entry(change.table.clone()).or_default();
+        *misfits += usize::from(lacks_column);
+        // A restart would forget the count, and skip further records.
+        if *misfits >= MAX_MISFITS { Error::fatal(error) } else { error }
+    }
+}
+
+/// Warns if times with a zone go to a DATETIME in another zone than the one in which MySQL shows a TIMESTAMP.
+async fn check_time_zone(
+    database: &mut dyn Database,
+    columns: &[Column],
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Result<()> {
+    const OFFSET: &str = "SELECT TIMESTAMPDIFF(SECOND, NOW(), CONVERT_TZ(NOW(), '+00:00', @@global.time_zone))";
+    let loses_zone = |field: &&Field<'_>| {
+        let column = find_column(columns, field.name).map(|index| &columns[index].kind);
+        matches!(column, Some(Kind::Timestamp { has_zone: false, .. }))
+            && (matches!(column_kind(field.schema, &field.value), Some(Kind::Timestamp { has_zone: true, .. }))
+                || field.schema.is_none() && field.value.as_str().is_some_and(|text| text.ends_with('Z')))
+    };
+    let Some(field) = change.fields.iter().find(loses_zone).filter(|_| settings.dialect == Dialect::MySql) else {
+        return Ok(());
+    };
+    let rows = all_rows(database, OFFSET).await?;
+    let seconds = rows.iter().flatten().find_map(|cell| cell.as_str()?.parse::<i32>().ok());
+    if seconds.is_some_and(|seconds| seconds != settings.zone.to_offset(jiff::Timestamp::now()).seconds()) {
+        let message = format_args!(
+            "the DATETIME column {}.{} gets times in the zone of `db.timezone`, which is not the server's; set \
+             `db.timezone` to the server's zone, such as Europe/Prague, or make the column a TIMESTAMP",
+            change.table, field.name
+        );
+        settings.warnings.warn("db.timezone", message);
+    }
+    Ok(())
 }
 
 /// The position of a field's column, which is usually `expected`.
@@ -98,9 +165,18 @@ fn missing_columns(columns: &[Column], change: &Change<'_>, settings: &Settings)
 }
 
 /// Reads the table's columns, and adds what is missing. It returns `None` for a delete from a table not yet created.
-async fn load(database: &mut dyn Database, change: &Change<'_>, settings: &Settings) -> Result<Option<Vec<Column>>> {
+async fn load(
+    database: &mut dyn Database,
+    change: &Change<'_>,
+    settings: &Settings,
+    has_created: &mut bool,
+) -> Result<Option<Vec<Column>>> {
     let (name, dialect) = (&change.table, settings.dialect);
-    name.schema.iter().chain([&name.name]).try_for_each(|part| dialect.check_name(part))?;
+    let checked = name.schema.iter().chain([&name.name]).try_for_each(|part| dialect.check_name(part));
+    checked.map_err(|error| match settings.routes_by_content {
+        true => error,
+        false => Error::fatal(format!("{error}; change `table.name.format` or `topics.to.tables.mapping`")),
+    })?;
     let mut columns = database.table(name).await?;
     if columns.is_none() && settings.creates_tables && matches!(change.action, Action::Delete | Action::Truncate) {
         return Ok(None);
@@ -108,6 +184,7 @@ async fn load(database: &mut dyn Database, change: &Change<'_>, settings: &Setti
     while let Some(sql) = next_alteration(columns.as_deref(), change, settings)? {
         let outcome = database.execute(&sql, Vec::new()).await;
         let before = std::mem::replace(&mut columns, database.table(name).await?);
+        *has_created |= before.is_none() && outcome.is_ok();
         // A failure does not matter if another task has changed the table at the same time.
         if columns == before {
             let error = outcome.err().unwrap_or_else(|| Error::data("the database has changed a name"));
@@ -134,14 +211,14 @@ fn next_alteration(columns: Option<&[Column]>, change: &Change<'_>, settings: &S
     match (columns, missing.first()) {
         (Some(_), None) => Ok(None),
         (Some(_), Some(column)) if column.is_key => {
-            Err(Error::data(format!("there is no column `{}` for the primary key; check pk.fields", column.name)))
+            Err(Error::data(format!("{NO_COLUMN} `{}` for the primary key; check pk.fields", column.name)))
         }
         (Some(_), Some(column)) if settings.adds_columns => {
             let definition = dialect.column_definition(&Column { nullable: true, ..column.clone() });
             Ok(Some(format!("ALTER TABLE {table} ADD COLUMN {definition}")))
         }
         (Some(_), Some(Column { name, .. })) => {
-            Err(Error::data(format!("there is no column `{name}`; add it, or set auto.evolve or fields.whitelist")))
+            Err(Error::data(format!("{NO_COLUMN} `{name}`; add it, or set auto.evolve or fields.whitelist")))
         }
         (None, _) if !settings.creates_tables => Err(Error::failed("it does not exist; create it or set auto.create")),
         (None, None) => Err(Error::data("the value has no fields")),
@@ -171,8 +248,10 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));
         parameters.push(parameter);
         let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);
-        if converter.has_rounded.take() || exceeds_limit {
-            warn("rounded", "a value was rounded, truncated or padded to the column's type; use a wider type, or text");
+        if (converter.has_rounded.take() || exceeds_limit) && !table.has_rounded[position].swap(true, Ordering::Relaxed)
+        {
+            let message = "a value was rounded, truncated or padded to the column's type; use a wider type, or text";
+            settings.warnings.copy_differs(&format!("{}.{name} (rounded)", change.table), None, message);
         }
         // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
         if settings.dialect == Dialect::MySql && change.action != Action::Insert && expected < change.key_count {

@@ -1,29 +1,32 @@
-//! The task of the SQL sink. It writes batches in transactions, and finds the rows that the database rejects.
+//! The task of the SQL sink. It writes batches in transactions, and keeps its offsets before the records that wait.
 
 use std::time::Duration;
 
 use connect_api::{
-    CommittedOffset, Error, ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, TaskContext, TopicPartition,
-    async_trait,
+    CommittedOffset, Result, Retrying, SinkOffsets, SinkRecord, SinkTask, TaskContext, TopicPartition, async_trait,
 };
 use tokio::time::Instant;
 
-use super::change::Change;
+use super::change::is_truncate;
 use super::config::{Action, Deletes, Settings};
-use super::moves::{self, Moves};
-use super::statement::{self, OldRow, Operation};
-use super::tables::{Owners, Tables};
-use crate::sql::connect;
-use crate::sql::database::{Access, Database};
-use crate::sql::dialect::Dialect;
+use super::conflicts::Conflicts;
+use super::moves;
+use super::reuse::Reuse;
+use super::session::{Rejected, Session, Topics};
+use super::statement::Operation;
+use super::truncates::{SKIP_REMEDY, Step, Truncates};
 
 /// How long the delete of a key update waits for its create while no records arrive.
 const IDLE_MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same while other partitions have records.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The positions of invalid records in their batch, with the reasons.
-type Rejected = Vec<(usize, Error)>;
+/// The shortest and the longest time between checks of the records that wait for other partitions.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a check is at least this many times as long as the check, so that other records keep moving.
+const PAUSE_FACTOR: u32 = 3;
+/// A longer wait for other partitions is reported.
+const ROUTINE_WAIT: Duration = Duration::from_secs(12);
 
 pub(super) struct SqlSinkTask {
     context: TaskContext,
@@ -32,78 +35,214 @@ pub(super) struct SqlSinkTask {
     session: Option<Session>,
     /// The deletes, truncations and messages that the configuration has skipped.
     skipped: usize,
-    owners: Owners,
+    topics: Topics,
     /// The deletes of key updates that have not been applied, with the times of their arrival.
     waiting: Vec<(SinkRecord, Instant)>,
     /// How far the transactions of an unfinished batch have come. A retry continues there.
     applied: SinkOffsets,
-}
-
-struct Session {
-    database: Box<dyn Database>,
-    tables: Tables,
+    conflicts: Conflicts,
+    /// The partitions with a move after a waiting conflict. A restart would repeat that move.
+    in_doubt: Vec<TopicPartition>,
+    truncates: Truncates,
+    reuse: Reuse,
+    next_check: Instant,
+    stall: Retrying,
 }
 
 #[async_trait]
 impl SinkTask for SqlSinkTask {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (partition, committed) in partitions {
-            if let Some(mark) = committed.as_ref().filter(|it| it.metadata == moves::IN_DOUBT) {
-                self.warn_of_replay(partition, mark);
+            let Some(committed) = committed else { continue };
+            if committed.metadata == moves::IN_DOUBT {
+                self.warn_of_replay(partition, committed);
             }
+            self.truncates.open(partition, committed);
+            self.topics.written.extend((committed.offset > 0).then(|| partition.topic.clone()));
         }
         Ok(())
     }
 
     async fn put(&mut self, batch: &[SinkRecord]) -> Result<()> {
+        // A task that checks other partitions is called long before `IDLE_MOVE_TIMEOUT`.
+        let move_timeout = match batch {
+            [] if self.is_waiting() => IDLE_MOVE_TIMEOUT,
+            [] => Duration::ZERO,
+            _ => MOVE_TIMEOUT,
+        };
+        // Nothing may come between the attempts at an unfinished batch.
+        if self.is_waiting() && self.applied.is_empty() && (batch.is_empty() || Instant::now() >= self.next_check) {
+            Box::pin(self.check()).await?;
+        }
+        let released = std::mem::take(&mut self.truncates.released);
+        if !released.is_empty()
+            && let Err(error) = Box::pin(self.accept(&released, MOVE_TIMEOUT)).await
+        {
+            self.truncates.released = released;
+            return Err(error);
+        }
+        self.accept(batch, move_timeout).await?;
+        if !self.is_waiting() {
+            self.stall.succeeded();
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self, mut consumed: SinkOffsets) -> Result<SinkOffsets> {
+        for (SinkRecord { origin, .. }, _) in self.waiting.iter().rev() {
+            consumed.insert(origin.partition.clone(), CommittedOffset::new(origin.offset));
+        }
+        let mut safe = self.limit(consumed);
+        safe.extend(self.limit_applied());
+        Ok(safe)
+    }
+
+    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        self.waiting.retain(|(record, _)| !partitions.contains(&record.origin.partition));
+        self.applied.retain(|partition, _| !partitions.contains(partition));
+        self.in_doubt.retain(|partition| !partitions.contains(partition));
+        self.conflicts.close(partitions);
+        self.truncates.close(partitions);
+        self.reuse.close(partitions);
+        if !self.is_waiting() {
+            self.stall.succeeded();
+        }
+        Ok(())
+    }
+
+    fn paused(&self) -> Vec<TopicPartition> {
+        self.truncates.held.keys().cloned().chain(self.conflicts.full_partitions()).collect()
+    }
+
+    fn wake_after(&self) -> Option<Duration> {
+        if self.is_waiting() {
+            return Some(self.next_check.saturating_duration_since(Instant::now()));
+        }
+        (!self.waiting.is_empty()).then_some(IDLE_MOVE_TIMEOUT)
+    }
+}
+
+impl SqlSinkTask {
+    pub(super) fn new(context: TaskContext, settings: Settings) -> SqlSinkTask {
+        SqlSinkTask {
+            stall: settings.warnings.retrying("apply a change that depends on another partition"),
+            context,
+            settings,
+            session: None,
+            skipped: 0,
+            topics: Topics::default(),
+            waiting: Vec::new(),
+            applied: SinkOffsets::new(),
+            conflicts: Conflicts::default(),
+            in_doubt: Vec::new(),
+            truncates: Truncates::default(),
+            reuse: Reuse::default(),
+            next_check: Instant::now(),
+        }
+    }
+
+    /// Whether records wait for other partitions.
+    fn is_waiting(&self) -> bool {
+        !self.conflicts.is_empty() || !self.truncates.held.is_empty() || !self.truncates.released.is_empty()
+    }
+
+    /// Keeps offsets before the records that wait for other partitions.
+    fn limit(&self, offsets: SinkOffsets) -> SinkOffsets {
+        let mut offsets = self.limit_by_conflicts(offsets);
+        self.truncates.limit(&mut offsets);
+        offsets
+    }
+
+    /// The records that a truncate has released can be among the applied ones, so they do not limit these.
+    fn limit_applied(&self) -> SinkOffsets {
+        self.limit_by_conflicts(self.applied.clone())
+    }
+
+    fn limit_by_conflicts(&self, mut offsets: SinkOffsets) -> SinkOffsets {
+        for conflict in self.conflicts.iter() {
+            let partition = &conflict.record.origin.partition;
+            if let Some(next) = offsets.get_mut(partition).filter(|it| it.offset >= conflict.offset) {
+                *next = CommittedOffset::new(conflict.offset);
+                if self.in_doubt.contains(partition) {
+                    next.metadata = moves::IN_DOUBT.to_owned();
+                }
+            }
+        }
+        offsets
+    }
+
+    async fn take_session(&mut self) -> Result<Session> {
+        match self.session.take() {
+            Some(session) => Ok(session),
+            None => Session::open(&self.context.connector).await,
+        }
+    }
+
+    /// Writes the records of each partition up to a truncate that the other partitions have too, and holds the rest.
+    async fn accept(&mut self, records: &[SinkRecord], move_timeout: Duration) -> Result<()> {
+        if !self.settings.truncates {
+            return self.write(&Vec::from_iter(records), &[], move_timeout).await;
+        }
+        let [now, later] = self.truncates.split(records, &*self.context.host).await?;
+        self.write(&now, &later, move_timeout).await?;
+        self.truncates.hold(&later);
+        Ok(())
+    }
+
+    async fn write(&mut self, batch: &[&SinkRecord], later: &[&SinkRecord], move_timeout: Duration) -> Result<()> {
         if !self.applied.is_empty() {
-            self.context.host.commit(self.applied.clone()).await?;
+            self.context.host.commit(self.limit_applied()).await?;
         }
         let is_due =
             |it: &SinkRecord| self.applied.get(&it.origin.partition).is_none_or(|next| it.origin.offset >= next.offset);
         self.waiting.retain(|(record, _)| is_due(record));
-        let due = batch.iter().filter(|record| is_due(record));
-        let records: Vec<&SinkRecord> = self.waiting.iter().map(|(record, _)| record).chain(due).collect();
+        let waiting = self.waiting.clone();
+        let due = batch.iter().copied().filter(|record| is_due(record));
+        let records: Vec<&SinkRecord> = waiting.iter().map(|(record, _)| record).chain(due).collect();
         if records.is_empty() {
             self.applied.clear();
             return Ok(());
         }
-        let arrival = |index: usize| self.waiting.get(index).map_or_else(Instant::now, |(_, time)| *time);
-        let can_wait =
-            !batch.is_empty() && self.settings.deletes == Deletes::Apply && self.settings.action != Action::Insert;
+        let arrival = |index: usize| waiting.get(index).map_or_else(Instant::now, |(_, time)| *time);
+        let can_wait = self.settings.deletes == Deletes::Apply && self.settings.action != Action::Insert;
         let mut moves = moves::find(&records);
-        moves.waiting.retain(|index| can_wait && arrival(*index).elapsed() < MOVE_TIMEOUT);
-        let mut session = match self.session.take() {
-            Some(session) => session,
-            None => {
-                Session { database: connect(&self.context.connector, Access::Write).await?, tables: Tables::default() }
-            }
-        };
+        moves.waiting.retain(|index| {
+            let is_before_truncate = later.iter().any(|it| it.origin.partition == records[*index].origin.partition);
+            can_wait && !is_before_truncate && arrival(*index).elapsed() < move_timeout
+        });
+        let mut session = self.take_session().await?;
         let mut rejected = Rejected::new();
         let (operations, skipped) =
-            session.prepare(&records, &moves, &self.settings, &mut self.owners, &mut rejected).await?;
+            session.prepare(&records, &moves, &self.settings, &mut self.topics, &mut rejected).await?;
+        if self.settings.checks_reuse {
+            self.reuse.check(&mut *session.database, &operations, &records, self.settings.dialect).await?;
+        }
         let (mut rest, mut start) = (&operations[..], 0);
         while start < records.len() {
             let (current, later) = rest.split_at(moves::transaction_length(rest));
             let end = later.first().map_or(records.len(), |next| next.index);
             let has_moves = current.first().is_some_and(moves::is_move);
-            let runs = statement::runs(current, &self.settings);
-            let unmatched = session.write(&runs, self.settings.dialect, &mut rejected).await?;
-            if has_moves || self.settings.action != Action::Insert || self.settings.deletes == Deletes::Apply {
+            let mut conflicts = self.conflicts.clone();
+            let unmatched = session.write(current, &records, &self.settings, &mut conflicts, &mut rejected).await?;
+            if has_moves {
+                self.note_moves(current, &records);
+            }
+            let replaces_rows = self.settings.action != Action::Insert
+                || self.settings.deletes == Deletes::Apply
+                || current.iter().any(|it| it.action == Action::Truncate);
+            if has_moves || replaces_rows {
                 // The rows are locked now, so this also stops a task that has lost its partitions.
-                self.context.host.commit(moves.offsets(&records, start)).await?;
+                self.context.host.commit(self.limit(moves.offsets(&records, start))).await?;
             }
             // Without tolerance this fails, and the transaction must not commit rows that a restart writes again.
             rejected.sort_by_key(|(index, _)| *index);
             for (index, error) in rejected.drain(..rejected.partition_point(|(index, _)| *index < end)) {
                 // Someone may have changed a column's type, so the next batch reads the tables again.
-                session.tables = Tables::default();
+                session.tables.forget();
                 self.context.host.reject(records[index], error).await?;
             }
-            session.run("COMMIT").await.map_err(|error| match error.kind {
-                ErrorKind::Data => Error::failed(error),
-                _ => error,
-            })?;
+            session.commit().await?;
+            self.set_conflicts(conflicts);
             let skipped: Vec<usize> = skipped.iter().copied().filter(|index| (start..end).contains(index)).collect();
             self.report(&records, current, &skipped, &unmatched);
             if !skipped.is_empty() {
@@ -112,9 +251,13 @@ impl SinkTask for SqlSinkTask {
             }
             if has_moves || !later.is_empty() {
                 self.applied.extend(moves.offsets(&records, end));
-                self.context.host.commit(self.applied.clone()).await?;
+                self.context.host.commit(self.limit_applied()).await?;
             }
             (rest, start) = (later, end);
+        }
+        let topic = |operation: &Operation| &records[operation.index].origin.partition.topic;
+        for group in operations.chunk_by(|first, second| topic(first) == topic(second)) {
+            self.topics.written.insert(topic(&group[0]).clone());
         }
         self.session = Some(session);
         self.waiting = moves.waiting.iter().map(|index| (records[*index].clone(), arrival(*index))).collect();
@@ -122,36 +265,115 @@ impl SinkTask for SqlSinkTask {
         Ok(())
     }
 
-    async fn flush(&mut self, mut consumed: SinkOffsets) -> Result<SinkOffsets> {
-        for (SinkRecord { origin, .. }, _) in self.waiting.iter().rev() {
-            consumed.insert(origin.partition.clone(), CommittedOffset::new(origin.offset));
+    fn note_moves(&mut self, moves: &[Operation], records: &[&SinkRecord]) {
+        for partition in moves.iter().map(|it| &records[it.index].origin.partition) {
+            if !self.in_doubt.contains(partition) && has_conflict(&self.conflicts, partition) {
+                self.in_doubt.push(partition.clone());
+            }
         }
-        consumed.extend(self.applied.clone());
-        Ok(consumed)
     }
 
-    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
-        self.waiting.retain(|(record, _)| !partitions.contains(&record.origin.partition));
-        self.applied.retain(|partition, _| !partitions.contains(partition));
+    fn set_conflicts(&mut self, conflicts: Conflicts) {
+        self.in_doubt.retain(|partition| has_conflict(&conflicts, partition));
+        self.conflicts = conflicts;
+    }
+
+    /// Continues the records that wait for other partitions, and reports a long wait.
+    async fn check(&mut self) -> Result<()> {
+        let start = Instant::now();
+        if !self.conflicts.is_empty() {
+            self.retry_conflicts().await?;
+        }
+        while self.advance_truncates().await? {}
+        let conflicts = self.conflicts.iter().map(|it| (it.since, &it.record, Some(&it.error)));
+        let truncates = self.truncates.held.values().map(|it| (it.since, &it.records[0], None));
+        let oldest = conflicts.chain(truncates).min_by_key(|it| (it.2.is_none(), it.0));
+        let waited = oldest.map_or(Duration::ZERO, |it| it.0.elapsed());
+        match oldest.filter(|_| waited >= ROUTINE_WAIT) {
+            Some((_, SinkRecord { origin, .. }, Some(error))) => self.stall.failed(format_args!(
+                "the change in {} at offset {} waits for a change of another row: {error}. If all tasks have caught up, \
+                 correct that row in the copy, or remove the constraint there",
+                origin.partition, origin.offset
+            )),
+            Some((_, SinkRecord { origin, .. }, None)) => self.stall.failed(format_args!(
+                "the truncate in {} at offset {} waits until each partition has reached it; check the other tasks. A \
+                 partition whose offset was moved past it never does. {SKIP_REMEDY}",
+                origin.partition, origin.offset
+            )),
+            None => self.stall.succeeded(),
+        }
+        let pause = (waited / 4).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL).max(start.elapsed() * PAUSE_FACTOR);
+        self.next_check = Instant::now() + pause;
         Ok(())
     }
 
-    fn wake_after(&self) -> Option<Duration> {
-        (!self.waiting.is_empty()).then_some(IDLE_MOVE_TIMEOUT)
-    }
-}
-
-impl SqlSinkTask {
-    pub(super) fn new(context: TaskContext, settings: Settings) -> SqlSinkTask {
-        SqlSinkTask {
-            context,
-            settings,
-            session: None,
-            skipped: 0,
-            owners: Owners::default(),
-            waiting: Vec::new(),
-            applied: SinkOffsets::new(),
+    async fn retry_conflicts(&mut self) -> Result<()> {
+        let (before, mut conflicts) = (self.conflicts.clone(), self.conflicts.clone());
+        let records = Vec::from_iter(before.iter().map(|it| &it.record));
+        let operations =
+            Vec::from_iter(before.iter().zip(0..).map(|(it, index)| Operation { index, ..it.operation.clone() }));
+        let next = |it: &&SinkRecord| (it.origin.partition.clone(), CommittedOffset::new(it.origin.offset));
+        // Committing these offsets stops a task that has lost its partitions.
+        let fence = self.limit(records.iter().map(next).collect());
+        let (mut session, mut rejected) = (self.take_session().await?, Rejected::new());
+        let unmatched = session.write(&operations, &records, &self.settings, &mut conflicts, &mut rejected).await?;
+        let has_progressed = conflicts.iter().count() < records.len();
+        if has_progressed {
+            self.context.host.commit(fence.clone()).await?;
         }
+        for (index, error) in rejected {
+            self.context.host.reject(records[index], error).await?;
+        }
+        session.commit().await?;
+        self.report(&records, &operations, &[], &unmatched);
+        self.set_conflicts(conflicts.clone());
+        let deletes = if has_progressed { Vec::new() } else { conflicts.vacate() };
+        if !deletes.is_empty() {
+            session.vacate(deletes, &self.settings).await?;
+            self.context.host.commit(fence).await?;
+            session.commit().await?;
+            self.set_conflicts(conflicts);
+        }
+        self.session = Some(session);
+        Ok(())
+    }
+
+    /// Takes the next step of each partition that has reached a truncate. Returns whether there was one.
+    async fn advance_truncates(&mut self) -> Result<bool> {
+        let (host, partitions) = (self.context.host.clone(), Vec::from_iter(self.truncates.held.keys().cloned()));
+        let mut has_advanced = false;
+        for of_topic in partitions.chunk_by(|first, second| first.topic == second.topic) {
+            let mut committed = host.committed(&of_topic[0].topic).await?;
+            for partition in of_topic {
+                let has_earlier = has_conflict(&self.conflicts, partition)
+                    || self.waiting.iter().any(|(record, _)| record.origin.partition == *partition);
+                let (step, held) = (self.truncates.step(partition, &committed), &self.truncates.held[partition]);
+                let (truncate, count) = (held.records[0].clone(), held.count);
+                match step {
+                    _ if has_earlier || committed.len() < count => continue,
+                    Step::Wait => continue,
+                    Step::Skip => {
+                        host.skip(&truncate, "only some partitions have this truncate, and a later one follows")
+                    }
+                    Step::Apply => {
+                        if committed.iter().skip(count).any(Option::is_some) {
+                            let message = "the topic has got further partitions since a truncate, which may have deleted \
+                                their rows; take a snapshot of the source";
+                            self.settings.warnings.copy_differs(
+                                &format!("{} (truncate)", partition.topic),
+                                None,
+                                message,
+                            );
+                        }
+                        self.write(&[&truncate], &[], MOVE_TIMEOUT).await?;
+                    }
+                    Step::Announce | Step::Continue => {}
+                }
+                committed[partition.partition as usize] = self.truncates.commit(partition, step, &*host).await?;
+                has_advanced = true;
+            }
+        }
+        Ok(has_advanced)
     }
 
     fn warn_of_replay(&self, partition: &TopicPartition, mark: &CommittedOffset) {
@@ -171,6 +393,11 @@ impl SqlSinkTask {
     fn report(&self, records: &[&SinkRecord], operations: &[Operation], skipped: &[usize], unmatched: &[usize]) {
         let Self { context, settings, .. } = self;
         for record in skipped.iter().map(|index| records[*index]) {
+            if is_truncate(&record.record) {
+                let message = "a truncate was skipped, so the table keeps its rows; set `truncate.enabled=true`, empty the \
+                    table, and take a snapshot of its source";
+                settings.warnings.copy_differs(&format!("{} (truncate)", record.origin.partition.topic), None, message);
+            }
             // Such a tombstone only repeats the delete event before it.
             if !(record.record.value.value.is_null() && settings.deletes == Deletes::Apply) {
                 context.host.skip(record, "it is a message, or `delete.enabled` or `truncate.enabled` is false");
@@ -193,112 +420,6 @@ impl SqlSinkTask {
     }
 }
 
-/// Replaces the `deletes` of a key update by the old key in its create, which then moves the row.
-fn join_move(create: &mut Operation, deletes: &[usize], earlier: &mut Vec<Operation>) {
-    create.old_row = OldRow::Unknown;
-    for index in deletes {
-        let Ok(position) = earlier.binary_search_by_key(index, |operation| operation.index) else { continue };
-        let delete = &earlier[position];
-        if delete.action == Action::Delete
-            && delete.table.quoted_name == create.table.quoted_name
-            && delete.names() == create.names()[..create.key_count]
-        {
-            create.old_row = OldRow::Key(earlier.remove(position).parameters);
-        }
-    }
-}
-
-impl Session {
-    async fn run(&mut self, sql: &str) -> Result<()> {
-        self.database.execute(sql, Vec::new()).await.map(drop)
-    }
-
-    /// Returns the operations, and the positions of skipped records.
-    async fn prepare(
-        &mut self,
-        records: &[&SinkRecord],
-        moves: &Moves,
-        settings: &Settings,
-        owners: &mut Owners,
-        rejected: &mut Rejected,
-    ) -> Result<(Vec<Operation>, Vec<usize>)> {
-        let (mut operations, mut skipped) = (Vec::with_capacity(records.len()), Vec::new());
-        for (index, record) in
-            records.iter().enumerate().filter(|(index, _)| moves.waiting.binary_search(index).is_err())
-        {
-            let prepared = match Change::of(record, settings) {
-                Ok(Some(change)) if let Err(error) = owners.check(&record.record.topic, &change.table, settings) => {
-                    Err(error)
-                }
-                Ok(Some(change)) => {
-                    let prepared = self.tables.prepare(&mut *self.database, &change, index, settings).await;
-                    prepared.map_err(|error| error.context(format_args!("table {}", change.table)))
-                }
-                Ok(None) => {
-                    skipped.push(index);
-                    continue;
-                }
-                Err(error) => Err(error),
-            };
-            match prepared {
-                Err(error) if error.kind == ErrorKind::Data => rejected.push((index, error)),
-                Ok(Some(mut create)) if matches!(create.action, Action::Patch | Action::Update) => {
-                    if let Some(deletes) = moves.deletes.get(&index) {
-                        join_move(&mut create, deletes, &mut operations);
-                    } else if create.action == Action::Update && create.columns.len() == create.key_count {
-                        // It changes neither the key nor another column.
-                        continue;
-                    }
-                    operations.push(create);
-                }
-                prepared => operations.extend(prepared?),
-            }
-        }
-        Ok((operations, skipped))
-    }
-
-    /// Begins a transaction and applies all valid operations. It uses savepoints only after one has failed.
-    /// Returns the positions of the records that found no row to update.
-    async fn write(&mut self, runs: &[&[Operation]], dialect: Dialect, rejected: &mut Rejected) -> Result<Vec<usize>> {
-        self.run(dialect.begin_write()).await?;
-        match self.write_all(runs, dialect).await {
-            Err(error) if error.kind == ErrorKind::Data => self.run("ROLLBACK").await?,
-            outcome => return outcome,
-        }
-        self.run(dialect.begin_write()).await?;
-        self.check_deferred_constraints(dialect).await?;
-        let mut pending: Vec<&[Operation]> = runs.iter().rev().copied().collect();
-        let mut unmatched = Vec::new();
-        while let Some(run) = pending.pop() {
-            self.run("SAVEPOINT attempt").await?;
-            match statement::apply(&mut *self.database, run, dialect).await {
-                Err(error) if error.kind == ErrorKind::Data => {
-                    self.run("ROLLBACK TO SAVEPOINT attempt").await?;
-                    match run {
-                        [operation] => rejected.push((operation.index, error)),
-                        _ => pending.extend([&run[run.len() / 2..], &run[..run.len() / 2]]),
-                    }
-                }
-                Ok(false) => unmatched.push(run[0].index),
-                outcome => _ = outcome?,
-            }
-            self.run("RELEASE SAVEPOINT attempt").await?;
-        }
-        Ok(unmatched)
-    }
-
-    async fn write_all(&mut self, runs: &[&[Operation]], dialect: Dialect) -> Result<Vec<usize>> {
-        let mut unmatched = Vec::new();
-        for run in runs {
-            if !statement::apply(&mut *self.database, run, dialect).await? {
-                unmatched.push(run[0].index);
-            }
-        }
-        self.check_deferred_constraints(dialect).await.map(|()| unmatched)
-    }
-
-    /// Checks them now and after each further statement. A failed COMMIT would not tell which row is invalid.
-    async fn check_deferred_constraints(&mut self, dialect: Dialect) -> Result<()> {
-        if dialect == Dialect::Postgres { self.run("SET CONSTRAINTS ALL IMMEDIATE").await } else { Ok(()) }
-    }
+fn has_conflict(conflicts: &Conflicts, partition: &TopicPartition) -> bool {
+    conflicts.iter().any(|it| it.record.origin.partition == *partition)
 }

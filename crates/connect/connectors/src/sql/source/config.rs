@@ -25,6 +25,13 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["bulk", "incrementing", "timestamp", "timestamp+incrementing"])
             .required(),
         Key::new("topic.prefix", Text, "The text before each table's name, or the whole topic of a query."),
+        Key::new(
+            "topic.name.adjustment.mode",
+            Text,
+            "Whether `_` or `_uXXXX` replaces what a topic's name cannot have.",
+        )
+        .one_of(&["underscore", "unicode"])
+        .default("underscore"),
         Key::new("query", Text, "A query to read instead of tables."),
         Key::new("query.suffix", Text, "SQL to append to each query, such as a LIMIT."),
         Key::new("table.whitelist", List, "The names of the tables to read."),
@@ -126,6 +133,7 @@ pub(super) struct Settings {
     pub suffix: String,
     pub tables: TableFilter,
     pub topic_prefix: String,
+    pub escapes_topics: bool,
     pub incrementing: Option<ColumnChoice>,
     pub timestamp: Option<ColumnChoice>,
     pub requires_not_null: bool,
@@ -157,6 +165,7 @@ impl Settings {
             tables: TableFilter::new(config, &address)?,
             database: address.database,
             topic_prefix: config.text("topic.prefix").to_owned(),
+            escapes_topics: config.text("topic.name.adjustment.mode") == "unicode",
             incrementing: choice("incrementing", "incrementing.column.name", "incrementing.column.mapping")?,
             timestamp,
             requires_not_null: config.flag("validate.non.null"),

@@ -5,6 +5,7 @@ mod decode;
 mod query;
 mod tables;
 mod task;
+mod watch;
 
 use std::time::Duration;
 
@@ -33,6 +34,10 @@ impl Connector for SqlSource {
 
     fn connector_type(&self) -> ConnectorType {
         ConnectorType::Source
+    }
+
+    fn unsupported(&self, config: &Config) -> Vec<ConfigError> {
+        config::unsupported(config).into_iter().chain(super::unsupported_url(config)).collect()
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {

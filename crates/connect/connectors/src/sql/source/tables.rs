@@ -14,6 +14,8 @@ pub(super) struct TableFilter {
     schemas: Option<Pattern>,
     /// Without any, all tables are included.
     included: Vec<Pattern>,
+    /// The key and the text of each of them.
+    entries: Vec<(&'static str, String)>,
     excluded: Vec<Pattern>,
 }
 
@@ -38,7 +40,9 @@ impl TableFilter {
             }
             None => None,
         };
+        let entries = |key: &'static str| config.list(key).into_iter().map(move |entry| (key, entry.to_owned()));
         Ok(TableFilter {
+            entries: entries("table.whitelist").chain(entries("table.include.list")).collect(),
             types: config.list("table.types").into_iter().map(Into::into).collect(),
             schemas: schemas.map(|regex| compile(key, regex)).transpose()?,
             included: patterns("table.whitelist", "table.include.list")?,
@@ -80,10 +84,25 @@ pub(super) async fn list(database: &mut dyn Database, settings: &Settings) -> Re
     Ok(tables)
 }
 
+/// Warns of each name or pattern that selects no table. The tasks restart when the tables change.
+pub(super) async fn report_unmatched(database: &mut dyn Database, settings: &Settings) -> Result<()> {
+    let tables = if settings.tables.included.is_empty() { Vec::new() } else { list(database, settings).await? };
+    for (pattern, (key, entry)) in settings.tables.included.iter().zip(&settings.tables.entries) {
+        if !tables.iter().any(|table| matches(pattern, table, &settings.database)) {
+            let message = format_args!("`{entry}` selects no table; check it, `table.types` and the user's privileges");
+            settings.warnings.warn(&format!("{entry} ({key})"), message);
+        }
+    }
+    Ok(())
+}
+
 /// The topic of a table, or of the query.
 pub(super) fn topic(table: Option<&TableName>, settings: &Settings) -> String {
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    let suffix = table.map(|table| table.name.replace(|letter| !is_legal(letter), "_"));
+    let suffix = table.map(|table| match settings.escapes_topics {
+        true => connector_support::hex::escape_unicode(&table.name, |letter| letter != '_' && is_legal(letter)),
+        false => table.name.replace(|letter| !is_legal(letter), "_"),
+    });
     format!("{}{}", settings.topic_prefix, suffix.unwrap_or_default())
 }
 
@@ -95,7 +114,8 @@ pub(super) fn check_topics(tables: &[TableName], settings: &Settings) -> Result<
         if let Some(other) = owners.insert(topic.clone(), table) {
             let message = format!(
                 "the tables {other} and {table} would share the topic {topic}; select one as SCHEMA.NAME, and read the \
-                 other with another connector and `topic.prefix`"
+                 other with another connector and `topic.prefix`. For names that differ in letters outside ASCII, set \
+                 `topic.name.adjustment.mode=unicode`"
             );
             return Err(ConfigError::new("table.whitelist", message));
         }

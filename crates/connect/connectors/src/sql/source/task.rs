@@ -1,7 +1,7 @@
 //! The task of the SQL source.
 //!
 //! A reader streams each query's rows into batches, and waits while the worker has not taken the last one. So memory
-//! does not depend on the size of a table.
+//! does not depend on the size of a table. After a long wait, it closes its connection, which releases the table.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +14,20 @@ use jiff::Timestamp;
 use runtime::Random;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use types::Backoff;
 
 use super::config::Settings;
 use super::decode::{self, Decoder};
 use super::query::{self, Position, Query};
+use super::watch::Watch;
 use crate::sql::connect;
 use crate::sql::database::{Access, Database, Row, TableName, all_rows, row_channel};
 
 const MAX_BATCH_BYTES: usize = 1 << 20;
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// The shortest time between checks of whether a table still reaches its offset.
+const END_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 type Batches = mpsc::Sender<Result<SourceBatch>>;
 
@@ -69,14 +73,20 @@ pub(super) async fn start(
         streams.push(Stream::open(table, &context, &settings).await?);
     }
     let (sender, batches) = mpsc::channel(1);
-    let reader = tokio::spawn(run(context.connector, settings, streams, sender));
+    let reader = tokio::spawn(run(context.connector, context.task == 0, settings, streams, sender));
     Ok(SqlSourceTask { batches, reader, host: context.host })
 }
 
-async fn run(context: ConnectorContext, settings: Settings, mut streams: Vec<Stream>, batches: Batches) {
+async fn run(
+    context: ConnectorContext,
+    checks_lists: bool,
+    settings: Settings,
+    mut streams: Vec<Stream>,
+    batches: Batches,
+) {
     let mut backoff = Backoff::constant(RECONNECT_DELAY);
     loop {
-        let Err(mut error) = read_until_error(&context, &settings, &mut streams, &batches).await;
+        let Err(mut error) = read_until_error(&context, checks_lists, &settings, &mut streams, &batches).await;
         // A source cannot skip a row that the database fails to produce.
         if error.kind == ErrorKind::Data {
             error.kind = ErrorKind::Failed;
@@ -91,14 +101,31 @@ async fn run(context: ConnectorContext, settings: Settings, mut streams: Vec<Str
 
 async fn read_until_error(
     context: &ConnectorContext,
+    checks_lists: bool,
     settings: &Settings,
     streams: &mut [Stream],
     batches: &Batches,
 ) -> Result<std::convert::Infallible> {
     let mut database = connect(context, Access::Read).await?;
+    if checks_lists && settings.query.is_none() {
+        super::tables::report_unmatched(&mut *database, settings).await?;
+    }
     loop {
         for stream in streams.iter_mut() {
-            let outcome = stream.read(&mut *database, settings, batches).await.map_err(|error| match error.kind {
+            let subject = stream.table.as_ref().map_or_else(|| "the query".to_owned(), ToString::to_string);
+            let outcome = loop {
+                let watch = Watch::default();
+                tokio::select! {
+                    biased;
+                    outcome = stream.read(&mut *database, settings, batches, &watch) => break outcome,
+                    () = watch.until_blocked(&subject, &settings.warnings) => {}
+                }
+                // DDL would wait for the query's lock, and the application behind the DDL.
+                drop(database);
+                drop(batches.reserve().await.map_err(Error::failed)?);
+                database = connect(context, Access::Read).await?;
+            };
+            let outcome = outcome.map_err(|error| match error.kind {
                 ErrorKind::Data | ErrorKind::Failed if stream.would_repeat => Error::fatal(error),
                 _ => error,
             });
@@ -121,6 +148,10 @@ struct Stream {
     /// Whether the last batch of the running query left the offset unchanged, so that a restart sends it again.
     would_repeat: bool,
     decoder: Option<Decoder>,
+    /// The position from which the configuration starts.
+    initial: Position,
+    /// When to check the end of the table next. It is `None` from a report until the next row.
+    next_end_check: Option<Instant>,
 }
 
 impl Stream {
@@ -143,16 +174,27 @@ impl Stream {
                 stored = context.host.offset(partition).await?;
             }
         }
-        let position = match stored {
-            Some(offset) => Position::parse(&offset)?,
-            None => initial_position(context)?,
-        };
-        let topic = super::tables::topic(table.as_ref(), settings).into();
-        Ok(Stream { table, topic, partition: partitions.swap_remove(0), position, would_repeat: false, decoder: None })
+        let initial = initial_position(context)?;
+        Ok(Stream {
+            position: stored.as_ref().map_or(Ok(initial), Position::parse)?,
+            topic: super::tables::topic(table.as_ref(), settings).into(),
+            partition: partitions.swap_remove(0),
+            would_repeat: false,
+            decoder: None,
+            next_end_check: Some(Instant::now()),
+            table,
+            initial,
+        })
     }
 
     /// Sends the rows that are new. A table that was dropped has none.
-    async fn read(&mut self, database: &mut dyn Database, settings: &Settings, batches: &Batches) -> Result<()> {
+    async fn read(
+        &mut self,
+        database: &mut dyn Database,
+        settings: &Settings,
+        batches: &Batches,
+        watch: &Watch,
+    ) -> Result<()> {
         let columns = match &self.table {
             Some(table) => database.table(table).await?,
             None => Some(query::columns_of_query(database, settings).await?),
@@ -166,12 +208,41 @@ impl Stream {
         }
         database.execute(settings.dialect.begin_read(), Vec::new()).await?;
         let (sender, rows) = row_channel();
+        let before = self.position;
         let ((), (last, position)) =
-            tokio::try_join!(database.select(&sql, sender), self.receive(rows, &query, settings, batches))?;
-        // Only now is it known that the last timestamp has no more rows.
+            tokio::try_join!(database.select(&sql, sender), self.receive(rows, &query, settings, batches, watch))?;
+        database.execute("ROLLBACK", Vec::new()).await?;
+        // Only now is it known that the last timestamp has no more rows. The table is released, so this may take long.
+        watch.set_finished();
         self.send(last, position, batches).await?;
         self.would_repeat = false;
-        database.execute("ROLLBACK", Vec::new()).await.map(drop)
+        watch.set_sending(false);
+        if self.position != before {
+            self.next_end_check = Some(Instant::now() + END_CHECK_INTERVAL);
+        } else if self.next_end_check.is_some_and(|time| time <= Instant::now()) {
+            self.check_end(database, &query, settings).await?;
+        }
+        Ok(())
+    }
+
+    /// Reports a table whose numbers end below the offset, because the rows up to there would never be read.
+    async fn check_end(&mut self, database: &mut dyn Database, query: &Query, settings: &Settings) -> Result<()> {
+        self.next_end_check = Some(Instant::now() + END_CHECK_INTERVAL);
+        let last = self.position.number.filter(|_| self.position != self.initial);
+        let (Some(table), Some(last), Some(sql)) = (&self.table, last, query.largest_number(settings)) else {
+            return Ok(());
+        };
+        let rows = all_rows(database, &sql).await?;
+        if let Some(largest) = rows.iter().flatten().find_map(decode::integer).filter(|largest| *largest < last) {
+            let message = format_args!(
+                "the incrementing column ends at {largest}, below the offset {last}. Either the newest rows were deleted, \
+                 or the table was recreated or restored, and its new rows up to {last} are not read. To read them, stop \
+                 the connector and reset its offsets"
+            );
+            settings.warnings.copy_differs(&format!("{table} (offset)"), None, message);
+            self.next_end_check = None;
+        }
+        Ok(())
     }
 
     /// Sends full batches, and returns the last one with the position of its last row.
@@ -181,18 +252,22 @@ impl Stream {
         query: &Query,
         settings: &Settings,
         batches: &Batches,
+        watch: &Watch,
     ) -> Result<(Vec<Record>, Position)> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         // A restart continues after `complete`, so no unread row may have that position.
         let (mut complete, mut last) = (self.position, self.position);
         while let Some(mut row) = rows.recv().await {
+            watch.note_progress();
             let position = query.take_position(&mut row, settings)?;
             if position != last {
                 (complete, last) = (last, position);
             }
             if records.len() >= settings.max_rows || bytes >= MAX_BATCH_BYTES {
                 self.would_repeat = complete == self.position;
+                watch.set_sending(true);
                 self.send(std::mem::take(&mut records), complete, batches).await?;
+                watch.set_sending(false);
                 bytes = 0;
             }
             bytes += row.iter().map(cell_bytes).sum::<usize>();

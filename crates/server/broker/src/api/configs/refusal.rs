@@ -3,6 +3,8 @@
 use coordinators::share_partitions::check_dead_letter_topic;
 use metadata::image::ResourceType;
 use metadata::{ConfigResource, Refusal};
+use object_storage::topic_rules::ends_compacted_tiering;
+use replicas::peers::SOFTWARE_NAME;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 
@@ -75,13 +77,30 @@ pub(super) async fn check_tiering(
     resource: &ConfigResource,
     change: impl FnOnce(&mut std::collections::BTreeMap<String, String>),
 ) -> Result<(), Refused> {
-    let remote = context.node.broker.as_ref().and_then(|it| it.remote.as_ref());
-    match remote.filter(|_| resource.kind == ResourceType::TOPIC && !context.is_forwarded()) {
-        Some(remote) => Box::pin(remote.check_topic_change(&resource.name, change))
-            .await
-            .map_err(|message| (ErrorCode::InvalidConfig, message.into())),
-        None => Ok(()),
+    let node = &context.node;
+    let is_checked = resource.kind == ResourceType::TOPIC
+        && !was_checked_by_sender(context)
+        && ends_compacted_tiering(&node.cluster.announced().1, (node.id, &node.settings), &resource.name, change);
+    if !is_checked {
+        return Ok(());
     }
+    let checked = match node.broker.as_ref().and_then(|it| it.remote.as_ref()) {
+        Some(remote) => Box::pin(remote.check_all_keys_local(&resource.name)).await,
+        None => Err(format!(
+            "the compacted topic {} may have keys that are only in the object store, and this node cannot check that; \
+             send the request to a broker of this release with vltava.store.url. To lose these keys, set cleanup.policy=delete first",
+            resource.name
+        )),
+    };
+    checked.map_err(|message| (ErrorCode::InvalidConfig, message.into()))
+}
+
+/// Brokers of Apache Kafka and of release 0.1.0 forward such a change without that check.
+fn was_checked_by_sender(context: &Context) -> bool {
+    let session = &context.session;
+    context.is_forwarded()
+        && session.software() == Some(SOFTWARE_NAME)
+        && session.software_version().is_some_and(|it| !it.starts_with("0.1."))
 }
 
 /// Can this configuration be changed through the controller?

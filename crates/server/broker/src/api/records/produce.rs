@@ -438,7 +438,7 @@ async fn wait_until_safe(
     let delayed = &context.node.metrics.produces;
     let _held = delayed.hold();
     // All syncs run beside each other; only then each is waited for.
-    waiting.iter().filter(|it| it.records.needs_disk).for_each(|it| it.on.begin_sync_up_to(it.records.end));
+    Partition::begin_syncs(waiting.iter().filter(|it| it.records.needs_disk).map(|it| (&it.on, it.records.end)));
     for it in waiting {
         let (on, records) = (&it.on, it.records);
         if records.needs_isr {

@@ -1,13 +1,13 @@
 //! Who owns the bucket: restores beside a running cluster, claims, wrong URLs, and the loss of the bucket.
 
-use object_storage::wal::{Claim, ClaimError, Claimed, Restore, RestoreError, orphans};
+use object_storage::wal::{Claim, ClaimError, Claimed, Restore, RestoreError, orphans, reported_losses};
 use tiering::{Lineage, Owner};
 use types::ErrorCode;
 
 use super::replication::diskless;
 use super::restore::{dry_run, restore_as};
 use super::{DISKLESS, with_store};
-use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS};
+use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
 use crate::simulation::shape::Shape;
 use crate::simulation::world::World;
 
@@ -109,6 +109,59 @@ fn records_of_a_mistaken_restore_never_replace_those_of_the_cluster_that_continu
 }
 
 #[test]
+fn claim_finds_the_segments_of_a_first_restore_whose_metadata_a_second_one_has_deleted() {
+    let mut world = diskless(&[("remote.storage.enable", "true")]);
+    world.roll(A);
+    world.run_for(12_000);
+    let mut second = world.restored_on_one_node("second");
+    second.await_leadership(1);
+    second.write(1, "mistake");
+    second.roll(1);
+    second.run_for(12_000);
+    let mut third = second.restored_on_one_node("third");
+    let has_metadata = |it: &World| it.bucket.objects().keys().any(|name| name.starts_with("vltava/1/metadata/"));
+    third.wait_for("the metadata stays", WAIT_MS, |it| !has_metadata(it));
+
+    // Either kind of object is enough.
+    for lost in [&["/epochs"][..], &["/marks/1-", "/receipts/1-"]] {
+        world.take_bucket_of(&third);
+        let names = world.bucket.objects().into_keys();
+        names.filter(|name| lost.iter().any(|it| name.contains(it))).for_each(|name| world.bucket.remove(name));
+        let error = world.claim(0, false).unwrap_err().to_string();
+        assert!(error.contains(&format!("(offsets 1-1 of {TOPIC}-0)")), "{error}");
+    }
+    assert_eq!(world.claim(0, true).unwrap().lost[0].offsets, 1..2);
+    world.run_for(12_000);
+    world.write_to_leader("continued");
+    world.roll(world.registration().leader);
+    world.run_for(12_000);
+    assert_eq!(world.restored_on_one_node("fourth").values(), ["first", "continued"]);
+}
+
+#[test]
+fn tiered_partition_gets_a_leader_without_the_store_only_if_it_is_known_to_be_empty() {
+    for is_known in [true, false] {
+        let shape = with_store(shape(1));
+        let mut world = cluster(&shape, &[A], &[("remote.storage.enable", "true")]);
+        world.run_for(6_000);
+        world.bucket.set_available(false);
+        let directory = world.machine(A).node().unwrap().directories.at(world.replica(A).unwrap().directory()).cloned();
+        let directory = directory.unwrap();
+        if !is_known {
+            directory.disk().remove_file(&directory.path().join("vltava-empty")).unwrap();
+        }
+        drop(directory);
+        [A, B, C].into_iter().for_each(|it| world.kill(it));
+        [A, B, C].into_iter().for_each(|it| world.plan_start(it, 0));
+        let leads = |it: &World| it.replica(A).is_some_and(|it| it.is_leader());
+        assert_eq!(world.run_until(60_000, leads), is_known);
+        if is_known {
+            world.write(A, "first");
+        }
+    }
+}
+
+#[test]
 fn restored_cluster_never_fills_an_empty_bucket_by_itself_and_a_claim_keeps_its_ancestors() {
     let second = diskless(DISKLESS).restored();
     let mut third = second.restored_as(&second.shape, "third", false);
@@ -204,7 +257,11 @@ fn cluster_continues_with_its_disks_after_the_loss_of_the_bucket() {
     assert_ne!(*waiting.lock(), Some(Some(ErrorCode::None)));
     assert!(matches!(world.claim(0, false), Err(ClaimError::Empty(_))));
 
-    world.claim(0, true).unwrap();
+    let incarnation = world.claim(0, true).unwrap().incarnation;
+    let store = world.bucket.store();
+    let reported = world.complete(async move { reported_losses(&store, incarnation).await }).unwrap();
+    assert!(reported.is_complete);
+    assert_eq!(Vec::from_iter(reported.lost.iter().map(ToString::to_string)), [format!("offsets 0-0 of {TOPIC}-0")]);
     world.await_no_conditions();
     world.write_to_leader("after");
     world.run_for(8_000);
@@ -245,6 +302,7 @@ fn rehearsed_restore_serves_the_records_and_changes_nothing() {
     world.roll(A);
     world.write(A, "second");
     world.commit_for("group", 1);
+    world.commit_for("ahead", 9);
     world.run_for(12_000);
     let mut flags = Restore::default();
     flags.read_only = true;
@@ -252,6 +310,7 @@ fn rehearsed_restore_serves_the_records_and_changes_nothing() {
     rehearsal.settle();
     assert_eq!(rehearsal.values(), ["first", "second"]);
     assert_eq!(rehearsal.offset_of("group"), 1);
+    assert_eq!(rehearsal.offset_of("ahead"), 2);
     let leader = rehearsal.registration().leader;
     assert_eq!(rehearsal.complete(rehearsal.send(leader, "rejected")), Some(ErrorCode::PolicyViolation));
     rehearsal.commit_for("group", 2);

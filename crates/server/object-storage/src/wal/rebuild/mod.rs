@@ -8,6 +8,7 @@
 //!
 //! The file `vltava-rebuilding` lists the logs that are being written, so that a crash leaves none half rebuilt.
 
+mod empty;
 mod recover;
 mod writes;
 
@@ -55,12 +56,20 @@ pub(super) struct Rebuilds {
     path: PathBuf,
 }
 
+/// A line with the topic id and the number of each partition.
+fn encode_keys(keys: &BTreeSet<Key>) -> String {
+    keys.iter().map(|(id, number)| format!("{id} {number}\n")).collect()
+}
+
+fn decode_keys(content: &[u8]) -> BTreeSet<Key> {
+    let parse = |line: &str| line.split_once(' ').and_then(|(id, number)| id.parse().ok().zip(number.parse().ok()));
+    String::from_utf8_lossy(content).lines().filter_map(parse).collect()
+}
+
 impl Rebuilds {
     pub(super) fn load(disk: &Disk, settings: &Settings) -> Rebuilds {
         let path = Path::new(settings.metadata_log_dir()).join(FILE);
-        let parse = |line: &str| line.split_once(' ').and_then(|(id, number)| id.parse().ok().zip(number.parse().ok()));
-        let unfinished =
-            String::from_utf8_lossy(&disk.read(&path).unwrap_or_default()).lines().filter_map(parse).collect();
+        let unfinished = decode_keys(&disk.read(&path).unwrap_or_default());
         Rebuilds {
             pending: Mutex::default(),
             changed: Notify::new(),
@@ -82,8 +91,7 @@ impl Rebuilds {
     fn record(&self, more: Vec<Key>) -> Result<(), Failure> {
         let mut unfinished = self.unfinished.lock();
         unfinished.extend(more);
-        let text: String = unfinished.iter().map(|(id, number)| format!("{id} {number}\n")).collect();
-        let written = self.disk.write_durably(&self.path, text.as_bytes());
+        let written = self.disk.write_durably(&self.path, encode_keys(&unfinished).as_bytes());
         written.map_err(|error| Failure::Local(format!("cannot write {}: {error}", self.path.display())))
     }
 

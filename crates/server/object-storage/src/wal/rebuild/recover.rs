@@ -41,11 +41,9 @@ impl Wal {
         let incarnation = self.incarnation(OWNER_LEASE).await?;
         let (offsets, mut logs): (Vec<_>, Vec<_>) =
             pending.into_iter().partition(|it| it.partition.topic_name() == CONSUMER_OFFSETS);
-        let mut results = Vec::new();
-        for some in offsets.chunks(MAX_REQUESTS_IN_FLIGHT / 4) {
-            let all: Vec<_> = some.iter().map(|it| self.recover_offsets(incarnation, it.clone())).collect();
-            results.extend(tasks::join_all(all).await);
-        }
+        // The offsets of a rehearsal are capped at the ends of the rebuilt logs.
+        let (early, late) = offsets.split_at(if self.remote.is_read_only() { 0 } else { offsets.len() });
+        let mut results = self.recover_coordinators(incarnation, early).await;
         while !logs.is_empty() {
             let wanted: Vec<_> = logs.iter().map(|it| Tiered::of(&it.partition).id()).collect();
             let found = survey(&self.store, incarnation, &wanted, self.downloads.budget.limit()).await?;
@@ -67,7 +65,17 @@ impl Wal {
             }
             self.record_unfinished(Vec::new()).await?;
         }
+        results.extend(self.recover_coordinators(incarnation, late).await);
         results.into_iter().collect()
+    }
+
+    async fn recover_coordinators(self: &Arc<Self>, incarnation: u64, offsets: &[Elected]) -> Vec<Result<(), Failure>> {
+        let mut results = Vec::new();
+        for some in offsets.chunks(MAX_REQUESTS_IN_FLIGHT / 4) {
+            let all: Vec<_> = some.iter().map(|it| self.recover_offsets(incarnation, it.clone())).collect();
+            results.extend(tasks::join_all(all).await);
+        }
+        results
     }
 
     fn directory_of(&self, partition: &Partition) -> Result<Arc<LogDirectory>, Failure> {
@@ -75,7 +83,10 @@ impl Wal {
     }
 
     async fn recover_offsets(self: &Arc<Self>, incarnation: u64, elected: Elected) -> Result<(), Failure> {
-        let records = objects::read_offsets(&self.store, incarnation, elected.partition.number()).await?;
+        let mut records = objects::read_offsets(&self.store, incarnation, elected.partition.number()).await?;
+        if self.remote.is_read_only() {
+            Box::pin(self.cap_for_rehearsal(&mut records)).await?;
+        }
         let wal = self.clone();
         self.blocking(move || {
             let Elected { partition, epoch, .. } = &elected;

@@ -40,6 +40,8 @@ impl Log {
             finished.remove(&self.home)?;
             return Ok(None);
         };
+        let behind = state.segments[first + old.len()].base_offset;
+        self.leave_journal(behind)?;
         if let Err(error) = finished.rename(&self.home, names::CLEANED, names::SWAP) {
             finished.remove(&self.home)?;
             return Err(error);
@@ -49,7 +51,6 @@ impl Log {
             self.home.sync_names()?;
         }
         let mut paths = Vec::new();
-        let behind = state.segments[first + old.len()].base_offset;
         for (index, segment) in old.iter().enumerate() {
             // Producers at the group's first offset are what they were.
             let keeps_snapshot = index == 0;

@@ -23,6 +23,12 @@ pub(super) enum Step {
         committed: bool,
     },
     Sync,
+    /// A round of the journal, and a direct fsync if that leaves the log out.
+    Journal {
+        runs_flush: bool,
+    },
+    /// A minute passes, so the next checkpoint changes the journal's files.
+    Wait,
     Checkpoint,
     Roll,
     /// Deletes a part of what may be deleted, in 256ths.
@@ -70,6 +76,24 @@ pub(super) fn with_retention(seed: u64, length: usize) -> Vec<Step> {
     // Whatever the seed, once nothing is committed and everything is too much.
     let first = [Step::Append { count: 2, bytes: 300 }, Step::Roll, Step::Retain { bytes: 0, committed: 0 }];
     first.into_iter().chain(script(seed, length).into_iter().flat_map(retains)).collect()
+}
+
+/// The same with rounds of the journal after most steps.
+pub(super) fn with_journal(seed: u64, length: usize) -> Vec<Step> {
+    let random = Random::seeded(seed ^ 0x10a1);
+    let below = |limit: u64| random.next_u64() % limit;
+    let mut steps = Vec::new();
+    for step in script(seed, length) {
+        for _ in 0..below(4) {
+            steps.push(Step::Append { count: 1, bytes: below(400) as usize });
+            steps.push(Step::Journal { runs_flush: below(3) > 0 });
+        }
+        if matches!(step, Step::Checkpoint) {
+            steps.push(Step::Wait);
+        }
+        steps.push(step);
+    }
+    steps
 }
 
 pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use batch::{BatchBuilder, Batches, EndTransactionMarker, ValidatedBatch};
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use super::script::{Step, script};
 use crate::error::{DirectoryError, StorageError};
 use crate::options::LogOptions;
 use crate::producers::ActiveProducer;
-use crate::{LogDirectory, epochs::EpochStart, settle_duplicates};
+use crate::{JournalFlush, LogDirectory, epochs::EpochStart, settle_duplicates, sync_through_journal};
 
 const ROOTS: [&str; 2] = ["/logs", "/others"];
 
@@ -135,6 +136,8 @@ impl World {
                 assert!(directory.failure().is_some(), "the log is out of use: {}", failed.error);
                 return Err(no_start(&failed.error));
             }
+            // A few rounds fill a file.
+            directory.enable_journal(4096);
             loaded.push((Arc::new(directory), found));
         }
         settle_duplicates(&mut loaded).map_err(|error| no_start(&error))?;
@@ -272,6 +275,19 @@ impl World {
                 self.append(&[batch], Origin::Coordinator { transaction_version: 1 })
             }
             Step::Sync => self.log().sync().map(|offset| self.model.synced(offset)),
+            Step::Journal { runs_flush } => {
+                let round = sync_through_journal(std::slice::from_ref(self.log()));
+                if round.is_durable == [false] {
+                    self.log().sync()?;
+                }
+                self.model.synced(self.log().synced_offset());
+                assert!(self.model.durable >= self.model.end || self.log().segment_count() == 0);
+                round.flush.filter(|_| runs_flush).map_or(Ok(()), JournalFlush::run)
+            }
+            Step::Wait => {
+                self.clock.advance(Duration::from_secs(60));
+                Ok(())
+            }
             Step::Checkpoint => {
                 self.checkpoint_starts();
                 // Logs this small would get full checkpoints only after a roll.

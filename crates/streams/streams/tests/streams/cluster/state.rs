@@ -182,13 +182,18 @@ async fn application_continues_in_another_cluster_only_if_its_topics_fit_the_off
     copy.reset().await;
     copy.count(copy.config("a"), "x x y").await;
 
+    let copy = app.copy(&commits, &ALL[..2]).await;
+    let local = app.directory.path().join("a");
+    copy.count(copy.exact("a", LostState::Rewrite).state_dir(&local), "x x y").await;
+    copy.count(copy.exact("new", LostState::Stop), "x x y").await;
+
     let copy = app.copy(&commits, &ALL[..1]).await;
     copy.expect_stop(copy.config("a"), "ends at 0, before the offset").await;
     copy.produce_lines(&["a b c d e f g"]).await;
     copy.count(copy.exact("a", LostState::Accept), "a b c d e f g").await;
 
     app.produce_lines(&["y"]).await;
-    app.count(app.exact("a", LostState::Stop), "x x y y").await;
+    app.count(app.exact("b", LostState::Stop), "x x y y").await;
     let copy = app.copy(&commits, &ALL).await;
     copy.expect_stop(copy.exact("a", LostState::Stop), "is newer than the committed offsets").await;
     copy.count(copy.exact("a", LostState::Accept), "x x y y y y").await;

@@ -1,0 +1,71 @@
+//! What a person sees in lists and descriptions, and the forgiving forms of `produce` and `consume`.
+
+use serde_json::Value;
+use testkit::on_terminal;
+
+use crate::terminal::plain;
+use crate::terminal::user::User;
+
+/// The words of each line on a terminal.
+fn shown(user: &User, line: &str) -> Vec<String> {
+    let text = plain(&on_terminal(user.command(line), 200));
+    text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_terminal_gets_offsets_sizes_and_lag_and_a_pipe_only_on_request() {
+    let user = User::with_orders(&[]).await;
+    user.write("lines", "a\nb\nc\n");
+    user.run("produce orders lines -p 0").succeeded();
+    user.run("group reset-offsets billing --topic orders --to-earliest --execute").succeeded();
+
+    let topics = shown(&user, "topic ls");
+    assert_eq!(topics[0], "TOPIC PARTITIONS REPLICAS RECORDS SIZE");
+    assert!(topics[1].starts_with("orders 2 1 3 ") && topics[2].starts_with("__consumer_offsets"), "{topics:?}");
+    assert_eq!(user.run("topics list").succeeded().out, "__consumer_offsets\norders\n");
+    assert_eq!(shown(&user, "topics list --short"), ["__consumer_offsets", "orders"]);
+    assert_eq!(shown(&user, "topics describe orders")[3], "1 1 1 1 - - 0 0 0 B");
+    assert_eq!(shown(&user, "groups ls")[1], "billing Classic Empty 0 3");
+    assert!(!user.run("groups list").succeeded().out.contains("LAG"));
+
+    let json = |line: &str| serde_json::from_str::<Value>(&user.run(line).succeeded().out).unwrap();
+    let partition = &json("topics describe orders --long --json")["topics"][0]["partitions"][0];
+    assert!(partition["end_offset"] == 3 && partition["bytes"].as_i64() > Some(0), "{partition}");
+    assert_eq!(json("groups list -l --json")["groups"][0]["lag"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn produce_skips_blank_lines_and_reports_a_new_topic() {
+    let user = User::with_orders(&[]).await;
+    user.write("pairs", "a:1\n\nb:2\n \n");
+    assert_eq!(user.run("produce orders pairs --key-separator :").succeeded().err, "");
+    let misspelt = user.run("produce ordres pairs --key-separator :").succeeded();
+    assert_eq!(misspelt.out, "ordres: 2 records written\n");
+    assert!(misspelt.err.ends_with("was created; did you mean orders?\n"), "{misspelt:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consume_takes_ages_counts_and_patterns() {
+    let user = User::with_orders(&[]).await;
+    for (value, age) in [("old", "3d"), ("recent", "1d"), ("new", "now")] {
+        user.write("line", value);
+        user.run(&format!("produce orders line -p 0 --timestamp {age}")).succeeded();
+    }
+    for (flags, expected) in
+        [("--from 2d", "recent\nnew\n"), ("--from -P4D --to -48h", "old\n"), ("--from -1 -p 0", "new\n")]
+    {
+        assert_eq!(user.run(&format!("consume ^ord {flags} --timeout-ms 1m")).succeeded().out, expected, "{flags}");
+    }
+    user.run("consume ^pay").failed_with("no topic matches");
+    user.run("consume ord*").failed_with("starts with ^");
+    user.run("consume orders -f %k").failed_with("--format");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mistakes_in_files_are_named() {
+    let user = User::with_orders(&[]).await;
+    user.write("client.properties", "request.timeout.ms=30s\nclient.id=me # the audit log shows it\n");
+    assert!(user.run("topics list --command-config client.properties").succeeded().err.contains("a line of its own"));
+    user.write("offsets.csv", "orders,0,1,234\n");
+    user.run("groups reset-offsets billing --from-file offsets.csv").failed_with("thousands separator");
+}

@@ -1,0 +1,57 @@
+//! The topic arguments of `vltava consume`. As in kcat, one that starts with `^` is a regular expression.
+
+use regex::Regex;
+use terminal::connect::settings::Settings;
+use terminal::connect::{DEFAULT_TIMEOUT_MS, block_on};
+use terminal::exit::Failure;
+use terminal::pairs::default;
+use vltava_client::AdminConfig;
+
+fn is_pattern(argument: &str) -> bool {
+    argument.starts_with('^')
+}
+
+/// Rejects an argument that cannot name a topic, and says what it was probably meant to be.
+pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
+    for argument in arguments.iter().filter(|it| !is_pattern(it)) {
+        let Err(error) = types::validate_topic_name(argument) else { continue };
+        let advice = if argument.contains('%') {
+            "-f means --follow here, and the output format is --format".to_owned()
+        } else if argument.contains(['*', '|', '[']) {
+            "a pattern is a regular expression that starts with ^, such as '^orders-.*'".to_owned()
+        } else {
+            error.to_string()
+        };
+        return Err(Failure::new(format!("'{}' is not a topic name: {advice}", terminal::visible(argument))));
+    }
+    Ok(())
+}
+
+/// Replaces each pattern by the topics that it matches. Only a pattern that starts with `^_` matches internal topics.
+pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<String>, Failure> {
+    if !arguments.iter().any(|it| is_pattern(it)) {
+        return Ok(arguments.to_vec());
+    }
+    let mut pairs = settings.pairs.clone();
+    default(&mut pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
+    // The consumer reports the warnings about keys.
+    let (config, _) = AdminConfig::from_properties(pairs).map_err(Failure::usage)?;
+    let existing = block_on(async { Ok(settings.admin(config.client)?.list_topics().await?) })?;
+    let mut topics = Vec::new();
+    for argument in arguments {
+        if !is_pattern(argument) {
+            topics.push(argument.clone());
+            continue;
+        }
+        let pattern = Regex::new(argument).map_err(Failure::usage)?;
+        let candidates = existing.iter().filter(|it| !it.is_internal || argument.starts_with("^_"));
+        let before = topics.len();
+        topics.extend(candidates.filter(|it| pattern.is_match(&it.name)).map(|it| it.name.clone()));
+        if topics.len() == before {
+            return Err(Failure::new(format!("no topic matches '{argument}'; `vltava topics list` shows the topics")));
+        }
+    }
+    topics.sort();
+    topics.dedup();
+    Ok(topics)
+}

@@ -1,0 +1,144 @@
+//! Compares what the configuration names with what is captured: patterns that select nothing, and tables or columns that
+//! were added to the lists after the snapshot.
+
+use std::collections::BTreeMap;
+
+use connect_api::{Config, Pattern, Result, SourceOffset};
+
+use super::selection::Patterns;
+
+/// The key of the source offset for the include and exclude lists, as JSON text.
+pub(crate) const OFFSET_KEY: &str = "vltava_lists";
+pub(crate) const TABLE_LIST: &str = "table.include.list";
+const SNAPSHOT_LIST: &str = "snapshot.include.collection.list";
+const KEY_COLUMNS: &str = "message.key.columns";
+
+/// The names of a captured table: its schema or database, `SCHEMA.TABLE`, and each `SCHEMA.TABLE.COLUMN`.
+pub(crate) struct Names([Vec<String>; 3]);
+
+impl Names {
+    pub(crate) fn new<'a>(schema: &str, table: &str, columns: impl Iterator<Item = &'a String>) -> Names {
+        let columns = columns.map(|column| format!("{schema}.{table}.{column}")).collect();
+        Names([vec![schema.to_owned()], vec![format!("{schema}.{table}")], columns])
+    }
+}
+
+/// The include and the exclude list for each part of [`Names`]. `namespace` is `schema` or `database`.
+fn list_keys(namespace: &str) -> [[String; 2]; 3] {
+    [namespace, "table", "column"].map(|kind| ["include", "exclude"].map(|side| format!("{kind}.{side}.list")))
+}
+
+/// The value for [`OFFSET_KEY`].
+pub(crate) fn lists(config: &Config, namespace: &str) -> String {
+    let keys = list_keys(namespace);
+    let given: BTreeMap<_, _> = keys.iter().flatten().filter_map(|key| Some((key, config.get(key)?))).collect();
+    serde_json::json!(given).to_string()
+}
+
+/// The positions of the tables of which the lists capture more than when `offset` was stored.
+/// Debezium's offsets have no lists.
+pub(crate) fn added<'a>(
+    offset: &SourceOffset,
+    config: &Config,
+    namespace: &str,
+    tables: impl Iterator<Item = &'a Names>,
+) -> Result<Vec<usize>> {
+    let text = offset.get(OFFSET_KEY).and_then(|value| value.as_str()).filter(|text| *text != lists(config, namespace));
+    let Some(old) = text.and_then(|text| serde_json::from_str::<BTreeMap<String, String>>(text).ok()) else {
+        return Ok(Vec::new());
+    };
+    let tables = Vec::from_iter(tables);
+    let mut is_added = vec![false; tables.len()];
+    for (part, [include, exclude]) in list_keys(namespace).iter().enumerate() {
+        let stored = |key: &String| Patterns::parse(key, old.get(key).map_or("", String::as_str));
+        let (before, now) =
+            ([stored(include)?, stored(exclude)?], [Patterns::of(config, include)?, Patterns::of(config, exclude)?]);
+        let allows = |[include, exclude]: &[Patterns; 2], name: &str| -> Result<bool> {
+            Ok(include.includes(name)? && !exclude.matches(name)?)
+        };
+        for (table, is_added) in tables.iter().zip(&mut is_added) {
+            for name in &table.0[part] {
+                *is_added |= allows(&now, name)? && !allows(&before, name)?;
+            }
+        }
+    }
+    Ok((0..tables.len()).filter(|index| is_added[*index]).collect())
+}
+
+pub(crate) fn report_added(config: &Config, table: &str) {
+    let streams = config.text("snapshot.mode") != "initial_only";
+    let remedy = if streams { "take an incremental snapshot" } else { "reset the offsets" };
+    let message = format_args!(
+        "the table, or a column of it, was added to the lists after the snapshot, so copies lack it for the existing rows; {remedy}"
+    );
+    config.warnings().copy_differs(&format!("{table} (added)"), streams.then_some(table), message);
+}
+
+struct Entry {
+    /// The configuration key, without the salt of a mask.
+    key: String,
+    text: String,
+    pattern: Pattern,
+    /// The part of [`Names`] that it selects.
+    part: usize,
+}
+
+impl Entry {
+    fn selects(&self, table: &Names) -> bool {
+        table.0[self.part].iter().any(|name| self.pattern.matches(name) != Ok(false))
+    }
+
+    fn warning(&self) -> String {
+        format!("{} ({})", self.text, self.key)
+    }
+}
+
+/// The patterns that select nothing so far. Each has a warning.
+#[derive(Default)]
+pub(crate) struct Unmatched(Vec<Entry>);
+
+impl Unmatched {
+    pub(crate) fn find(config: &Config, namespace: &str, tables: &[Names]) -> Result<Unmatched> {
+        let [[schemas, _], _, [included, excluded]] = list_keys(namespace);
+        let masks = config
+            .properties()
+            .keys()
+            .filter(|key| key.starts_with("column.mask.") || key.starts_with("column.truncate."));
+        let lists =
+            [(&*schemas, 0), (TABLE_LIST, 1), (SNAPSHOT_LIST, 1), (KEY_COLUMNS, 1), (&*included, 2), (&*excluded, 2)];
+        let mut entries = Vec::new();
+        for (key, part) in lists.into_iter().chain(masks.map(|key| (key.as_str(), 2))) {
+            let list = match key {
+                KEY_COLUMNS => {
+                    Vec::from_iter(config.text(key).split(';').filter_map(|it| Some(it.split_once(':')?.0))).join(",")
+                }
+                _ => config.text(key).to_owned(),
+            };
+            let shown = key.split(".with.salt.").next().unwrap_or(key);
+            let entry = |(text, pattern)| Entry { key: shown.to_owned(), text, pattern, part };
+            entries.extend(Patterns::parse(key, &list)?.0.into_iter().map(entry));
+        }
+        entries.retain(|entry| !tables.iter().any(|table| entry.selects(table)));
+        let upper = namespace.to_uppercase();
+        for entry in &entries {
+            let (text, form) = (&entry.text, ["", ".TABLE", ".TABLE.COLUMN"][entry.part]);
+            let message = format_args!(
+                "`{text}` matches nothing in the captured tables; it needs the form {upper}{form}, and the user needs SELECT"
+            );
+            config.warnings().warn(&entry.warning(), message);
+        }
+        Ok(Unmatched(entries))
+    }
+
+    /// The patterns of [`TABLE_LIST`].
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|entry| entry.key == TABLE_LIST).map(|entry| entry.text.as_str())
+    }
+
+    /// Withdraws the warnings of the patterns that select a new table.
+    pub(crate) fn note(&mut self, table: &Names, config: &Config) {
+        for entry in self.0.extract_if(.., |entry| entry.selects(table)) {
+            config.warnings().withdraw(&entry.warning());
+        }
+    }
+}

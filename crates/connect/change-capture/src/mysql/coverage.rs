@@ -1,0 +1,79 @@
+//! Reports tables whose existing rows no snapshot has read. `information_schema` hides those that the user may not read.
+
+use connect_api::{Result, SourceOffset};
+
+use super::capture::Capture;
+use super::catalog::{Catalog, Name};
+use super::config::Settings;
+use super::wire::{Wire, code, if_available};
+use crate::debezium::coverage::{self, Names, TABLE_LIST, Unmatched};
+
+/// For the tables that the lists have gained since `previous` was stored.
+pub(super) async fn report_added(
+    capture: &mut Capture,
+    previous: &SourceOffset,
+    tables: &[(Name, Names)],
+) -> Result<()> {
+    let settings = &capture.settings;
+    if !settings.takes_snapshot() || settings.snapshot_mode() == "always" {
+        return Ok(());
+    }
+    for index in coverage::added(previous, &settings.config, "database", tables.iter().map(|it| &it.1))? {
+        let (name, id) = (&tables[index].0, tables[index].0.to_string());
+        let rows = if_available(capture.catalog.wire.query(&format!("SELECT 1 FROM {} LIMIT 1", name.sql())).await)?;
+        if settings.selection.snapshots(&id)? && rows.is_none_or(|rows| !rows.is_empty()) {
+            coverage::report_added(&settings.config, &id);
+        }
+    }
+    Ok(())
+}
+
+/// For the tables that a pattern names, and for the databases in which a pattern can select hidden ones.
+pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, unmatched: &Unmatched) -> Result<()> {
+    for name in unmatched.tables().filter_map(plain_name) {
+        if settings.captures(&name)? && is_denied(&mut catalog.wire, &name).await? {
+            report_unreadable(settings, &name)?;
+        }
+    }
+    let patterns = settings.config.list(TABLE_LIST);
+    if !patterns.is_empty() && patterns.iter().all(|pattern| plain_name(pattern).is_some()) {
+        return Ok(());
+    }
+    for (database, _) in catalog.databases().await? {
+        // The server reveals that a table does not exist only to a user who may read the whole database.
+        let probe = Name::new(&database.database, "vltava_no_such_table");
+        if settings.may_list_tables_of(&database.database) && is_denied(&mut catalog.wire, &probe).await? {
+            let message = "the user may read only some tables of this database, and a snapshot does not see the others; \
+                grant SELECT on the database, or name the tables in `table.include.list`";
+            settings.warn(&database.database, "privilege", message);
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn report_unreadable(settings: &Settings, name: &Name) -> Result<()> {
+    let (id, remedy) = (name.to_string(), format!("run GRANT SELECT ON {} TO the connector's user", name.sql()));
+    if settings.takes_snapshot() && settings.captures(name)? && settings.selection.snapshots(&id)? {
+        let message =
+            format_args!("the user may not read the table, so copies can lack its rows; {remedy}, and take a snapshot");
+        settings.copy_differs(name, "privilege", settings.streams().then_some(&id), message);
+    } else {
+        settings.warn(name, "privilege", format_args!("snapshots and defaults need the whole table; {remedy}"));
+    }
+    Ok(())
+}
+
+/// The table of a pattern that can match only one.
+fn plain_name(pattern: &str) -> Option<Name> {
+    let pattern = pattern.replace(r"\.", ".");
+    let (database, table) = pattern.split_once('.')?;
+    let is_plain = |part: &str| !part.is_empty() && part.chars().all(|it| it.is_alphanumeric() || "_-".contains(it));
+    (is_plain(database) && is_plain(table)).then(|| Name::new(database, table))
+}
+
+async fn is_denied(wire: &mut Wire, name: &Name) -> Result<bool> {
+    match wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await {
+        Err(error) if code(&error).is_none() => Err(error),
+        outcome => Ok(outcome.is_err_and(|error| matches!(code(&error), Some(1044 | 1142)))),
+    }
+}

@@ -1,0 +1,285 @@
+//! The schema history: the [`Shape`] of each table at the stream's position, for a binlog without the names of columns.
+//!
+//! A shape comes from the catalog if the binlog has no DDL on its table from that position to its end. After that, it
+//! follows the DDL in the stream. It is used only if it fits the types in the table map. Otherwise the task stops.
+//!
+//! Each shape is the source offset of a partition of its own, written when it changes. The connector's offset has a
+//! checksum of all shapes and of its position, so a history that belongs to another position is never used.
+
+use std::collections::{HashMap, HashSet};
+
+use connect_api::{Config, Error, Result, SourceOffset, SourcePartition, TaskHost};
+use serde_json::{Value, json};
+
+use super::altered::ddl_since;
+use super::capture::{Capture, MAX_CACHED};
+use super::catalog::{Definition, Name};
+use super::ddl::Parsed;
+use super::events::Source;
+use super::offset::{Position, checksum};
+use super::schema_changes::{MAX_LOOKAHEAD_BYTES, definition_after};
+use super::server::Server;
+use super::shape::{Shape, charset_of, check_labels};
+use super::statement::Ddl;
+use super::table_map::TableMap;
+use crate::debezium::coverage;
+
+const CHECKSUM_KEY: &str = "vltava_history";
+const INCOMPLETE_KEY: &str = "vltava_history_incomplete";
+const TABLE_KEY: &str = "vltava_table";
+const SHAPE_KEY: &str = "shape";
+
+#[derive(Default)]
+pub(super) struct History {
+    is_kept: bool,
+    /// Whether each captured table that exists has an entry.
+    is_complete: bool,
+    /// By stored name.
+    shapes: HashMap<Name, Shape>,
+    checksum: u32,
+    unwritten: HashSet<Name>,
+}
+
+fn partition(name: &Name, config: &Config) -> SourcePartition {
+    let table = json!([name.database, name.table]).to_string();
+    SourcePartition::from_iter([
+        ("topic.prefix".to_owned(), config.text("topic.prefix").into()),
+        (TABLE_KEY.to_owned(), table.into()),
+    ])
+}
+
+/// The table or database whose shape a source partition holds.
+pub(super) fn table_of(given: &SourcePartition, config: &Config) -> Option<Name> {
+    let (database, table) = serde_json::from_str(given.get(TABLE_KEY)?.as_str()?).ok()?;
+    Some(Name { database, table }).filter(|name| partition(name, config) == *given)
+}
+
+impl History {
+    /// `stored` is the offset at which the stream continues.
+    pub(super) async fn load(server: &Server, host: &dyn TaskHost, stored: Option<&SourceOffset>) -> Result<History> {
+        let (config, expected) = (&server.settings.config, stored.and_then(|offset| offset.get(CHECKSUM_KEY)));
+        // The backlog can lack the names although the server has them by now.
+        let mut history = History { is_kept: server.needs_history() || expected.is_some(), ..History::default() };
+        if !history.is_kept {
+            return Ok(history);
+        }
+        for partition in host.stored_partitions().await? {
+            if let Some(name) = table_of(&partition, config) {
+                let offset = host.offset(&partition).await?.unwrap_or_default();
+                let shape =
+                    offset.get(SHAPE_KEY).and_then(Value::as_str).and_then(|text| serde_json::from_str(text).ok());
+                history.set(&name, Some(shape.unwrap_or_default()));
+            }
+        }
+        if let Some(offset) = stored.filter(|offset| expected == Some(&history.seal(offset))) {
+            history.unwritten.clear();
+            history.is_complete = !offset.contains_key(INCOMPLETE_KEY)
+                && offset.get(coverage::OFFSET_KEY).is_some_and(|it| *it == coverage::lists(config, "database"));
+        } else {
+            history.shapes.clear();
+            history.checksum = 0;
+        }
+        Ok(history)
+    }
+
+    fn seal(&self, offset: &SourceOffset) -> Value {
+        let position = json!(["file", "pos", "gtids"].map(|key| offset.get(key))).to_string();
+        (self.checksum ^ checksum(&position)).into()
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.unwritten.is_empty()
+    }
+
+    /// The offsets of the changed shapes. It adds the checksum to the connector's `offset`.
+    pub(super) fn take_changes(
+        &mut self,
+        offset: &mut SourceOffset,
+        config: &Config,
+    ) -> Vec<(SourcePartition, Option<SourceOffset>)> {
+        if !self.is_kept {
+            return Vec::new();
+        } else if !self.is_complete {
+            offset.insert(INCOMPLETE_KEY.to_owned(), true.into());
+        }
+        let seal = self.seal(offset);
+        offset.insert(CHECKSUM_KEY.to_owned(), seal);
+        let written =
+            |shape: &Shape| SourceOffset::from_iter([(SHAPE_KEY.to_owned(), json!(shape).to_string().into())]);
+        self.unwritten.drain().map(|name| (partition(&name, config), self.shapes.get(&name).map(written))).collect()
+    }
+
+    fn set(&mut self, name: &Name, shape: Option<Shape>) {
+        if self.is_kept && self.shapes.get(name) != shape.as_ref() {
+            for shape in self.shapes.remove(name).iter().chain(&shape) {
+                self.checksum ^= checksum(&format!("{name} {}", json!(shape)));
+            }
+            self.shapes.extend(shape.map(|shape| (name.clone(), shape)));
+            self.unwritten.insert(name.clone());
+        }
+    }
+
+    fn known(&self, name: &Name) -> Option<Shape> {
+        self.shapes.get(name).filter(|shape| !shape.columns.is_empty()).cloned()
+    }
+}
+
+/// Adds the captured tables and databases that the history lacks, as they are at `start`.
+pub(super) async fn complete(capture: &mut Capture, start: &Position) -> Result<()> {
+    if !capture.history.is_kept || capture.history.is_complete {
+        return Ok(());
+    }
+    let (server, mut found) = (capture.server.clone(), Vec::new());
+    for (name, charset) in capture.catalog.databases().await? {
+        found.push((name, Shape { charset: charset_of(&charset), ..Shape::default() }));
+    }
+    for name in capture.catalog.tables().await?.into_iter().chain(server.settings.signal_table.clone()) {
+        if let Some(definition) = capture.catalog.describe(&name).await? {
+            found.push((name, check_labels(&definition).map(|()| Shape::of(&definition)).unwrap_or_default()));
+        }
+    }
+    // DDL reaches the binlog before the catalog shows it, so this search must come last.
+    let changed = ddl_since(capture, start).await?.0;
+    let unknown =
+        changed.keys().filter(|name| server.settings.reads(name)).map(|name| (name.clone(), Shape::default()));
+    for (name, shape) in unknown.chain(found) {
+        let name = server.stored_name(name);
+        if !capture.history.shapes.contains_key(&name) {
+            capture.history.set(&name, Some(if changed.contains_key(&name) { Shape::default() } else { shape }));
+        }
+    }
+    capture.history.is_complete = true;
+    Ok(())
+}
+
+/// Follows a statement of the stream. `database` is its session's default, and `end` the position after it.
+pub(super) async fn apply(
+    capture: &mut Capture,
+    ddl: &Ddl,
+    sql: &str,
+    database: &str,
+    source: &Source,
+    end: &Position,
+) -> Result<()> {
+    let (server, history) = (capture.server.clone(), &capture.history);
+    let Some(name) = ddl.names.first().filter(|_| history.is_kept) else { return Ok(()) };
+    let parsed = Parsed::new(sql, server.is_mariadb);
+    // `None` removes an entry, and a shape without columns is not known.
+    let mut changes: Vec<(Name, Option<Shape>)> = Vec::new();
+    if ddl.action == "CREATE" && parsed.is_conditional() && history.shapes.contains_key(name) {
+        return Ok(());
+    } else if name.table.is_empty() {
+        let tables = history.shapes.keys().filter(|it| ddl.changes_rows && it.database == name.database);
+        changes.extend(tables.map(|table| (table.clone(), None)));
+        let shape = Shape { charset: parsed.charset().unwrap_or_default(), ..Shape::default() };
+        changes.push((name.clone(), Some(shape).filter(|_| ddl.action != "DROP")));
+    } else if ddl.action == "DROP" {
+        changes.extend(ddl.names.iter().map(|name| (name.clone(), None)));
+    } else if ddl.action == "CREATE" {
+        let charset = history.shapes.get(&Name::new(&name.database, "")).map_or("", |it| &it.charset);
+        let shape = parsed
+            .like(database)
+            .map_or_else(|| parsed.create(charset), |other| history.known(&server.stored_name(other)));
+        // A table that is not captured can exist without an entry.
+        let is_new = !parsed.is_conditional() || server.settings.reads(name);
+        changes.push((name.clone(), Some(shape.filter(|_| is_new).unwrap_or_default())));
+    } else if parsed.starts_with("RENAME") {
+        for [from, to] in ddl.names.as_chunks::<2>().0 {
+            let shape = changes.iter().rfind(|it| it.0 == *from).map_or_else(|| history.known(from), |it| it.1.clone());
+            changes.extend([(from.clone(), None), (to.clone(), Some(shape.unwrap_or_default()))]);
+        }
+    } else {
+        // With this setting, MariaDB logs an ALTER twice.
+        let is_logged_once = server.variable("binlog_alter_two_phase") != "ON";
+        let shape =
+            Some(history.known(name).filter(|_| is_logged_once).and_then(|old| parsed.alter(&old)).unwrap_or_default());
+        match &ddl.names[1..] {
+            [target] if parsed.renames_table() => changes.extend([(name.clone(), None), (target.clone(), shape)]),
+            others => {
+                changes.push((name.clone(), shape));
+                changes.extend(others.iter().map(|other| (other.clone(), Some(Shape::default()))));
+            }
+        }
+    }
+    for (name, shape) in changes {
+        let shape = match shape {
+            Some(shape) if name.table.is_empty() => with_charset(capture, &name, shape, source, end).await?,
+            Some(shape) if server.settings.reads(&name) => match shape.columns.is_empty() {
+                // The catalog can help only until the next DDL, so it is asked now.
+                true => {
+                    let current = definition_after(capture, &name, source).await?;
+                    Some(current.filter(|it| check_labels(it).is_ok()).map_or(shape, |it| Shape::of(&it)))
+                }
+                false => Some(shape),
+            },
+            // An online schema change later gives another table a captured name.
+            shape => shape.filter(|it| !it.columns.is_empty() && capture.history.shapes.len() < MAX_CACHED),
+        };
+        capture.history.set(&name, shape);
+    }
+    Ok(())
+}
+
+/// The entry of a database after DDL. The statement need not name the character set.
+async fn with_charset(
+    capture: &mut Capture,
+    name: &Name,
+    mut shape: Shape,
+    source: &Source,
+    end: &Position,
+) -> Result<Option<Shape>> {
+    if !capture.settings.captures_database(name)? {
+        return Ok(None);
+    } else if shape.charset.is_empty() && is_near_end(capture, source).await? {
+        let current = capture.catalog.databases().await?.into_iter().find(|it| it.0 == *name);
+        if !ddl_since(capture, end).await?.0.contains_key(name) {
+            shape.charset = current.map(|it| charset_of(&it.1)).unwrap_or_default();
+        }
+    }
+    Ok(Some(shape))
+}
+
+/// Whether the binlog after `source` is short enough to search it without need.
+async fn is_near_end(capture: &mut Capture, source: &Source) -> Result<bool> {
+    let end = capture.server.end(&mut capture.catalog.wire).await?;
+    Ok(end.file == source.file && end.pos <= source.begin + MAX_LOOKAHEAD_BYTES)
+}
+
+/// Gives a table map the names that it lacks. `current` is the table's definition in the catalog.
+pub(super) async fn name_columns(
+    capture: &mut Capture,
+    map: &mut TableMap,
+    name: &Name,
+    current: Option<&Definition>,
+    source: &Source,
+) -> Result<()> {
+    if map.has_names() {
+        return Ok(());
+    }
+    let stored = capture.server.stored_name(name.clone());
+    let known = capture.history.known(&stored);
+    let mut shape = known.clone().filter(|shape| map.fits(shape));
+    if let Some(current) = current {
+        let now = Shape::of(current);
+        let is_preferred = match &shape {
+            Some(shape) => {
+                !shape.agrees_with(&now) && check_labels(current).is_ok() && is_near_end(capture, source).await?
+            }
+            None => check_labels(current).map(|()| true)?,
+        };
+        let start = Position::new(&source.file, source.begin);
+        if is_preferred && map.fits(&now) && !ddl_since(capture, &start).await?.0.contains_key(&stored) {
+            if known.is_some_and(|known| !known.agrees_with(&now)) {
+                let message = "the table's definition has changed without a statement in the binlog, so rows around that time \
+                    can have wrong columns; take an incremental snapshot, and run SET GLOBAL binlog_row_metadata = FULL";
+                capture.settings.copy_differs(name, "history", Some(&name.to_string()), message);
+            }
+            capture.history.set(&stored, Some(now.clone()));
+            shape = Some(now);
+        }
+    }
+    let unknown = "the binlog lacks the names of the columns, and neither the schema history nor the catalog has the table as \
+        it was at this position. Either DDL has changed it since, or the user lacks SELECT on it. To prevent this, run SET \
+        GLOBAL binlog_row_metadata = FULL";
+    map.complete(&shape.ok_or_else(|| Error::data(unknown))?, &mut capture.catalog).await
+}

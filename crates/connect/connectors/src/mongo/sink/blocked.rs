@@ -1,0 +1,227 @@
+//! Writes that wait for a unique value which another document still has.
+//!
+//! Partitions have no common order, and `updateLookup` skips the steps by which two documents exchange their values. So
+//! a duplicate key need not last. The write waits with the later ones of its document, and its offset stays uncommitted.
+//!
+//! Documents that wait for each other may be in different tasks. So once, and briefly, a task deletes the outdated
+//! version of a document whose replacement waits. It restores that version unless the replacement succeeds.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{CommittedOffset, Error, Result, SinkOffsets, SinkRecord, TopicPartition};
+use mongodb::bson::{Document, doc, rawdoc};
+use tokio::time::Instant;
+
+use super::commands::{Commands, DUPLICATE_KEY};
+use super::keys::DUPLICATE_TIMEOUT;
+use super::route::Route;
+use super::writes::Write;
+use crate::mongo::client::failure;
+use crate::mongo::{ID, Namespace};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a write waits before its document makes way, and how long the document is absent.
+const YIELD_TIME: Duration = Duration::from_millis(1500);
+/// Beyond these, the writes that still fail are rejected at once.
+const MAX_WRITES: usize = 10_000;
+const MAX_BYTES: usize = 32 << 20;
+
+/// A collection, and the bytes of the query for a document.
+type Key = (Namespace, Vec<u8>);
+/// A record whose write has failed for good.
+pub(super) type Rejected = (Arc<Route>, SinkRecord, Error);
+
+/// The writes of one document.
+struct Queue {
+    route: Arc<Route>,
+    writes: VecDeque<(SinkRecord, Write)>,
+    /// The first offset of each partition, including those of superseded writes.
+    start: SinkOffsets,
+    since: Instant,
+    /// Why the first write waits.
+    error: Error,
+    has_yielded: bool,
+    /// It restores the version that was deleted.
+    undo: Option<Write>,
+}
+
+#[derive(Default)]
+pub(super) struct Blocked {
+    queues: BTreeMap<Key, Queue>,
+    retry_at: Option<Instant>,
+}
+
+fn key(namespace: &Namespace, write: &Write) -> Option<Key> {
+    Some((namespace.clone(), write.query()?.as_bytes().to_vec()))
+}
+
+impl Queue {
+    fn push(&mut self, record: &SinkRecord, write: Write) {
+        if write.is_whole {
+            self.writes.clear();
+            self.has_yielded = false;
+        }
+        let origin = &record.origin;
+        self.start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
+        self.writes.push_back((record.clone(), write));
+    }
+
+    /// Sends the writes up to one that must wait.
+    async fn retry(&mut self, round: &mut Round<'_>, namespace: &Namespace) -> Result<()> {
+        while let Some((_, write)) = self.writes.front() {
+            match round.commands.send_one(&self.route, namespace, write, round.records).await? {
+                Some((DUPLICATE_KEY, error)) => {
+                    self.error = error;
+                    break;
+                }
+                Some((_, error)) => self.reject_first(round, error),
+                None => {
+                    self.writes.pop_front();
+                    self.undo = None;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn reject_first(&mut self, round: &mut Round<'_>, error: Error) {
+        let Some((record, _)) = self.writes.pop_front() else { return };
+        let is_same = |it: &SinkRecord| {
+            it.origin.offset == record.origin.offset && it.origin.partition == record.origin.partition
+        };
+        self.writes.retain(|(other, _)| !is_same(other));
+        round.rejected.push((self.route.clone(), record, error));
+    }
+
+    /// Deletes the document if the first write replaces it, so that other documents can take its unique values.
+    /// A replacement is an upsert, so after a crash its replay creates the document again.
+    async fn make_way(&mut self, round: &mut Round<'_>, namespace: &Namespace) -> Result<()> {
+        let Some((_, write)) = self.writes.front().filter(|(_, write)| write.is_whole) else { return Ok(()) };
+        let Some(query) = write.query() else { return Ok(()) };
+        let find = rawdoc! {"find": namespace.1.as_str(), "filter": query.to_owned(), "limit": 1, "singleBatch": true};
+        let response = round.commands.client.command(&namespace.0, find, None).await.map_err(failure)?;
+        let found = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0));
+        let Ok(former) = found.and_then(Document::try_from) else { return Ok(()) };
+        let id = doc! {"_id": former.get(ID)};
+        self.undo = Some(Write::replace(id.clone(), former)?);
+        round.commands.send_one(&self.route, namespace, &Write::delete(id)?, round.records).await.map(drop)
+    }
+}
+
+/// What one round of retries works with.
+pub(super) struct Round<'a> {
+    pub commands: &'a mut Commands,
+    /// The task's current batch.
+    pub records: &'a [SinkRecord],
+    pub rejected: &'a mut Vec<Rejected>,
+}
+
+impl Blocked {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// The number of documents.
+    pub(super) fn len(&self) -> usize {
+        self.queues.len()
+    }
+
+    /// Whether earlier writes of this write's document wait.
+    pub(super) fn has(&self, namespace: &Namespace, write: &Write) -> bool {
+        !self.is_empty() && key(namespace, write).is_some_and(|key| self.queues.contains_key(&key))
+    }
+
+    /// Adds a write that has failed with `error`, or one for which [`Blocked::has`] is true.
+    pub(super) fn add(
+        &mut self,
+        route: Arc<Route>,
+        namespace: &Namespace,
+        record: &SinkRecord,
+        write: Write,
+        error: Error,
+    ) -> Result<()> {
+        let key = key(namespace, &write).ok_or_else(|| error.clone())?;
+        let (writes, start) = Default::default();
+        let queue = Queue { route, writes, start, since: Instant::now(), error, has_yielded: false, undo: None };
+        self.retry_at.get_or_insert_with(Instant::now);
+        self.queues.entry(key).or_insert(queue).push(record, write);
+        Ok(())
+    }
+
+    /// The first offset of each partition that must not be committed.
+    pub(super) fn start(&self) -> SinkOffsets {
+        let mut start = SinkOffsets::new();
+        self.queues.values().for_each(|queue| super::lease::lower(&mut start, &queue.start));
+        start
+    }
+
+    /// The task loses these partitions.
+    pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
+        for queue in self.queues.values_mut() {
+            queue.writes.retain(|(record, _)| !partitions.contains(&record.origin.partition));
+            queue.start.retain(|partition, _| !partitions.contains(partition));
+        }
+        self.queues.retain(|_, queue| !queue.writes.is_empty());
+    }
+
+    pub(super) fn wake_after(&self) -> Option<Duration> {
+        self.retry_at.filter(|_| !self.is_empty()).map(|at| at.saturating_duration_since(Instant::now()))
+    }
+
+    fn is_full(&self) -> bool {
+        let sizes = self.queues.values().flat_map(|it| &it.writes).map(|(_, write)| write.statement.as_bytes().len());
+        sizes.clone().count() > MAX_WRITES || sizes.sum::<usize>() > MAX_BYTES
+    }
+
+    /// Retries the writes if that is due, and rejects those that have waited for too long.
+    pub(super) async fn retry(&mut self, round: &mut Round<'_>) -> Result<()> {
+        if self.wake_after().is_none_or(|wait| !wait.is_zero() && !self.is_full()) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        self.retry_each(round).await?;
+        // The retries take at most half of the task's time.
+        let interval = RETRY_INTERVAL.max(began.elapsed());
+        let is_full = self.is_full();
+        for ((namespace, _), queue) in &mut self.queues {
+            if !queue.has_yielded && (is_full || queue.since.elapsed() >= YIELD_TIME) {
+                queue.make_way(round, namespace).await?;
+                queue.has_yielded = true;
+            }
+        }
+        let end = Instant::now() + YIELD_TIME;
+        while self.queues.values().any(|it| it.undo.is_some() && !it.writes.is_empty()) && Instant::now() < end {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            self.retry_each(round).await?;
+        }
+        let is_full = self.is_full();
+        for ((namespace, _), queue) in &mut self.queues {
+            if let Some(undo) = &queue.undo {
+                // This is rejected if a waiting document has taken the former value. Then the exchange is under way.
+                round.commands.send_one(&queue.route, namespace, undo, round.records).await?;
+                queue.undo = None;
+            }
+            let is_late = is_full || queue.since.elapsed() >= queue.route.config.millis(DUPLICATE_TIMEOUT);
+            while is_late && !queue.writes.is_empty() {
+                let remedy = format!(
+                    "no other record has freed the value. Drop the index from the copy, raise `{DUPLICATE_TIMEOUT}`, or \
+                     give update events whole documents with `change.stream.full.document=updateLookup`"
+                );
+                queue.reject_first(round, Error::data(format!("{}; {remedy}", queue.error)));
+                queue.retry(round, namespace).await?;
+            }
+        }
+        self.queues.retain(|_, queue| !queue.writes.is_empty());
+        self.retry_at = Some(Instant::now() + interval);
+        Ok(())
+    }
+
+    async fn retry_each(&mut self, round: &mut Round<'_>) -> Result<()> {
+        for ((namespace, _), queue) in &mut self.queues {
+            queue.retry(round, namespace).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,150 @@
+//! Holds the captured changes that conflict with another row of the copy.
+//!
+//! A row can take a unique value before the change that frees it has arrived, because that change is in another
+//! partition, or because a restart repeats older changes. The same goes for the two ends of a foreign key. Such a change
+//! waits here while later records are written, and its partition's offset stays before it. A later change of the same
+//! row replaces it. The source's final rows have no conflict, so only a cycle of exchanged values can remain. Deleting
+//! one outdated row ends that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{Error, SinkRecord, TopicPartition, Value};
+use tokio::time::Instant;
+
+use super::config::Action;
+use super::statement::{OldRow, Operation};
+use crate::sql::database::find_column;
+use crate::sql::dialect::Violation;
+
+/// A partition is paused while it has this many waiting changes, or this many bytes of them.
+const MAX_CHANGES: usize = 10_000;
+const MAX_BYTES: usize = 16 << 20;
+/// How long a change waits before the outdated version of its row is deleted.
+const VACATE_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(super) struct Conflict {
+    pub operation: Operation,
+    pub record: SinkRecord,
+    /// The offset of the first record that it has replaced, or else its own.
+    pub offset: i64,
+    pub since: Instant,
+    pub error: Error,
+    is_vacated: bool,
+}
+
+/// By table and key. A transaction works on a clone, which replaces the original at its commit.
+#[derive(Clone, Default)]
+pub(super) struct Conflicts(BTreeMap<(String, String), Arc<Conflict>>);
+
+fn id(operation: &Operation, key: &[Value]) -> (String, String) {
+    (operation.table.quoted_name.clone(), format!("{key:?}"))
+}
+
+/// The key that the row had before the operation.
+fn old_key(operation: &Operation) -> &[Value] {
+    match &operation.old_row {
+        OldRow::Key(key) => key,
+        _ => operation.key(),
+    }
+}
+
+impl Conflicts {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Conflict> {
+        self.0.values().map(|it| &**it)
+    }
+
+    /// The waiting change of the operation's row.
+    pub(super) fn of(&self, operation: &Operation) -> Option<&Conflict> {
+        if self.is_empty() { None } else { self.0.get(&id(operation, old_key(operation))).map(|it| &**it) }
+    }
+
+    /// An operation that lacks TOAST values, with those of its row's waiting change, which the table does not have yet.
+    pub(super) fn complete(&self, operation: &Operation) -> Option<Operation> {
+        let earlier = &(!operation.is_complete).then(|| self.of(operation))??.operation;
+        if earlier.action == Action::Delete {
+            return None;
+        }
+        let mut merged = Operation { is_complete: earlier.is_complete, ..operation.clone() };
+        for (position, value) in earlier.columns.iter().zip(&earlier.parameters) {
+            let position = find_column(&operation.table.columns, &earlier.table.columns[*position].name);
+            if let Some(position) = position.filter(|it| !operation.columns.contains(it)) {
+                merged.columns.push(position);
+                merged.parameters.push(value.clone());
+            }
+        }
+        if matches!(operation.old_row, OldRow::SameKey) {
+            merged.action = earlier.action;
+        }
+        Some(merged)
+    }
+
+    pub(super) fn hold(&mut self, operation: &Operation, record: &SinkRecord, error: Error) {
+        let earlier = self.of(operation).filter(|it| it.record.origin.partition == record.origin.partition);
+        let conflict = Conflict {
+            offset: earlier.map_or(record.origin.offset, |it| it.offset.min(record.origin.offset)),
+            since: earlier.map_or_else(Instant::now, |it| it.since),
+            is_vacated: earlier.is_some_and(|it| it.is_vacated),
+            operation: operation.clone(),
+            record: record.clone(),
+            error,
+        };
+        self.0.insert(id(operation, operation.key()), Arc::new(conflict));
+    }
+
+    /// Drops the changes that the applied `operations` have replaced.
+    pub(super) fn resolve(&mut self, operations: &[Operation]) {
+        for operation in operations {
+            if self.is_empty() {
+                return;
+            } else if operation.action == Action::Truncate {
+                self.0.retain(|(table, _), _| *table != operation.table.quoted_name);
+            }
+            self.0.remove(&id(operation, operation.key()));
+            self.0.remove(&id(operation, old_key(operation)));
+        }
+    }
+
+    pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
+        self.0.retain(|_, it| !partitions.contains(&it.record.origin.partition));
+    }
+
+    /// The partitions that have reached a limit.
+    pub(super) fn full_partitions(&self) -> Vec<TopicPartition> {
+        let mut totals = BTreeMap::<&TopicPartition, (usize, usize)>::new();
+        for Conflict { record, .. } in self.iter() {
+            let (count, bytes) = totals.entry(&record.origin.partition).or_default();
+            *count += 1;
+            *bytes += record.origin.value.as_ref().map_or(0, |value| value.len());
+        }
+        let full = totals.into_iter().filter(|(_, (count, bytes))| *count >= MAX_CHANGES || *bytes >= MAX_BYTES);
+        full.map(|(partition, _)| partition.clone()).collect()
+    }
+
+    /// Deletes for the outdated rows of changes that have waited long, and that can restore every column of their rows.
+    /// Each is returned once.
+    pub(super) fn vacate(&mut self) -> Vec<Operation> {
+        let is_due = |it: &Conflict| {
+            !it.is_vacated
+                && it.since.elapsed() >= VACATE_DELAY
+                && Violation::of(&it.error) == Some(Violation::Unique)
+                && it.operation.action == Action::Upsert
+                && it.operation.columns.len() == it.operation.table.columns.len()
+        };
+        let mut deletes = Vec::new();
+        for conflict in self.0.values_mut().filter(|it| is_due(it)) {
+            Arc::make_mut(conflict).is_vacated = true;
+            let mut delete = Operation { action: Action::Delete, ..conflict.operation.clone() };
+            delete.columns.truncate(delete.key_count);
+            delete.parameters.truncate(delete.key_count);
+            deletes.push(delete);
+        }
+        deletes
+    }
+}

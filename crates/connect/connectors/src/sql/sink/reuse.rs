@@ -1,0 +1,90 @@
+//! With `pk.mode=kafka`, keeps the records of a recreated topic from replacing the rows of the old one.
+//!
+//! A replay has used offsets too. The two differ in whether the first record with a used offset would change its row.
+
+use std::collections::HashMap;
+
+use connect_api::{ErrorKind, Result, SinkRecord, TopicPartition};
+use connector_support::reused_offsets;
+
+use super::config::Action;
+use super::statement::{self, Operation};
+use crate::sql::database::{Database, all_rows};
+use crate::sql::dialect::Dialect;
+
+/// The last offset of each partition that has been checked. A partition is checked again if its offsets go back.
+#[derive(Default)]
+pub(super) struct Reuse(HashMap<TopicPartition, i64>);
+
+impl Reuse {
+    pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
+        self.0.retain(|partition, _| !partitions.contains(partition));
+    }
+
+    pub(super) async fn check(
+        &mut self,
+        database: &mut dyn Database,
+        operations: &[Operation],
+        records: &[&SinkRecord],
+        dialect: Dialect,
+    ) -> Result<()> {
+        // The next used offset of the partitions in doubt.
+        let mut used = HashMap::new();
+        for operation in operations.iter().filter(|it| it.key_count == 3) {
+            let (partition, offset) =
+                (&records[operation.index].origin.partition, records[operation.index].origin.offset);
+            if let Some(last) = self.0.get_mut(partition).filter(|last| **last < offset) {
+                *last = offset;
+                continue;
+            }
+            self.0.remove(partition);
+            if used.get(partition).is_some_and(|next| *next > offset) {
+                continue;
+            }
+            // The name of a topic has no quotes or backslashes.
+            let (names, table) = (operation.names(), &operation.table.quoted_name);
+            let rows = format!(
+                "FROM {table} WHERE {} = '{}' AND {} = {} AND {}",
+                names[0], partition.topic, names[1], partition.partition, names[2]
+            );
+            let found = match operation.has_primary_key() {
+                true => all_rows(database, &format!("SELECT MIN({}) {rows} >= {offset}", names[2])).await,
+                false => Ok(Vec::new()),
+            };
+            // The user may lack SELECT.
+            let found =
+                found.or_else(|error| if error.kind == ErrorKind::Failed { Ok(Vec::new()) } else { Err(error) })?;
+            match found.iter().flatten().find_map(|cell| cell.to_string().parse::<i64>().ok()) {
+                Some(next) if next > offset => {
+                    used.insert(partition, next);
+                    continue;
+                }
+                Some(_) if changes(database, operation, &format!("{rows} = {offset}"), dialect).await? => {
+                    let row = format_args!("the row of {partition} at offset {offset} in the table {table}");
+                    return Err(reused_offsets::failure(row, "rename the table, or change `table.name.format`"));
+                }
+                _ => self.0.insert(partition.clone(), offset),
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Whether the operation's values differ from the row's. Only the database can compare them, so it tries the update.
+async fn changes(database: &mut dyn Database, operation: &Operation, row: &str, dialect: Dialect) -> Result<bool> {
+    let select = format!("SELECT {} {row}", operation.names().join(", "));
+    database.execute(dialect.begin_write(), Vec::new()).await?;
+    let attempt = async {
+        let before = all_rows(database, &select).await?;
+        statement::apply(database, &[Operation { action: Action::Update, ..operation.clone() }], dialect).await?;
+        Ok::<_, connect_api::Error>(before != all_rows(database, &select).await?)
+    };
+    let differs = match attempt.await {
+        // A record that the table rejects cannot have written the row.
+        Err(error) if error.kind == ErrorKind::Data => true,
+        // A user who may only insert cannot replace a row either.
+        Err(error) if error.kind == ErrorKind::Failed && operation.action == Action::Insert => false,
+        outcome => outcome?,
+    };
+    database.execute("ROLLBACK", Vec::new()).await.map(|_| differs)
+}

@@ -1,0 +1,248 @@
+//! The SQL sink's connection. It turns records into operations, and finds those that the database rejects.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use connect_api::{ConnectorContext, Error, ErrorKind, Result, SinkRecord};
+
+use super::change::{Change, is_captured, is_uniform};
+use super::config::{Action, Settings};
+use super::conflicts::Conflicts;
+use super::moves::{Moves, is_move};
+use super::statement::{self, OldRow, Operation};
+use super::tables::{Owners, Tables};
+use crate::sql::connect;
+use crate::sql::database::{Access, Database, all_rows};
+use crate::sql::dialect::{Dialect, Violation};
+
+/// The positions of invalid records in their batch, with the reasons.
+pub(super) type Rejected = Vec<(usize, Error)>;
+
+/// What a task knows about its topics. It outlasts the sessions.
+#[derive(Default)]
+pub(super) struct Topics {
+    owners: Owners,
+    /// The topics of which the connector has written records.
+    pub written: HashSet<Arc<str>>,
+}
+
+pub(super) struct Session {
+    pub database: Box<dyn Database>,
+    pub tables: Tables,
+}
+
+/// Replaces the `deletes` of a key update by the old key in its create, which then moves the row.
+fn join_move(create: &mut Operation, deletes: &[usize], earlier: &mut Vec<Operation>) {
+    create.old_row = OldRow::Unknown;
+    for index in deletes {
+        let Ok(position) = earlier.binary_search_by_key(index, |operation| operation.index) else { continue };
+        let delete = &earlier[position];
+        if delete.action == Action::Delete
+            && delete.table.quoted_name == create.table.quoted_name
+            && delete.names() == create.names()[..create.key_count]
+        {
+            create.old_row = OldRow::Key(earlier.remove(position).parameters);
+        }
+    }
+}
+
+/// Decides about an operation that the database has rejected: it waits, its record is invalid, or the task fails.
+fn judge(
+    operation: &Operation,
+    record: &SinkRecord,
+    error: Error,
+    conflicts: &mut Conflicts,
+    rejected: &mut Rejected,
+) -> Result<()> {
+    let waiting = conflicts.of(operation).map(|it| it.record.origin.offset);
+    let is_omitted_column = |(position, name): (usize, &str)| {
+        !operation.columns.contains(&position)
+            && (error.message.contains(&format!("'{name}'"))
+                || error.message.contains(&format!("column \"{name}\""))
+                || error.message.ends_with(&format!(".{name}")))
+    };
+    match Violation::of(&error) {
+        _ if operation.action == Action::Truncate => return Err(Error::failed(error)),
+        Some(Violation::Unique | Violation::ForeignKey)
+            if operation.action != Action::Insert && (waiting.is_some() || is_captured(&record.record)) =>
+        {
+            if is_move(operation) {
+                let remedy = "remove this constraint from the copy, or set REPLICA IDENTITY FULL on the source table";
+                return Err(Error::failed(format!("{error}; a key update cannot wait for the other row, so {remedy}")));
+            }
+            conflicts.hold(operation, record, error);
+            return Ok(());
+        }
+        Some(Violation::NotNull)
+            if operation.is_complete
+                && is_uniform(&record.record)
+                && operation.table.columns.iter().map(|it| &*it.name).enumerate().any(is_omitted_column) =>
+        {
+            let remedy = "the records lack this column, so give it a default or allow NULL";
+            return Err(Error::failed(format!("{error}; {remedy}")));
+        }
+        _ if waiting == Some(record.origin.offset) => conflicts.resolve(std::slice::from_ref(operation)),
+        _ => {}
+    }
+    rejected.push((operation.index, error));
+    Ok(())
+}
+
+impl Session {
+    pub(super) async fn open(context: &ConnectorContext) -> Result<Session> {
+        Ok(Session { database: connect(context, Access::Write).await?, tables: Tables::default() })
+    }
+
+    pub(super) async fn run(&mut self, sql: &str) -> Result<()> {
+        self.database.execute(sql, Vec::new()).await.map(drop)
+    }
+
+    pub(super) async fn commit(&mut self) -> Result<()> {
+        self.run("COMMIT").await.map_err(|error| match error.kind {
+            ErrorKind::Data => Error::failed(error),
+            _ => error,
+        })
+    }
+
+    /// Returns the operations, and the positions of skipped records.
+    pub(super) async fn prepare(
+        &mut self,
+        records: &[&SinkRecord],
+        moves: &Moves,
+        settings: &Settings,
+        topics: &mut Topics,
+        rejected: &mut Rejected,
+    ) -> Result<(Vec<Operation>, Vec<usize>)> {
+        let (mut operations, mut skipped) = (Vec::with_capacity(records.len()), Vec::new());
+        for (index, record) in
+            records.iter().enumerate().filter(|(index, _)| moves.waiting.binary_search(index).is_err())
+        {
+            let prepared = match Change::of(record, settings) {
+                Ok(Some(change))
+                    if let Err(error) = topics.owners.check(&record.record.topic, &change.table, settings) =>
+                {
+                    Err(error)
+                }
+                Ok(Some(change)) => {
+                    let prepared = self.tables.prepare(&mut *self.database, &change, index, settings).await;
+                    if std::mem::take(&mut self.tables.has_created)
+                        && topics.written.contains(&record.origin.partition.topic)
+                        && settings.naming.is_only_table(record, &change.table)
+                    {
+                        let message = format_args!(
+                            "the table was missing and has been created, so it lacks the records before offset {} of {}; \
+                             reset the sink's offsets, or take a snapshot of its source",
+                            record.origin.offset, record.origin.partition
+                        );
+                        settings.warnings.copy_differs(&format!("{} (created)", change.table), None, message);
+                    }
+                    prepared.map_err(|error| error.context(format_args!("table {}", change.table)))
+                }
+                Ok(None) => {
+                    skipped.push(index);
+                    continue;
+                }
+                Err(error) => Err(error),
+            };
+            match prepared {
+                Err(error) if error.kind == ErrorKind::Data => rejected.push((index, error)),
+                Ok(Some(mut create)) if matches!(create.action, Action::Patch | Action::Update) => {
+                    if let Some(deletes) = moves.deletes.get(&index) {
+                        join_move(&mut create, deletes, &mut operations);
+                    } else if create.action == Action::Update && create.columns.len() == create.key_count {
+                        // It changes neither the key nor another column.
+                        continue;
+                    }
+                    operations.push(create);
+                }
+                prepared => operations.extend(prepared?),
+            }
+        }
+        Ok((operations, skipped))
+    }
+
+    /// Begins a transaction and applies all valid operations. It uses savepoints only after one has failed.
+    /// Returns the positions of the records that found no row to update.
+    pub(super) async fn write(
+        &mut self,
+        operations: &[Operation],
+        records: &[&SinkRecord],
+        settings: &Settings,
+        conflicts: &mut Conflicts,
+        rejected: &mut Rejected,
+    ) -> Result<Vec<usize>> {
+        let (runs, dialect) = (statement::runs(operations, settings), settings.dialect);
+        let needs_values = |conflicts: &Conflicts, run: &[Operation]| {
+            !conflicts.is_empty() && run.iter().any(|it| !it.is_complete && conflicts.of(it).is_some())
+        };
+        if !needs_values(conflicts, operations) {
+            self.run(dialect.begin_write()).await?;
+            match self.write_all(&runs, dialect).await {
+                Err(error) if error.kind == ErrorKind::Data => self.run("ROLLBACK").await?,
+                outcome => return outcome.inspect(|_| conflicts.resolve(operations)),
+            }
+        }
+        self.run(dialect.begin_write()).await?;
+        self.check_deferred_constraints(dialect).await?;
+        let mut pending: Vec<&[Operation]> = runs.iter().rev().copied().collect();
+        let mut unmatched = Vec::new();
+        while let Some(original) = pending.pop() {
+            // Only updates and patches can lack values, and each of them is a run of its own.
+            let completed = conflicts.complete(&original[0]);
+            let run = completed.as_ref().map_or(original, std::slice::from_ref);
+            self.run("SAVEPOINT attempt").await?;
+            match statement::apply(&mut *self.database, run, dialect).await {
+                Err(error) if error.kind == ErrorKind::Data => {
+                    self.run("ROLLBACK TO SAVEPOINT attempt").await?;
+                    match run {
+                        [operation] => judge(operation, records[operation.index], error, conflicts, rejected)?,
+                        _ => pending.extend([&original[run.len() / 2..], &original[..run.len() / 2]]),
+                    }
+                }
+                outcome => {
+                    let has_all_values = run[0].action == Action::Patch && run[0].is_complete;
+                    unmatched.extend((!outcome? && !has_all_values).then_some(run[0].index));
+                    conflicts.resolve(run);
+                }
+            }
+            self.run("RELEASE SAVEPOINT attempt").await?;
+        }
+        Ok(unmatched)
+    }
+
+    /// Begins a transaction and deletes outdated rows, except where a foreign key could pass that on to other tables.
+    pub(super) async fn vacate(&mut self, mut deletes: Vec<Operation>, settings: &Settings) -> Result<()> {
+        let dialect = settings.dialect;
+        let referenced = match dialect {
+            Dialect::Postgres => {
+                "SELECT relname FROM pg_catalog.pg_constraint JOIN pg_catalog.pg_class c ON c.oid = confrelid"
+            }
+            Dialect::Sqlite => {
+                "SELECT a.name FROM sqlite_master a, sqlite_master b WHERE b.sql LIKE '%REFERENCES%' || a.name || '%'"
+            }
+            Dialect::MySql => "SET foreign_key_checks = 0",
+        };
+        for row in all_rows(&mut *self.database, referenced).await? {
+            deletes.retain(|it| !row.iter().any(|name| name.to_string().eq_ignore_ascii_case(&it.table.name)));
+        }
+        self.run(dialect.begin_write()).await?;
+        let deleted = self.write_all(&statement::runs(&deletes, settings), dialect).await;
+        deleted.map_err(|error| if error.kind == ErrorKind::Data { Error::failed(error) } else { error })?;
+        if dialect == Dialect::MySql { self.run("SET foreign_key_checks = DEFAULT").await } else { Ok(()) }
+    }
+
+    async fn write_all(&mut self, runs: &[&[Operation]], dialect: Dialect) -> Result<Vec<usize>> {
+        let mut unmatched = Vec::new();
+        for run in runs {
+            if !statement::apply(&mut *self.database, run, dialect).await? {
+                unmatched.push(run[0].index);
+            }
+        }
+        self.check_deferred_constraints(dialect).await.map(|()| unmatched)
+    }
+
+    /// Checks them now and after each further statement. A failed COMMIT would not tell which row is invalid.
+    async fn check_deferred_constraints(&mut self, dialect: Dialect) -> Result<()> {
+        if dialect == Dialect::Postgres { self.run("SET CONSTRAINTS ALL IMMEDIATE").await } else { Ok(()) }
+    }
+}

@@ -1,0 +1,170 @@
+//! Applies a truncate after the older rows of all partitions, and before the newer ones.
+//!
+//! The source writes the truncate to every partition. The tasks meet there through the metadata of their committed offsets:
+//!
+//! 1. A partition that reaches the truncate is paused, and commits [`WAITING`] at its offset.
+//! 2. When all wait, the task of partition 0 deletes the rows, and commits [`APPLIED`].
+//! 3. Each other partition sees that, commits the next offset, and continues.
+//! 4. When none waits any more, partition 0 does the same.
+//!
+//! Each step can be repeated after a crash or a rebalance. A source that crashes may have written a truncate to only some
+//! partitions. It then writes it again with a larger id, and the incomplete one is skipped.
+
+use std::collections::BTreeMap;
+
+use connect_api::{CommittedOffset, Error, Record, Result, SinkOffsets, SinkRecord, TaskHost, TopicPartition};
+use tokio::time::Instant;
+
+use super::change::is_truncate;
+
+/// The truncate's id follows these texts.
+const WAITING: &str = "vltava:truncate-waiting:";
+const APPLIED: &str = "vltava:truncate-applied:";
+pub(super) const SKIP_REMEDY: &str =
+    "To continue, set `truncate.enabled=false`. Then empty the table, and take a snapshot of its source";
+
+/// A partition that has reached a truncate.
+pub(super) struct Held {
+    /// The truncate, and the records that were fetched with it.
+    pub records: Vec<SinkRecord>,
+    pub since: Instant,
+    pub count: usize,
+    id: i64,
+}
+
+/// What a held partition does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Announce,
+    Wait,
+    Apply,
+    Continue,
+    Skip,
+}
+
+#[derive(Default)]
+pub(super) struct Truncates {
+    pub held: BTreeMap<TopicPartition, Held>,
+    /// The records after a finished truncate, until they are written.
+    pub released: Vec<SinkRecord>,
+    /// The committed offsets with this module's metadata. No other commit may replace them.
+    marks: SinkOffsets,
+}
+
+/// The id of a truncate and the number of its copies, if it has several.
+fn copies(record: &Record) -> Option<(i64, usize)> {
+    let header = |name: &str| record.headers.iter().find(|it| *it.key == *name).map(|it| it.data.value.to_string());
+    Some((header(Record::BROADCAST_ID)?.parse().ok()?, header(Record::BROADCAST_PARTITIONS)?.parse().ok()?))
+}
+
+impl Truncates {
+    pub(super) fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
+        if [WAITING, APPLIED].iter().any(|state| committed.metadata.starts_with(state)) {
+            self.marks.insert(partition.clone(), committed.clone());
+        }
+    }
+
+    pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
+        self.held.retain(|partition, _| !partitions.contains(partition));
+        self.marks.retain(|partition, _| !partitions.contains(partition));
+        self.released.retain(|record| !partitions.contains(&record.origin.partition));
+    }
+
+    /// Divides records into those to write now and those to [`hold`](Truncates::hold). It fails at a truncate that cannot
+    /// be ordered.
+    pub(super) async fn split<'a>(
+        &self,
+        records: &'a [SinkRecord],
+        host: &dyn TaskHost,
+    ) -> Result<[Vec<&'a SinkRecord>; 2]> {
+        let (mut now, mut later, mut reached) = (Vec::with_capacity(records.len()), Vec::new(), Vec::new());
+        for record in records {
+            let partition = &record.origin.partition;
+            if self.held.contains_key(partition) || reached.contains(&partition) {
+                later.push(record);
+                continue;
+            } else if !is_truncate(&record.record) {
+                now.push(record);
+                continue;
+            }
+            let (count, partitions) =
+                (copies(&record.record).map(|it| it.1), host.committed(&partition.topic).await?.len());
+            if count.map_or(partitions > 1, |count| count > partitions || count <= partition.partition as usize) {
+                return Err(Error::fatal(format!(
+                    "the truncate in {partition} at offset {} is not in each of the topic's {partitions} partitions, so it \
+                     could delete newer rows. {SKIP_REMEDY}. Debezium's truncates need a topic with one partition",
+                    record.origin.offset
+                )));
+            } else if count.is_some() {
+                reached.push(partition);
+                later.push(record);
+            } else {
+                now.push(record);
+            }
+        }
+        Ok([now, later])
+    }
+
+    pub(super) fn hold(&mut self, records: &[&SinkRecord]) {
+        for record in records {
+            let (id, count) = copies(&record.record).unwrap_or_default();
+            let new = || Held { records: Vec::new(), since: Instant::now(), count, id };
+            self.held.entry(record.origin.partition.clone()).or_insert_with(new).records.push((*record).clone());
+        }
+    }
+
+    /// `committed` has the offsets of all partitions of the topic.
+    pub(super) fn step(&self, partition: &TopicPartition, committed: &[Option<CommittedOffset>]) -> Step {
+        let Some(Held { id, count, .. }) = self.held.get(partition) else { return Step::Wait };
+        let id_in = |state: &str, index: usize| -> Option<i64> {
+            committed.get(index)?.as_ref()?.metadata.strip_prefix(state)?.parse().ok()
+        };
+        let (own, waits) = (partition.partition as usize, |index| id_in(WAITING, index) == Some(*id));
+        if id_in(APPLIED, 0) == Some(*id) {
+            if own > 0 || !(1..*count).any(waits) { Step::Continue } else { Step::Wait }
+        } else if !waits(own) {
+            Step::Announce
+        } else if (0..*count).any(|index| id_in(WAITING, index) > Some(*id)) {
+            Step::Skip
+        } else if own == 0 && (1..*count).all(waits) {
+            Step::Apply
+        } else {
+            Step::Wait
+        }
+    }
+
+    /// Commits that a partition has taken a step, and returns the offset.
+    pub(super) async fn commit(
+        &mut self,
+        partition: &TopicPartition,
+        step: Step,
+        host: &dyn TaskHost,
+    ) -> Result<Option<CommittedOffset>> {
+        let Some(held) = self.held.get(partition) else { return Ok(None) };
+        let mut offset = CommittedOffset::new(held.records[0].origin.offset);
+        if let Step::Continue | Step::Skip = step {
+            offset.offset += 1;
+            self.released.extend(self.held.remove(partition).into_iter().flat_map(|it| it.records).skip(1));
+        } else {
+            offset.metadata = format!("{}{}", if step == Step::Apply { APPLIED } else { WAITING }, held.id);
+        }
+        // A commit that reports a failure may have succeeded, so later ones must not go back behind it.
+        self.marks.insert(partition.clone(), offset.clone());
+        host.commit([(partition.clone(), offset.clone())].into()).await?;
+        Ok(Some(offset))
+    }
+
+    /// Keeps offsets before the unwritten records, and keeps their metadata.
+    pub(super) fn limit(&self, offsets: &mut SinkOffsets) {
+        for SinkRecord { origin, .. } in self.held.values().map(|it| &it.records[0]).chain(&self.released) {
+            if let Some(next) = offsets.get_mut(&origin.partition).filter(|it| it.offset > origin.offset) {
+                *next = CommittedOffset::new(origin.offset);
+            }
+        }
+        for (partition, mark) in &self.marks {
+            if let Some(next) = offsets.get_mut(partition).filter(|it| it.offset == mark.offset) {
+                next.clone_from(mark);
+            }
+        }
+    }
+}

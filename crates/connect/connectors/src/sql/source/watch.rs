@@ -1,0 +1,55 @@
+//! Notices when the database does not respond to the SQL source, and when the worker does not take its batches.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use connect_api::Warnings;
+
+const TICK: Duration = Duration::from_secs(1);
+/// The ticks after which a silent database is reported.
+const SILENT_TICKS: u32 = 15;
+/// The ticks for which a query may hold its table while the worker takes no batch.
+const BLOCKED_TICKS: u32 = 5;
+
+/// What the reader does. It sets the flags, and [`Watch::until_blocked`] samples them.
+#[derive(Default)]
+pub(super) struct Watch {
+    has_progressed: AtomicBool,
+    is_sending: AtomicBool,
+    is_finished: AtomicBool,
+}
+
+impl Watch {
+    pub(super) fn note_progress(&self) {
+        self.has_progressed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_sending(&self, is_sending: bool) {
+        self.is_sending.store(is_sending, Ordering::Relaxed);
+        self.is_finished.store(false, Ordering::Relaxed);
+        self.note_progress();
+    }
+
+    /// The reader waits for the worker, but has no open query.
+    pub(super) fn set_finished(&self) {
+        self.is_finished.store(true, Ordering::Relaxed);
+    }
+
+    /// Runs beside the reading of `subject`, and reports a silent database. It returns if the worker holds the query up.
+    pub(super) async fn until_blocked(&self, subject: &str, warnings: &Warnings) {
+        let (mut stall, mut ticks) = (warnings.retrying("read from the database"), 0);
+        loop {
+            tokio::time::sleep(TICK).await;
+            let has_progressed = self.has_progressed.swap(false, Ordering::Relaxed);
+            ticks = if has_progressed || self.is_finished.load(Ordering::Relaxed) { 0 } else { ticks + 1 };
+            match self.is_sending.load(Ordering::Relaxed) {
+                true if ticks >= BLOCKED_TICKS => return,
+                false if ticks >= SILENT_TICKS => stall.failed(format_args!(
+                    "the database has sent nothing of {subject} for {ticks} s; look there for a lock or a missing index, \
+                     or restart the task to reconnect"
+                )),
+                _ => stall.succeeded(),
+            }
+        }
+    }
+}

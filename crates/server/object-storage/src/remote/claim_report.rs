@@ -1,0 +1,30 @@
+//! What a leader writes into its partition's directory after `vltava store claim`.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use tiering::PartitionId;
+use types::Offset;
+
+/// An empty object. The partition's segments were compared with the store.
+pub(crate) fn marker(id: &PartitionId, incarnation: u64) -> String {
+    format!("{}/checked-{incarnation}", id.directory())
+}
+
+/// It precedes the marker if records were given up. Each line has the start and the end of a range of offsets.
+pub(crate) fn name(id: &PartitionId, incarnation: u64) -> String {
+    format!("{}/lost-{incarnation}", id.directory())
+}
+
+pub(crate) fn encode(lost: &[Range<Offset>]) -> Bytes {
+    let lines: Vec<String> = lost.iter().map(|it| format!("{} {}\n", it.start, it.end)).collect();
+    lines.concat().into()
+}
+
+pub(crate) fn decode(content: &[u8]) -> Vec<Range<Offset>> {
+    let parse = |line: &str| {
+        let (start, end) = line.split_once(' ')?;
+        Some(start.parse().ok()?..end.parse().ok()?)
+    };
+    String::from_utf8_lossy(content).lines().filter_map(parse).collect()
+}

@@ -1,0 +1,86 @@
+//! Fits the groups' offsets from a backup to the restored logs. Beyond a log's end, a consumer would be reset, or skip
+//! the records that get those offsets.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use groups::GroupRecord;
+use metadata::ClusterImage;
+use tiering::wal::Key;
+use types::{ErrorCode, NO_EPOCH, NO_NODE, Offset, TimestampMs};
+use wire::list_offsets_request;
+
+use super::{Failure, Wal, is_tiered};
+
+const LATEST: TimestampMs = -1;
+
+/// Caps an offset at its log's end, and restarts its retention. Returns false if its topic is gone.
+pub(super) fn cap(
+    record: &mut GroupRecord,
+    image: &ClusterImage,
+    end_of: impl Fn(Key) -> Offset,
+    now_ms: TimestampMs,
+) -> bool {
+    if let GroupRecord::Share(share) = record {
+        share.limit_offsets(|id, number| {
+            image.topic_by_id(id)?.partitions.contains_key(&number).then(|| end_of((id, number)))
+        });
+        return true;
+    }
+    let GroupRecord::OffsetCommit { key, value: Some(value) } = record else { return false };
+    let topic_id = image.topic_id(&key.topic).filter(|id| value.topic_id.is_zero() || *id == value.topic_id);
+    let end = topic_id.map_or(0, |id| end_of((id, key.partition)));
+    if value.offset >= end {
+        value.offset = end;
+        value.leader_epoch = NO_EPOCH;
+    }
+    value.commit_timestamp = now_ms;
+    topic_id.is_some()
+}
+
+/// The partitions to which these records refer.
+fn partitions_in(records: &[GroupRecord], image: &ClusterImage) -> BTreeSet<Key> {
+    let found = RefCell::new(BTreeSet::new());
+    let note = |key: Key| {
+        found.borrow_mut().insert(key);
+        Offset::MAX
+    };
+    for record in records {
+        cap(&mut record.clone(), image, note, 0);
+    }
+    found.into_inner()
+}
+
+impl Wal {
+    /// A rehearsal reads the running owner's offsets, and its logs end wherever the bucket did when they were rebuilt.
+    /// So only their leaders know the ends.
+    pub(super) async fn cap_for_rehearsal(&self, records: &mut Vec<GroupRecord>) -> Result<(), Failure> {
+        let image = self.logs.cluster.announced().1;
+        let now_ms = self.logs.clock.now_ms();
+        let used = partitions_in(records, &image);
+        let mut ends = BTreeMap::new();
+        for key in used {
+            if is_tiered(&image, key) {
+                ends.insert(key, self.leaders_end(&image, key).await?);
+            }
+        }
+        records.retain_mut(|it| cap(it, &image, |key| ends.get(&key).copied().unwrap_or(0), now_ms));
+        Ok(())
+    }
+
+    async fn leaders_end(&self, image: &ClusterImage, (topic_id, number): Key) -> Result<Offset, Failure> {
+        let Some(topic) = image.topic_by_id(topic_id) else { return Ok(0) };
+        let leader = topic.partitions.get(&number).map_or(NO_NODE, |it| it.leader);
+        let end = if leader == self.logs.node {
+            let replica = self.logs.partitions.topic_by_id(topic_id).and_then(|it| it.partition(number));
+            replica.filter(|it| it.is_leader()).map(|it| it.log_end()).ok_or(ErrorCode::LeaderNotAvailable)
+        } else {
+            let wanted =
+                list_offsets_request::Partition { partition_index: number, timestamp: LATEST, ..Default::default() };
+            self.remote.list_offset(leader, self.logs.node, &topic.name, wanted).await.map(|it| it.offset)
+        };
+        end.map_err(|code| {
+            Failure::Local(format!("the group offsets wait for the leader of {}-{number} ({code})", topic.name))
+        })
+    }
+}

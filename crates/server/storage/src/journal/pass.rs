@@ -1,0 +1,118 @@
+//! One file of the journal, and the logs that depend on it.
+//!
+//! The file grows with its first pass and is overwritten by the next ones, whose fsyncs then write no metadata.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use runtime::{Disk, File, Open};
+use types::Offset;
+
+use crate::error::StorageError;
+use crate::format::journal::{ALIGNMENT, Frame};
+use crate::log::{Log, Unsynced};
+use crate::segment::Health;
+
+#[derive(Clone, Debug)]
+pub(super) struct Pass {
+    path: PathBuf,
+    /// Created by the first round.
+    file: Option<File>,
+    /// Random and never 0.
+    number: u64,
+    /// Where the next frame goes.
+    position: u64,
+    /// The file is at most this long.
+    length: u64,
+    /// By token: the log, and the offset up to which this file has its records.
+    dependents: BTreeMap<u64, (Weak<Log>, Offset)>,
+}
+
+impl Pass {
+    pub(super) fn new(path: PathBuf) -> Pass {
+        Pass { path, file: None, number: 0, position: 0, length: 0, dependents: BTreeMap::new() }
+    }
+
+    pub(super) fn position(&self) -> u64 {
+        self.position
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.length == 0
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.file.is_some()
+    }
+
+    pub(super) fn add_dependent(&mut self, log: &Arc<Log>, part: &Unsynced) {
+        self.dependents.entry(part.token).or_insert_with(|| (Arc::downgrade(log), 0)).1 = part.end_offset;
+    }
+
+    pub(super) fn dependents(&self) -> Vec<(Arc<Log>, Offset)> {
+        self.dependents.values().filter_map(|(log, end)| Some((log.upgrade()?, *end))).collect()
+    }
+
+    /// Appends a frame durably. After a write to a full disk, the next frame takes the same place.
+    pub(super) fn write(&mut self, disk: &Disk, health: &Health, frame: Frame) -> Result<(), StorageError> {
+        health.check()?;
+        let file = self.open(disk, health)?;
+        if self.position == 0 {
+            self.number = u64::from_be_bytes(runtime::random_bytes()).max(1);
+        }
+        let bytes = frame.finish(self.number);
+        let end = self.position + bytes.len() as u64;
+        self.length = self.length.max(end);
+        let written = file.write_all_at(&[IoSlice::new(&bytes)], self.position);
+        written.map_err(|error| self.failed(health, "write", error))?;
+        self.sync(health, file.sync_data())?;
+        self.position = end;
+        Ok(())
+    }
+
+    /// No log depends on the file any more. It keeps the length that this pass has used.
+    pub(super) fn free(&mut self, health: &Health) -> Result<(), StorageError> {
+        if let Some(file) = self.file.as_ref().filter(|_| self.length > 0) {
+            health.check()?;
+            // Otherwise a torn first frame of the next pass would look like a hole in this one.
+            if self.position > 0
+                && let Err(error) = file.write_all_at(&[IoSlice::new(&[0; ALIGNMENT as usize])], 0)
+            {
+                self.failed(health, "write", error);
+                health.check()?;
+                // The disk is full, and cutting the file to nothing needs no room.
+                self.position = 0;
+            }
+            file.set_len(self.position).map_err(|error| self.failed(health, "truncate", error))?;
+            self.sync(health, file.sync_data())?;
+        }
+        self.length = self.position;
+        self.position = 0;
+        self.dependents.clear();
+        Ok(())
+    }
+
+    fn open(&mut self, disk: &Disk, health: &Health) -> Result<File, StorageError> {
+        if let Some(file) = &self.file {
+            return Ok(file.clone());
+        }
+        let file = disk.open(&self.path, Open::Create).map_err(|error| self.failed(health, "create", error))?;
+        self.sync(health, self.path.parent().map_or(Ok(()), |directory| disk.sync_dir(directory)))?;
+        Ok(self.file.insert(file).clone())
+    }
+
+    /// A failed fsync takes the directory offline, on a full disk too: nobody can tell what the disk holds.
+    fn sync(&self, health: &Health, result: io::Result<()>) -> Result<(), StorageError> {
+        result.map_err(|error| StorageError::io("sync", &self.path, error)).inspect_err(|error| health.fail(error))
+    }
+
+    fn failed(&self, health: &Health, operation: &'static str, error: io::Error) -> StorageError {
+        let error = StorageError::io(operation, &self.path, error);
+        if !error.is_full() {
+            health.fail(&error);
+        }
+        error
+    }
+}

@@ -1,0 +1,249 @@
+//! The journal: what a round costs, what it survives, and what takes a log out of it.
+
+use super::*;
+use crate::{JournalRound, sync_through_journal};
+
+const ROOT: &str = "/logs";
+
+/// A directory with several logs, all of them in the journal.
+struct Node {
+    simulated: SimulatedDisk,
+    clock: Clock,
+    options: Arc<LogOptions>,
+    directory: Option<LogDirectory>,
+    logs: Vec<Arc<Log>>,
+}
+
+impl Node {
+    fn new(seed: u64, logs: i32, journal_bytes: u64) -> Node {
+        let simulated = SimulatedDisk::new(seed);
+        LogDirectory::format(&simulated.disk(), Path::new(ROOT), CLUSTER, 1).unwrap();
+        let options = Arc::new(LogOptions { compact: true, min_cleanable_dirty_ratio: 0.0, ..unverified() });
+        let mut node = Node { simulated, clock: Clock::manual(1_000_000), options, directory: None, logs: Vec::new() };
+        node.start();
+        node.directory().enable_journal(journal_bytes);
+        let id = Uuid::from_bytes([7; 16]);
+        let create = |number| node.directory().create_log(TopicPartition::new("t", number), id, node.options.clone());
+        node.logs = (0..logs).map(create).collect();
+        node.append(10);
+        assert!(!sync_through_journal(&node.logs).is_durable.contains(&true), "a log joins with an fsync");
+        node.logs.iter().for_each(|log| assert_eq!(log.sync().unwrap(), 1));
+        node
+    }
+
+    fn directory(&self) -> &LogDirectory {
+        self.directory.as_ref().unwrap()
+    }
+
+    fn start(&mut self) {
+        self.logs.clear();
+        self.directory = None;
+        let directory = LogDirectory::open(&self.simulated.disk(), Path::new(ROOT), CLUSTER, 1, self.clock.clone());
+        let directory = directory.unwrap();
+        let loaded = directory.load(&|_| self.options.clone(), 1).unwrap();
+        assert!(loaded.failed.is_empty(), "{:?}", loaded.failed);
+        self.logs = loaded.logs;
+        self.directory = Some(directory);
+    }
+
+    fn cut_power(&mut self) {
+        self.simulated.restore_power();
+        self.start();
+    }
+
+    /// One record for each log, always with the same key.
+    fn append(&self, bytes: usize) {
+        for log in &self.logs {
+            let mut builder = BatchBuilder::new(0);
+            builder.append(1000, Some(b"key"), Some(&vec![b'x'; bytes]), &[]);
+            log.append(Append::from_client(trusted(builder), 0)).unwrap();
+        }
+    }
+
+    fn round(&self, bytes: usize) -> JournalRound {
+        self.append(bytes);
+        sync_through_journal(&self.logs)
+    }
+
+    fn commit(&self, bytes: usize) {
+        assert!(!self.round(bytes).is_durable.contains(&false));
+    }
+
+    fn ends(&self) -> Vec<Offset> {
+        self.logs.iter().map(|log| log.log_end_offset()).collect()
+    }
+
+    fn fsyncs(&self) -> usize {
+        self.simulated.trace().iter().filter(|line| line.contains("sync ")).count()
+    }
+
+    /// The lengths of the files with "journal" in their names.
+    fn journal_files(&self, directory: &str) -> Vec<(PathBuf, u64)> {
+        let entries = self.simulated.disk().list(Path::new(directory)).unwrap().into_iter();
+        let found = entries.filter(|entry| entry.name.contains("journal"));
+        found.map(|entry| (Path::new(directory).join(entry.name), entry.length)).collect()
+    }
+
+    fn journal_bytes(&self) -> u64 {
+        self.journal_files(ROOT).iter().map(|(_, length)| length).sum()
+    }
+}
+
+#[test]
+fn one_fsync_makes_all_logs_survive_a_power_cut() {
+    for seed in 0..6 {
+        let mut node = Node::new(seed, 40, 1 << 20);
+        node.commit(100);
+        let before = node.fsyncs();
+        node.commit(700);
+        assert_eq!(node.fsyncs(), before + 1);
+        assert!(node.logs.iter().all(|log| (log.synced_offset(), log.flushed_offset()) == (3, 1)));
+        node.cut_power();
+        assert_eq!(node.ends(), [3; 40], "seed {seed}");
+        assert_eq!((node.journal_files(ROOT), node.journal_files("/logs/t-0")), (vec![], vec![]));
+        node.cut_power();
+        assert_eq!(node.ends(), [3; 40], "seed {seed}: the segments have the records now");
+    }
+}
+
+#[test]
+fn start_after_a_kill_fsyncs_the_segments_before_it_removes_the_journal() {
+    for seed in 0..6 {
+        let mut node = Node::new(seed, 8, 1 << 20);
+        node.directory().record_boot().unwrap();
+        node.commit(700);
+        node.start();
+        node.cut_power();
+        assert_eq!(node.ends(), [2; 8], "seed {seed}");
+    }
+}
+
+#[test]
+fn large_batches_and_new_segments_are_left_to_a_direct_fsync() {
+    let node = Node::new(1, 2, 1 << 22);
+    assert_eq!(node.round(200_000).is_durable, [false, false]);
+    assert_eq!(node.journal_bytes(), 0);
+    node.logs.iter().for_each(|log| assert_eq!(log.sync().unwrap(), 2));
+    node.logs[0].roll().unwrap();
+    assert_eq!(node.round(10).is_durable, [false, true]);
+}
+
+#[test]
+fn journal_stays_within_its_limit_and_a_flush_frees_it() {
+    for seed in 0..6 {
+        let mut node = Node::new(seed, 4, 8192);
+        let mut flushes = Vec::new();
+        let mut durable = 1;
+        loop {
+            let round = node.round(300);
+            flushes.extend(round.flush);
+            if round.is_durable.contains(&false) {
+                break;
+            }
+            durable += 1;
+        }
+        assert_eq!((durable, flushes.len(), node.journal_bytes()), (5, 1, 8192));
+        flushes.remove(0).run().unwrap();
+        node.commit(10);
+        assert!(node.journal_bytes() <= 8192);
+        node.cut_power();
+        assert_eq!(node.ends(), [7; 4], "seed {seed}");
+    }
+}
+
+#[test]
+fn checkpoints_shrink_an_unused_journal_and_a_clean_stop_removes_it() {
+    let node = Node::new(1, 3, 1 << 20);
+    node.commit(100);
+    let checkpoint = || {
+        node.clock.advance(Duration::from_secs(60));
+        node.directory().checkpoint(&node.logs).unwrap();
+    };
+    (0..4).for_each(|_| checkpoint());
+    assert_eq!(node.journal_bytes(), 0);
+    let operations = node.simulated.operations();
+    checkpoint();
+    assert_eq!(node.simulated.operations(), operations, "an idle node writes nothing");
+    node.commit(100);
+    node.directory().close(&node.logs, EPOCH, 1).unwrap();
+    assert_eq!((node.journal_files(ROOT), node.journal_files("/logs/t-0")), (vec![], vec![]));
+}
+
+#[test]
+fn truncated_records_are_not_replayed_over_their_successors() {
+    for seed in 0..6 {
+        let mut node = Node::new(seed, 1, 1 << 20);
+        node.commit(100);
+        node.commit(600);
+        node.logs[0].truncate_to(2).unwrap();
+        assert!(node.logs[0].synced_offset() <= 2);
+        node.append(20);
+        node.logs[0].sync().unwrap();
+        let size = node.logs[0].size();
+        node.cut_power();
+        assert_eq!((node.ends(), node.logs[0].size()), (vec![3], size), "seed {seed}");
+    }
+}
+
+#[test]
+fn compacted_segment_is_not_overwritten() {
+    for seed in 0..6 {
+        let mut node = Node::new(seed, 1, 1 << 20);
+        (0..3).for_each(|round| node.commit(100 + round));
+        let log = node.logs[0].clone();
+        log.roll().unwrap();
+        log.advance_high_watermark(4);
+        // Without the first fsync, only the replacement takes the log out of the journal.
+        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: false };
+        let cleanable = log.cleanable(None, 1_000_000).unwrap().unwrap();
+        log.clean(&cleanable, &options, 1_000_000, &|_| true, &|it| it.run().unwrap()).unwrap().unwrap();
+        log.home.sync_names().unwrap();
+        drop(log);
+        node.cut_power();
+        assert_eq!(read_all(&node.logs[0], 0, Isolation::LogEnd), [3], "seed {seed}");
+    }
+}
+
+#[test]
+fn log_that_another_program_has_opened_is_left_alone() {
+    let mut node = Node::new(1, 2, 1 << 20);
+    let size = node.logs[0].size();
+    node.commit(100);
+    // Apache Kafka removes the marker when it opens a log, and may then truncate the log.
+    let disk = node.simulated.disk();
+    disk.remove_file(&node.journal_files("/logs/t-0")[0].0).unwrap();
+    disk.sync_dir(Path::new("/logs/t-0")).unwrap();
+    let segment = disk.open(Path::new("/logs/t-0/00000000000000000000.log"), Open::ReadWrite).unwrap();
+    segment.set_len(size).and_then(|()| segment.sync_data()).unwrap();
+    node.cut_power();
+    assert_eq!(node.ends(), [1, 2]);
+}
+
+#[test]
+fn corrupt_journal_makes_the_start_doubt_its_logs() {
+    for is_corrupt in [false, true] {
+        let mut node = Node::new(1, 1, 1 << 20);
+        node.directory().record_run(&crate::Run::new(5, true, Vec::new()), &|| node.logs.clone()).unwrap();
+        (0..3).for_each(|_| node.commit(100));
+        node.logs[0].sync().unwrap();
+        let journal = node.simulated.disk().open(&node.journal_files(ROOT)[0].0, Open::ReadWrite).unwrap();
+        if is_corrupt {
+            journal.write_all_at(&[IoSlice::new(b"?")], 512 + 100).and_then(|()| journal.sync_data()).unwrap();
+        }
+        node.cut_power();
+        assert_eq!((node.ends(), node.directory().previous_run().unwrap().is_intact), (vec![4], !is_corrupt));
+    }
+}
+
+#[test]
+fn full_disk_bypasses_the_journal_and_a_failed_one_takes_the_directory_offline() {
+    let node = Node::new(1, 2, 1 << 20);
+    node.commit(100);
+    node.simulated.fail_next_on("vltava-journal", Fault::Full);
+    assert_eq!((node.round(100).is_durable, node.directory().failure()), (vec![false, false], None));
+    node.commit(100);
+    node.simulated.fail_next_on("vltava-journal", Fault::Io);
+    assert_eq!(node.round(100).is_durable, [false, false]);
+    assert!(node.directory().failure().is_some_and(|reason| reason.contains("vltava-journal")));
+    assert!(node.logs.iter().all(|log| log.sync().is_err() && log.synced_offset() == 4));
+}
