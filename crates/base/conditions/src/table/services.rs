@@ -67,7 +67,7 @@ kinds! {
         )
         .after_seconds(5);
 
-    /// A worker's internal topics are read-only copies, so it [runs no connector](../how-to/connect.md#on-a-standby) before the switch.
+    /// A worker's internal topics are read-only copies, so it [runs no connector](connect.md#on-a-standby) before the switch.
     WORKER_ON_STANDBY = Kind::warning("worker-on-standby")
         .source(Service)
         .problem("{reporter} runs no connector before the switch")
