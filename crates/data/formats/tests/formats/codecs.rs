@@ -77,6 +77,14 @@ fn avro_bytes_equal_those_of_another_implementation() {
 }
 
 #[test]
+fn a_wrong_date_gets_the_form_of_a_date() {
+    let date = r#"{"type":"int","logicalType":"date"}"#;
+    for schema in [date.to_owned(), format!(r#"["null",{date}]"#)] {
+        assert_fails(encode(&avro(&schema), r#""04.03.2026""#), "a date such as 2026-03-04");
+    }
+}
+
+#[test]
 fn avro_input_may_use_wrapped_unions_and_omit_fields() {
     let codec = avro(ORDER);
     let json = r#"{"payment":{"shop.Bank":{"number":4}},"id":1,"at":0,"raw":[1],"weights":{}}"#;
