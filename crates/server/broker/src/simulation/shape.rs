@@ -20,6 +20,7 @@ const COMMON: &[(&str, &str)] = &[
     ("vltava.metrics.listener", ""),
     ("vltava.memory.bytes", "2147483648"),
     ("vltava.log.padding.writes.per.second", "5"),
+    ("vltava.log.journal.bytes", "16384"),
     ("num.recovery.threads.per.data.dir", "1"),
     ("group.initial.rebalance.delay.ms", "100"),
     ("group.consumer.min.session.timeout.ms", "5000"),
