@@ -1,4 +1,4 @@
-"""Runs Apache's Connect worker as the chart and the compose file start it, beside a cluster with TLS and authentication.
+"""Runs Apache's Connect worker as the chart and the compose file start it, beside a secured cluster.
 
 The jars and Debezium's plug-in are those that `interop/run --fetch-connect` downloads from Maven Central.
 """
@@ -17,11 +17,13 @@ from harness.java import QUICK_JVM
 from processes import HOSTS, servers
 from programs import CHART, ROOT, error_of, run, vltava, wait_until
 from rendering import Manifest, from_yaml, of_kind, password_in, render
-from workers import POD_ADDRESSES, PORTS, responds, start
+from workers import PORTS, responds, start
 
 APACHE = CACHE / "connect-4.3.1"
 PORT = PORTS["connect"]
 USER = "apache-connect"
+# The certificate must cover the names below this one.
+POD_DOMAIN = "kafka-vltava-apache-connect.shop.svc.cluster.local"
 # The plug-in's transform renames the topic.
 SOURCE = ["connector.class=FileStreamSource", "file=in.txt", "topic=lines", "transforms=route",
           "transforms.route.type=io.debezium.transforms.ByLogicalTableRouter", "transforms.route.topic.regex=.*",
@@ -33,7 +35,9 @@ def install(work: Path) -> str:
     """Lays out the start script of Apache's image and an archive of the plug-in. Returns the values that name it."""
     script = work / "opt/kafka/bin/connect-distributed.sh"
     script.parent.mkdir(parents=True)
-    java = f"java {' '.join(QUICK_JVM)} $KAFKA_LOG4J_OPTS ${{KAFKA_OPTS:-}} -cp '{APACHE}/libs/*'"
+    (work / "hosts").write_text("".join(f"{host} {host.replace('.', '-')}.{POD_DOMAIN}\n" for host in HOSTS))
+    options = " ".join([*QUICK_JVM, f"-Djdk.net.hosts.file={work}/hosts"])
+    java = f"java {options} $KAFKA_LOG4J_OPTS ${{KAFKA_OPTS:-}} -cp '{APACHE}/libs/*'"
     script.write_text(f'#!/bin/sh\nexec {java} org.apache.kafka.connect.cli.ConnectDistributed "$@"\n')
     script.chmod(0o755)
     archive = work / "debezium.tar.gz"
@@ -57,13 +61,13 @@ def copied(lines: str) -> None:
 
 
 def check_chart(work: Path, files: dict[str, str], pod: Manifest) -> None:
-    """In a long run, a second pod must forward the changes to the leader, whose address no certificate names."""
+    """In a long run, a second pod must forward the changes to the leader, by the name of its pod."""
     flags = connect(f"https://{HOSTS[0]}:{PORT}", "bob")
     with ExitStack() as stack:
-        for address in reversed(POD_ADDRESSES) if IS_LONG else POD_ADDRESSES[:1]:
+        for address in [HOSTS[1], HOSTS[0]] if IS_LONG else HOSTS[:1]:
             start(stack, work, files, pod, address)
             is_ready = partial(responds, 200, address, PORT, "/health", login=f"bob:{password_in('bob')}")
-            wait_until("Apache's worker is ready", is_ready, seconds=240)
+            wait_until("Apache's worker is ready", is_ready, seconds=120)
         expect(responds(401, HOSTS[0], PORT, "/connectors"), "the REST API needs no login")
         expect(responds(401, HOSTS[0], PORT, "/connectors", login="alice:secret"), "every user may call it")
         expect("PostgresConnector" in run(vltava(), "connect", "plugins", *flags), "the plug-in is missing")

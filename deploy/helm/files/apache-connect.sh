@@ -60,12 +60,12 @@ fi
 
 # Apache's own configuration also writes log files, which nothing would delete.
 cat >/run/vltava/log4j2.properties <<'END'
-appender.console.type=Console
-appender.console.name=console
-appender.console.layout.type=PatternLayout
-appender.console.layout.pattern=[%d] %p %X{connector.context}%m (%c)%n
+appender.stdout.type=Console
+appender.stdout.name=stdout
+appender.stdout.layout.type=PatternLayout
+appender.stdout.layout.pattern=[%d] %p %X{connector.context}%m (%c)%n
 rootLogger.level=INFO
-rootLogger.appenderRef.console.ref=console
+rootLogger.appenderRef.stdout.ref=stdout
 END
 export KAFKA_LOG4J_OPTS=${KAFKA_LOG4J_OPTS:--Dlog4j2.configurationFile=/run/vltava/log4j2.properties}
 export KAFKA_HEAP_OPTS=${KAFKA_HEAP_OPTS:--XX:MaxRAMPercentage=60}

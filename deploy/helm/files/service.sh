@@ -8,9 +8,11 @@ umask 077
 
 host_key=host.name prefixes=(kafkastore.)
 if [[ $1 == *connect ]]; then host_key=rest.advertised.host.name prefixes=("" producer. consumer. admin.); fi
+host=$POD_IP
+if [[ -n ${POD_DOMAIN:-} ]]; then host=${POD_IP//[.:]/-}.$POD_DOMAIN; fi
 {
   echo "${prefixes[0]}bootstrap.servers=${BOOTSTRAP_SERVERS:?}"
-  echo "$host_key=$POD_IP"
+  echo "$host_key=$host"
   for prefix in "${prefixes[@]}"; do sed "s/^/$prefix/" /run/vltava/client.properties; done
   echo "$PROPERTIES"
 } >/run/vltava/service.properties

@@ -29,12 +29,12 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
       {{- fail (printf "tls.secretName needs %s.tlsSecretName, a Secret with the certificate of its REST API" $section) -}}
     {{- end -}}
     {{- /* The pods reach each other by their addresses, which no certificate names. */ -}}
-    {{- $stores := dict "keystore.type" "PEM" "keystore.location" "/run/vltava/https.pem" "truststore.type" "PEM" "truststore.location" "/etc/vltava-https/ca.crt" -}}
+    {{- $stores := dict "keystore.type" "PEM" "keystore.location" "/run/vltava/https.pem" "truststore.type" "PEM" "truststore.location" "/etc/vltava-https/ca.crt" "endpoint.identification.algorithm" "" -}}
     {{- if $isApache -}}
       {{- /* Its REST server reads no PEM. plugins.sh and service.sh convert the files, whose password protects nothing. */ -}}
       {{- $stores = dict "keystore.type" "PKCS12" "keystore.location" "/run/vltava/https.p12" "keystore.password" "changeit" "truststore.type" "PKCS12" "truststore.location" "/run/vltava/trust.p12" "truststore.password" "changeit" -}}
     {{- end -}}
-    {{- range $key, $value := set $stores "endpoint.identification.algorithm" "" -}}
+    {{- range $key, $value := $stores -}}
       {{- $_ := set $keys (print "listeners.https.ssl." $key) $value -}}
     {{- end -}}
   {{- else if $own.tlsSecretName -}}
@@ -149,6 +149,10 @@ spec:
       command: [bash, /etc/vltava/service.sh, {{ $name }}]
       env:
         - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+        {{- if and $isApache $v.tls.enabled }}
+        {{- /* Its REST server rejects a Host that its certificate lacks. CoreDNS names each pod below the Service. */}}
+        - {name: POD_DOMAIN, value: {{ printf "%s-%s.%s" (include "vltava.name" $root) $name (include "vltava.domain" $root) }}}
+        {{- end }}
         {{- /* Kubernetes would expand $(NAME). */}}
         - {name: PROPERTIES, value: {{ include "vltava.properties" $own.keys | replace "$" "$$" | toJson }}}
         {{- include "vltava.connection" (list $root 9092) | nindent 8 }}

@@ -46,6 +46,7 @@ spec:
   issuerRef: {name: {{ $.Values.tls.certManager.issuerName | quote }}, kind: {{ $.Values.tls.certManager.issuerKind }}}
   privateKey: {encoding: PKCS8}
   usages: [digital signature, key encipherment, server auth, client auth]
-  dnsNames: [{{ $host }}, {{ $host }}.{{ $.Release.Namespace }}, {{ $host }}.{{ $.Release.Namespace }}.svc, {{ $host }}.{{ include "vltava.domain" $ }}]
+  dnsNames: [{{ $host }}, {{ $host }}.{{ $.Release.Namespace }}, {{ $host }}.{{ $.Release.Namespace }}.svc, {{ $host }}.{{ include "vltava.domain" $ }}
+    {{- if eq $name "apache-connect" }}, "*.{{ $host }}.{{ include "vltava.domain" $ }}"{{ end }}]
 {{- end }}
 {{- end }}
