@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use connect_api::Bytes;
 
+use super::ddl::Parsed;
 use super::gtid::{Gtid, GtidSet};
 use super::input::Input;
 use super::statement::{Statement, classify};
@@ -54,6 +55,44 @@ fn statements_name_their_tables() {
             Statement::Other => String::new(),
         };
         assert_eq!(found, expected, "{sql}");
+    }
+}
+
+#[test]
+fn alter_table_gives_the_next_shape_or_none() {
+    let create = "CREATE TABLE d.t (a int unsigned PRIMARY KEY, `first` enum('x ', 'y'), c text COLLATE utf8_bin) CHARSET latin1";
+    let table = Parsed::new(create, false).create("ascii").unwrap();
+    let cases = [
+        ("FORCE, ADD INDEX (c(1)), DROP PARTITION p, q", "a+ first:latin1[x,y] c:utf8mb3 /a"),
+        ("RENAME COLUMN a TO c, RENAME COLUMN c TO a", "c+ first:latin1[x,y] a:utf8mb3 /c"),
+        ("CHANGE a z bigint AFTER first, ADD n blob FIRST, DROP c", "n:binary first:latin1[x,y] z /z"),
+        ("ADD (m char(1), n serial), DEFAULT CHARSET = ucs2, DROP first", "a+ c:utf8mb3 m:ucs2 n+ /a"),
+        ("DROP PRIMARY KEY, ADD CONSTRAINT k PRIMARY KEY (c(3) DESC, a)", "a+ first:latin1[x,y] c:utf8mb3 /c,a"),
+        ("CONVERT TO CHARACTER SET utf16 PARTITION BY KEY (a)", "a+ first:utf16[x,y] c:utf16 /a"),
+        (
+            "ADD IF NOT EXISTS c int, DROP IF EXISTS z, MODIFY first set('z') COMMENT 'KEY'",
+            "a+ first:latin1[z] c:utf8mb3 /a",
+        ),
+        ("DROP PRIMARY KEY, ADD UNIQUE (a)", ""),
+        (r"MODIFY first enum('\t')", ""),
+        ("ADD n long varbinary", ""),
+        ("DROP z", ""),
+    ];
+    for (clauses, expected) in cases {
+        let found = Parsed::new(&format!("ALTER TABLE t {clauses}"), true).alter(&table).map(|shape| {
+            let column = |it: &super::shape::ShapeColumn| {
+                let text = format!(
+                    "{}{}:{}[{}]",
+                    it.name,
+                    if it.is_unsigned { "+" } else { "" },
+                    it.charset,
+                    it.labels.join(",")
+                );
+                text.replace(":[]", "").replace("[]", "")
+            };
+            format!("{} /{}", Vec::from_iter(shape.columns.iter().map(column)).join(" "), shape.key.join(","))
+        });
+        assert_eq!(found.unwrap_or_default(), expected, "{clauses}");
     }
 }
 

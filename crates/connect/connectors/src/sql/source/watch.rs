@@ -53,3 +53,38 @@ impl Watch {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use connect_api::{Observer, RetryListener};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Causes(Mutex<Vec<String>>);
+
+    impl Observer for Causes {
+        fn retrying(self: Arc<Self>, _: &'static str, _: bool) -> RetryListener {
+            Box::new(move |cause| self.0.lock().unwrap().push(cause.to_owned()))
+        }
+
+        fn copy_differs(&self, _: &str, _: Option<&str>, _: &str) {}
+
+        fn copied_again(&self, _: &str, _: i64) {}
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_query_is_reported_but_a_wait_for_the_worker_is_not() {
+        for is_finished in [false, true] {
+            let (watch, warnings, causes) = (Watch::default(), Warnings::default(), Arc::new(Causes::default()));
+            warnings.observe(causes.clone());
+            if is_finished {
+                watch.set_finished();
+            }
+            assert!(tokio::time::timeout(TICK * 60, watch.until_blocked("t", &warnings)).await.is_err());
+            assert_eq!(causes.0.lock().unwrap().iter().any(|cause| cause.contains("nothing of t")), !is_finished);
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! PostgreSQL change capture.
 
 mod changes;
+mod coverage;
 mod incremental;
 mod resume;
 mod setup;

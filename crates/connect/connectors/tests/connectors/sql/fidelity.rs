@@ -166,8 +166,11 @@ async fn adjusted_names_do_not_merge_tables() {
     assert!(error.message.contains("share the table a_b"), "{error}");
     let (host, mut task) = start(&database, &own[..2]).await;
     let row = |(offset, topic)| record(topic, offset, plain("null"), plain(r#"{"n":1}"#));
-    task.put(&[(0, "a.b"), (1, "a-b"), (2, "A_B"), (3, "a.b")].map(row)).await.unwrap();
-    assert_eq!(rejected(&host), [1, 2]);
+    task.put(&[(0, "a.b")].map(row)).await.unwrap();
+    for topic in ["a-b", "A_B"] {
+        assert!(task.put(&[(1, topic)].map(row)).await.unwrap_err().message.contains("share the table"));
+    }
+    assert!(rejected(&host).is_empty());
     database.execute(r#"CREATE TABLE "a b" (n INT)"#).await;
     let error = database.start(&host, "sql-source", &[("mode", "bulk")]).await.err().unwrap();
     assert!(error.message.contains("share the topic a_b"), "{error}");

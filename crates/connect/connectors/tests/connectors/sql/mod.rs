@@ -1,9 +1,11 @@
 //! The SQL source and sink against PostgreSQL, MariaDB and SQLite.
 
 mod fidelity;
+mod partitions;
 mod replay;
 mod sink;
 mod source;
+mod target;
 
 use std::sync::Arc;
 

@@ -22,7 +22,7 @@ pub(super) fn keyed(pairs: &[(&str, &str)]) -> Vec<SinkRecord> {
     (0..).zip(pairs).map(|(offset, (key, value))| record("t", offset, plain(key), plain(value))).collect()
 }
 
-fn event(operation: &str, after: &str) -> String {
+pub(super) fn event(operation: &str, after: &str) -> String {
     format!(r#"{{"before":null,"after":{after},"source":{{"table":"t"}},"op":"{operation}"}}"#)
 }
 

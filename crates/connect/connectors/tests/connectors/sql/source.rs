@@ -242,3 +242,41 @@ async fn limit_is_rejected_where_it_would_lose_rows() {
     let mut source = Source::start(&database, &Arc::default(), &own("timestamp+incrementing")).await;
     assert_eq!([source.ids().await, source.ids().await], [[4, 1], [2, 3]]);
 }
+
+#[tokio::test]
+async fn name_without_a_table_and_a_recreated_table_are_reported() {
+    const TABLE: &str =
+        r#"DROP TABLE IF EXISTS "订单"; CREATE TABLE "订单" (id INT PRIMARY KEY); INSERT INTO "订单" VALUES"#;
+    for mut database in Database::each().await {
+        let own =
+            [("mode", "incrementing"), ("table.whitelist", "订单,typo"), ("topic.name.adjustment.mode", "unicode")];
+        let host = Arc::default();
+        database.execute(&format!("{TABLE} (9)")).await;
+        let batch = Source::start(&database, &host, &own).await.poll().await.unwrap();
+        assert_eq!(&*batch.records[0].topic, "_u8ba2_u5355");
+        assert_eq!(Vec::from_iter(host.warnings().messages().into_keys()), ["typo (table.whitelist)"]);
+        database.execute(&format!("{TABLE} (1)")).await;
+        let _source = Source::start(&database, &host, &own).await;
+        let is_reported = async {
+            while !host.warnings().messages().values().any(|message| message.contains("ends at 1, below the offset 9"))
+            {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), is_reported).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn query_that_waits_for_the_worker_releases_its_table() {
+    let Some(mut database) = Database::postgres().await else { return };
+    database.execute("CREATE TABLE t AS SELECT generate_series(1, 500) id; ALTER TABLE t ADD PRIMARY KEY (id)").await;
+    let mut source =
+        Source::start(&database, &Arc::default(), &[("mode", "incrementing"), ("batch.max.rows", "10")]).await;
+    let mut ids = source.ids().await;
+    database.execute("SET lock_timeout = '60s'; ALTER TABLE t ADD n INT").await;
+    while ids.len() < 500 {
+        ids.extend(source.ids().await);
+    }
+    assert_eq!(ids, Vec::from_iter(1..=500));
+}

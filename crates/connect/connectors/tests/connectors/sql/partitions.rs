@@ -1,0 +1,215 @@
+//! The copy equals the source although partitions and tasks run at different speeds, and restart.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::testing::TestHost;
+use connect_api::{
+    CommittedOffset, Config, ConnectorContext, Data, Error, ErrorKind, Header, Record, Result, SinkOffsets, SinkRecord,
+    SinkTask, SourceOffset, SourcePartition, TaskContext, TaskHost, TopicPartition, async_trait,
+};
+
+use super::Database;
+use super::sink::{UPSERT, event};
+use crate::sinks::{self, plain, record};
+
+const PARTITIONS: usize = 3;
+const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, code INT UNIQUE, big VARCHAR(40))";
+
+/// The offsets of one consumer group.
+#[derive(Default)]
+struct Group(Arc<TestHost>);
+
+#[async_trait]
+impl TaskHost for Group {
+    async fn offset(&self, _: &SourcePartition) -> Result<Option<SourceOffset>> {
+        Ok(None)
+    }
+
+    async fn interrupted(&self) {}
+
+    async fn reject(&self, _: &SinkRecord, error: Error) -> Result<()> {
+        panic!("{error}")
+    }
+
+    async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
+        self.0.commit(offsets).await
+    }
+
+    async fn committed(&self, _: &str) -> Result<Vec<Option<CommittedOffset>>> {
+        Ok((0..PARTITIONS).map(|index| self.0.stored().committed.get(&partition(index)).cloned()).collect())
+    }
+
+    fn set_detail(&self, _: &str, _: serde_json::Value) {}
+}
+
+fn partition(index: usize) -> TopicPartition {
+    TopicPartition::new("t", index as i32)
+}
+
+fn random(mut seed: u64) -> impl FnMut(usize) -> usize {
+    move |bound| {
+        seed += 1;
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(seed) as usize % bound
+    }
+}
+
+/// A source table, and the records of its topic.
+#[derive(Default)]
+struct Topic {
+    rows: BTreeMap<usize, (usize, String)>,
+    logs: [Vec<SinkRecord>; PARTITIONS],
+    truncates: i64,
+}
+
+impl Topic {
+    fn push(&mut self, index: usize, key: Data, value: &str) -> &mut Record {
+        let mut next = record("t", self.logs[index].len() as i64, key, plain(value));
+        next.origin.partition = partition(index);
+        self.logs[index].push(next);
+        &mut self.logs[index].last_mut().unwrap().record
+    }
+
+    /// Without `big`, the update has the placeholder of a TOAST value.
+    fn set(&mut self, id: usize, code: usize, big: Option<String>) {
+        let shown = big.as_deref().unwrap_or("__debezium_unavailable_value");
+        let value = event("u", &format!(r#"{{"id":{id},"code":{code},"big":"{shown}"}}"#));
+        self.push(id % PARTITIONS, plain(&id.to_string()), &value);
+        self.rows.insert(id, (code, big.unwrap_or_else(|| self.rows[&id].1.clone())));
+    }
+
+    fn delete(&mut self, id: usize) {
+        self.push(id % PARTITIONS, plain(&id.to_string()), &event("d", "null"));
+        self.rows.remove(&id);
+    }
+
+    /// Writes a truncate to the first `reached` partitions.
+    fn truncate(&mut self, reached: usize) {
+        self.truncates += 1;
+        let numbers = [(Record::BROADCAST_ID, self.truncates), (Record::BROADCAST_PARTITIONS, PARTITIONS as i64)];
+        for index in 0..reached {
+            let headers = numbers.map(|(key, number)| Header { key: key.into(), data: Data::schemaless(number) });
+            self.push(index, Data::NULL, &event("t", "null")).headers.extend(headers);
+        }
+        self.rows.clear();
+    }
+
+    fn generate(below: &mut impl FnMut(usize) -> usize) -> Topic {
+        let mut topic = Topic::default();
+        for step in 0..60 {
+            let (id, other, code) = (below(9), below(9), below(12));
+            let is_free = topic.rows.values().all(|row| row.0 != code);
+            match (below(20), topic.rows.get(&id).cloned(), topic.rows.get(&other).cloned()) {
+                (0, ..) => topic.truncate(PARTITIONS),
+                // The source crashes within a truncate, and writes it again.
+                (1, ..) => [1 + below(2), PARTITIONS].into_iter().for_each(|reached| topic.truncate(reached)),
+                (2..5, Some(_), _) => topic.delete(id),
+                (5..12, Some((own, _)), Some((its, _))) if id != other => {
+                    topic.set(id, 100 + step, None);
+                    topic.set(other, own, None);
+                    topic.set(id, its, None);
+                }
+                _ if is_free => topic.set(id, code, Some(format!("v{step}"))),
+                _ => {}
+            }
+        }
+        topic
+    }
+}
+
+/// A task with its partitions, as a worker runs it.
+struct Member {
+    task: Box<dyn SinkTask>,
+    /// The next offset of each of its partitions.
+    positions: BTreeMap<usize, usize>,
+}
+
+impl Member {
+    async fn start(group: &Arc<Group>, database: &Database, own: &[usize]) -> Member {
+        let (connector, url) = (crate::connector("sql-sink"), database.url());
+        let pairs = UPSERT.into_iter().chain([("connection.url", &*url), ("truncate.enabled", "true")]);
+        let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let config = Config::parse(&connector.description().keys, &properties).unwrap();
+        let context = TaskContext::new(ConnectorContext::new("c", config, group.0.clone()), 0, group.clone());
+        let (mut task, committed) =
+            (sinks::sink(connector.start(context).await.unwrap()), group.committed("t").await.unwrap());
+        task.open(&Vec::from_iter(own.iter().map(|index| (partition(*index), committed[*index].clone()))))
+            .await
+            .unwrap();
+        let position = |index: &usize| (*index, committed[*index].as_ref().map_or(0, |it| it.offset as usize));
+        Member { task, positions: own.iter().map(position).collect() }
+    }
+
+    /// Passes up to `count` records of a partition, and commits.
+    async fn step(&mut self, group: &Group, topic: &Topic, index: usize, count: usize) {
+        let rest = &topic.logs[index][self.positions[&index]..];
+        let batch = &rest[..if self.task.paused().contains(&partition(index)) { 0 } else { count.min(rest.len()) }];
+        self.task.put(batch).await.unwrap();
+        *self.positions.get_mut(&index).unwrap() += batch.len();
+        let consumed =
+            self.positions.iter().map(|(index, next)| (partition(*index), CommittedOffset::new(*next as i64)));
+        group.commit(self.task.flush(consumed.collect()).await.unwrap()).await.unwrap();
+    }
+}
+
+/// One task has the partitions 0 and 2, and the other has 1.
+async fn copy(database: &mut Database, topic: &Topic, below: &mut impl FnMut(usize) -> usize) {
+    const ASSIGNMENT: [&[usize]; 2] = [&[0, 2], &[1]];
+    let group = Arc::new(Group::default());
+    let mut members =
+        [Member::start(&group, database, ASSIGNMENT[0]).await, Member::start(&group, database, ASSIGNMENT[1]).await];
+    let ends = Vec::from_iter(topic.logs.iter().map(|log| log.len() as i64));
+    for round in 0.. {
+        let committed = group.committed("t").await.unwrap();
+        if committed.iter().map(|it| it.as_ref().map_or(0, |it| it.offset)).eq(ends.iter().copied()) {
+            break;
+        }
+        assert!(round < 600, "no progress after {committed:?} of {ends:?}");
+        let index = below(PARTITIONS);
+        if round < 40 && below(8) == 0 {
+            members[index % 2] = Member::start(&group, database, ASSIGNMENT[index % 2]).await;
+        }
+        members[index % 2].step(&group, topic, index, below(12)).await;
+        if round > 80 {
+            // Only time ends a cycle of exchanged values.
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(1)).await;
+            tokio::time::resume();
+        }
+    }
+    let expected = Vec::from_iter(topic.rows.iter().map(|(id, (code, big))| format!("{id}|{code}|{big}")));
+    assert_eq!(database.rows("SELECT * FROM t ORDER BY id").await, expected);
+}
+
+#[tokio::test]
+async fn generated_truncates_and_exchanged_values_give_the_sources_rows() {
+    for mut database in Database::each().await {
+        for seed in 0..if matches!(database, Database::Sqlite(..)) { 25 } else { 5 } {
+            database.execute(TABLE).await;
+            let mut below = random(seed << 32);
+            copy(&mut database, &Topic::generate(&mut below), &mut below).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn values_that_one_statement_has_exchanged_arrive() {
+    for mut database in Database::each().await {
+        database.execute(&format!("{TABLE}; INSERT INTO t VALUES (0, 0, 'a'), (1, 1, 'b'), (2, 2, 'c')")).await;
+        let mut topic = Topic::default();
+        (0..3).for_each(|id| topic.set(id, (id + 1) % 3, Some("new".to_owned())));
+        copy(&mut database, &topic, &mut random(1)).await;
+    }
+}
+
+#[tokio::test]
+async fn truncate_in_only_one_partition_stops_the_task() {
+    let mut database = Database::sqlite();
+    database.execute(&format!("{TABLE}; INSERT INTO t VALUES (1, 1, 'newer')")).await;
+    let mut member = Member::start(&Arc::default(), &database, &[0]).await;
+    let error = member.task.put(&[record("t", 0, Data::NULL, plain(&event("t", "null")))]).await.unwrap_err();
+    assert!(error.kind == ErrorKind::Fatal && error.message.contains("truncate.enabled=false"), "{error}");
+    assert_eq!(database.rows("SELECT big FROM t").await, ["newer"]);
+}
