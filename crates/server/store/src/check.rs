@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use runtime::Random;
 use tokio::time::Instant;
 
+use crate::soft_delete::Kept;
 use crate::{Backend, ErrorKind, Object, PART_BYTES, Result, Store, StoreConfig, StoreError, StoreProvider};
 
 /// The number of requests whose median is reported.
@@ -63,7 +64,7 @@ impl Store {
             version = client.put_for_version(&name).await.unwrap_or_default();
             let _ = self.delete(&name).await;
         }
-        cost_warnings(&client.config, version.as_deref())
+        cost_warnings(&client.config, version.as_deref(), client.read_soft_delete().await)
     }
 
     async fn race(&self, name: &str) -> Result<()> {
@@ -97,14 +98,14 @@ impl Store {
     }
 }
 
-/// `version` is the id that a new object has got.
-pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>) -> Vec<&'static str> {
+/// `version` is the id that a new object has got. `kept` is `None` if the bucket's settings are unknown.
+pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>, kept: Option<Kept>) -> Vec<&'static str> {
     let option =
         |name: &str| config.options.iter().find(|it| it.0.trim_start_matches("aws_") == name).map(|it| it.1.as_str());
     let uses_kms = option("server_side_encryption") == Some("aws:kms");
     let found = [
         (
-            version.is_some_and(|it| it != "null"),
+            version.is_some_and(|it| it != "null") || kept.is_some_and(|it| it.versions),
             "the bucket keeps versions, so deleted records stay and are billed; turn versioning off, or add a lifecycle \
              rule that expires noncurrent versions and delete markers",
         ),
@@ -113,9 +114,14 @@ pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>) -> Vec<
             "with aws:kms, every request also calls KMS; set vltava.store.option.sse.bucket.key.enabled=true",
         ),
         (
-            config.provider == StoreProvider::Google,
+            kept.is_some_and(|it| it.deleted_objects),
+            "soft delete is on, so deleted objects stay and are billed, which for diskless topics is a second copy of \
+             all records; turn it off",
+        ),
+        (
+            config.provider == StoreProvider::Google && kept.is_none(),
             "by default Google keeps and bills deleted objects for seven days, which for diskless topics is a second copy \
-             of all records; turn soft delete off, unless you have",
+             of all records; turn soft delete off, and allow storage.buckets.get to have that checked",
         ),
     ];
     found.into_iter().filter_map(|(holds, warning)| holds.then_some(warning)).collect()

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutOptions};
+use parking_lot::RwLock;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::instrument::WithSubscriber;
@@ -17,6 +18,8 @@ use tracing::instrument::WithSubscriber;
 use crate::directory::{create_private, fsync_parent};
 use crate::error::{CHECK_NETWORK, check_size, explain};
 use crate::monitor::Operation;
+use crate::providers::Provider;
+use crate::soft_delete::Kept;
 use crate::{ErrorKind, Object, Result, StoreError, is_valid_name, providers};
 
 const MAX_THREADS: usize = 4;
@@ -43,8 +46,10 @@ pub(crate) fn threads() -> Result<Handle> {
 }
 
 pub(crate) struct Client {
-    objects: Arc<dyn ObjectStore>,
-    pub(crate) config: Arc<StoreConfig>,
+    /// Replaced when the keys change. Requests in flight keep theirs.
+    provider: RwLock<Arc<Provider>>,
+    /// As it was at the start.
+    pub(crate) config: StoreConfig,
     /// What precedes each name. It need not end with a slash.
     prefix: String,
     threads: Handle,
@@ -60,7 +65,38 @@ impl Client {
         if !is_valid_name(&format!("{prefix}name")) {
             return Err(providers::invalid(config, "its path contains `//`, `.`, `..` or a control character"));
         }
-        Ok(Client { objects: providers::build(config)?, config: Arc::new(config.clone()), prefix, threads })
+        let provider = RwLock::new(Arc::new(providers::build(config)?));
+        Ok(Client { provider, config: config.clone(), prefix, threads })
+    }
+
+    fn provider(&self) -> Arc<Provider> {
+        self.provider.read().clone()
+    }
+
+    pub(crate) fn renew_keys(&self, new: &StoreConfig) -> Result<bool> {
+        let current = self.provider();
+        let old = &current.config;
+        // The environment can name the server, and so does Azure's key id.
+        let is_same_store = (&old.url, &old.endpoint, old.uses_environment)
+            == (&new.url, &new.endpoint, new.uses_environment)
+            && (old.provider != StoreProvider::Azure || old.access_key_id == new.access_key_id);
+        let mut config = old.clone();
+        config.access_key_id.clone_from(&new.access_key_id);
+        config.secret_access_key.clone_from(&new.secret_access_key);
+        config.session_token.clone_from(&new.session_token);
+        if !is_same_store || config == *old {
+            return Ok(false);
+        }
+        *self.provider.write() = Arc::new(providers::build(&config)?);
+        Ok(true)
+    }
+
+    /// `None` if the provider has no such settings, or these credentials may not read them.
+    pub(crate) async fn read_soft_delete(&self) -> Option<Kept> {
+        let provider = self.provider();
+        let settings = provider.settings.clone()?;
+        let request = async move { Ok(settings.read(&provider.config, &provider.options).await.ok()) };
+        self.start(Operation::Get, "", request.boxed()).await.ok()?
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -82,11 +118,12 @@ impl Client {
         request: BoxFuture<'static, object_store::Result<T>>,
     ) -> BoxFuture<'static, Result<T>> {
         let what = format!("cannot {} {}/{name}", operation.verb(), self.url());
-        let (config, timeout) = (self.config.clone(), self.config.timeout);
+        let provider = self.provider();
+        let timeout = self.config.timeout;
         let task = AbortOnDropHandle::new(self.threads.spawn(limited(timeout, request)));
         Box::pin(async move {
             let (cause, remedy) = match task.await {
-                Ok(Some(result)) => return result.map_err(|error| explain(&config, operation, &what, &error)),
+                Ok(Some(result)) => return result.map_err(|error| explain(&provider.config, operation, &what, &error)),
                 Ok(None) => (format!("no response within {timeout:?}"), CHECK_NETWORK),
                 Err(_) => ("the request was aborted".to_owned(), "check the credentials for invalid characters"),
             };
@@ -96,7 +133,7 @@ impl Client {
 
     fn locate(&self, name: &str) -> Result<(Arc<dyn ObjectStore>, Path)> {
         let path = Path::parse(format!("{}{name}", self.prefix)).ok().filter(|_| is_valid_name(name));
-        Ok((self.objects.clone(), path.ok_or_else(|| invalid_name(name))?))
+        Ok((self.provider().objects.clone(), path.ok_or_else(|| invalid_name(name))?))
     }
 
     /// The innermost directory that contains all names with this prefix.
@@ -177,7 +214,7 @@ impl Client {
         let mut entries = {
             // A directory is listed on blocking threads only if the stream is created inside a runtime.
             let _runtime = self.threads.enter();
-            self.objects.list(Some(&directory))
+            self.provider().objects.list(Some(&directory))
         };
         let mut found = Vec::new();
         while found.len() < MAX_LISTED_OBJECTS {
@@ -199,7 +236,7 @@ impl Client {
     }
 
     pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>> {
-        let (objects, directory) = (self.objects.clone(), self.directory(prefix)?);
+        let (objects, directory) = (self.provider().objects.clone(), self.directory(prefix)?);
         let request = async move { objects.list_with_delimiter(Some(&directory)).await };
         let listing = self.start(Operation::List, prefix, request.boxed()).await?;
         let mut names: Vec<String> = listing.common_prefixes.iter().filter_map(|path| self.name_of(path)).collect();

@@ -122,6 +122,10 @@ pub(crate) fn explain(
     let asks_for_token = ["/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/oauth2/"];
     let (kind, remedy) = match (by_code(&code), error) {
         (Some(known), _) => known,
+        _ if text.contains(crate::federation::FAILED) => (
+            ErrorKind::Unavailable,
+            "check that step of the federation file, the subject token's expiry, and the pool's permissions",
+        ),
         _ if asks_for_token.iter().any(|path| text.contains(path)) => (
             ErrorKind::Unavailable,
             "the cloud provided no credentials; give this machine a role, or set vltava.store.access.key.id and \

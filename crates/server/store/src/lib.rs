@@ -7,10 +7,13 @@ mod check;
 mod client;
 mod directory;
 mod error;
+mod federation;
+mod http;
 mod monitor;
 mod providers;
 mod renewal;
 mod simulated;
+mod soft_delete;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -99,6 +102,15 @@ impl Store {
         }
     }
 
+    /// Makes this client and its clones use the keys and the token of this configuration, if it names the same store.
+    /// Returns true if they have changed.
+    pub fn renew_keys(&self, config: &StoreConfig) -> Result<bool> {
+        match &self.backend {
+            Backend::Real(client) => client.renew_keys(config),
+            Backend::Simulated(_) => Ok(false),
+        }
+    }
+
     /// From now on, every write and deletion of this client and its clones fails without a request.
     pub fn forbid_changes(&self) {
         self.monitor.is_read_only.store(true, Ordering::Relaxed);
@@ -132,6 +144,13 @@ impl Store {
     /// own retry, so the caller must read the object to learn who wrote it.
     pub async fn create(&self, name: &str, content: Bytes) -> Result<()> {
         self.write(name, vec![content], PutMode::Create.into()).await
+    }
+
+    /// Like [`Store::create`], with the content and the tags of [`Store::put_tagged`].
+    pub async fn create_tagged(&self, name: &str, content: Vec<Bytes>, tags: &[(&str, String)]) -> Result<()> {
+        let mut options = PutOptions::from(PutMode::Create);
+        tags.iter().for_each(|(key, value)| options.tags.push(key, value));
+        self.write(name, content, options).await
     }
 
     async fn write(&self, name: &str, content: Vec<Bytes>, options: PutOptions) -> Result<()> {

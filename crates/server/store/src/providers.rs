@@ -5,21 +5,32 @@ use std::sync::Arc;
 
 use config::{StoreConfig, StoreProvider};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GcpCredentialProvider, GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::{ClientOptions, HeaderMap, HeaderValue, ObjectStore, RetryConfig};
 
 use crate::error::{SET_CREDENTIALS, without_secrets};
+use crate::federation::{self, Federation};
 use crate::renewal::tolerant;
-use crate::{ErrorKind, Result, StoreError};
+use crate::soft_delete::Settings;
+use crate::{ErrorKind, Result, StoreError, http};
 
-const NO_FEDERATION: &str = "Google's workload identity federation files are not supported; use a service account's key, \
-                             GKE's workload identity, or a token in vltava.store.session.token";
+const GOOGLE_URL: &str = "https://storage.googleapis.com";
 /// S3's canned ACL. The library has no such option, but it signs and sends default headers.
 const ACL: &str = "acl";
 
-pub(crate) fn build(config: &StoreConfig) -> Result<Arc<dyn ObjectStore>> {
+/// The library's client for one set of credentials.
+pub(crate) struct Provider {
+    pub(crate) config: StoreConfig,
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) options: ClientOptions,
+    pub(crate) settings: Option<Settings>,
+}
+
+type Built = (Arc<dyn ObjectStore>, Option<Settings>);
+
+pub(crate) fn build(config: &StoreConfig) -> Result<Provider> {
     let retry = RetryConfig { max_retries: config.retries, retry_timeout: config.timeout, ..RetryConfig::default() };
     let mut client = ClientOptions::new().with_timeout(config.timeout);
     if let Some(acl) = config.options.get(ACL) {
@@ -31,53 +42,92 @@ pub(crate) fn build(config: &StoreConfig) -> Result<Arc<dyn ObjectStore>> {
         // The client would fail without a system trust store, which a minimal image lacks.
         client = client.with_allow_http(true).with_no_system_certificates(true);
     }
-    let failed = |error: object_store::Error| {
-        let is_federated = error.to_string().contains("external_account");
-        let error = invalid(config, error);
-        if is_federated { error.with_remedy(NO_FEDERATION) } else { error }
+    let (objects, settings): Built = match config.provider {
+        StoreProvider::S3 => (s3(config, client.clone(), retry)?, None),
+        StoreProvider::Azure => azure(config, client.clone(), retry)?,
+        StoreProvider::Google => google(config, &client, retry)?,
+        StoreProvider::File => (Arc::new(LocalFileSystem::new().with_fsync(true)), None),
+        _ => return Err(invalid(config, "the provider is not supported")),
     };
-    let (id, secret, token) = (&config.access_key_id, &config.secret_access_key, &config.session_token);
-    match config.provider {
-        StoreProvider::S3 => {
-            let keys = [
-                ("aws_endpoint_url_s3", &config.endpoint),
-                ("region", &config.region),
-                ("access_key_id", id),
-                ("secret_access_key", secret),
-                ("session_token", token),
-            ];
-            // Some compatible stores lack bulk deletion.
-            let builder = AmazonS3Builder::new().with_client_options(client).with_disable_bulk_delete(true);
-            let builder = configure(builder, AmazonS3Builder::with_config, config, "aws_", &keys)?;
-            let is_anonymous = builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).as_deref() == Some("true");
-            let has_key = builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).is_some();
-            if is_plain_http(config) && !has_key && !is_anonymous {
-                return Err(invalid(config, "an http endpoint needs static keys").with_remedy(SET_CREDENTIALS));
-            }
-            let builder = builder.with_bucket_name(&config.bucket).with_retry(retry);
-            let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
-            Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
-        }
-        StoreProvider::Azure => {
-            let keys =
-                [("endpoint", &config.endpoint), ("account_name", id), ("access_key", secret), ("sas_token", token)];
-            let builder = MicrosoftAzureBuilder::new().with_client_options(client);
-            let builder = configure(builder, MicrosoftAzureBuilder::with_config, config, "azure_", &keys)?;
-            let builder = builder.with_container_name(&config.bucket).with_retry(retry);
-            let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
-            Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
-        }
-        StoreProvider::Google => {
-            let keys = [("base_url", &config.endpoint), ("service_account_key", secret), ("bearer_token", token)];
-            let builder = GoogleCloudStorageBuilder::new().with_client_options(client);
-            let builder = configure(builder, GoogleCloudStorageBuilder::with_config, config, "google_", &keys)?;
-            let builder = builder.with_bucket_name(&config.bucket).with_retry(retry);
-            let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
-            Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
-        }
-        StoreProvider::File => Ok(Arc::new(LocalFileSystem::new().with_fsync(true))),
-        _ => Err(invalid(config, "the provider is not supported")),
+    Ok(Provider { config: config.clone(), objects, options: client, settings })
+}
+
+fn s3(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>> {
+    let failed = |error: object_store::Error| invalid(config, error);
+    let keys = [
+        ("aws_endpoint_url_s3", &config.endpoint),
+        ("region", &config.region),
+        ("access_key_id", &config.access_key_id),
+        ("secret_access_key", &config.secret_access_key),
+        ("session_token", &config.session_token),
+    ];
+    // Some compatible stores lack bulk deletion.
+    let builder = AmazonS3Builder::new().with_client_options(client).with_disable_bulk_delete(true);
+    let builder = configure(builder, AmazonS3Builder::with_config, config, "aws_", &keys)?;
+    let is_anonymous = builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).as_deref() == Some("true");
+    let has_key = builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).is_some();
+    if is_plain_http(config) && !has_key && !is_anonymous {
+        return Err(invalid(config, "an http endpoint needs static keys").with_remedy(SET_CREDENTIALS));
     }
+    let builder = builder.with_bucket_name(&config.bucket).with_retry(retry);
+    let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
+    Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
+}
+
+fn azure(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Result<Built> {
+    let failed = |error: object_store::Error| invalid(config, error);
+    let keys = [
+        ("endpoint", &config.endpoint),
+        ("account_name", &config.access_key_id),
+        ("access_key", &config.secret_access_key),
+        ("sas_token", &config.session_token),
+    ];
+    let builder = MicrosoftAzureBuilder::new().with_client_options(client);
+    let builder = configure(builder, MicrosoftAzureBuilder::with_config, config, "azure_", &keys)?;
+    let builder = builder.with_container_name(&config.bucket).with_retry(retry);
+    let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
+    let value = |key| builder.get_config_value(&key);
+    // The library chooses the URL of these itself.
+    let is_special = [AzureConfigKey::UseEmulator, AzureConfigKey::UseFabricEndpoint]
+        .into_iter()
+        .any(|key| value(key).is_some_and(|it| it != "false"));
+    let settings = value(AzureConfigKey::AccountName).filter(|_| !is_special).map(|account| {
+        let url = value(AzureConfigKey::Endpoint).unwrap_or_else(|| format!("https://{account}.blob.core.windows.net"));
+        Settings::Azure { url, account, credentials: credentials.clone() }
+    });
+    Ok((Arc::new(builder.with_credentials(credentials).build().map_err(failed)?), settings))
+}
+
+fn google(config: &StoreConfig, client: &ClientOptions, retry: RetryConfig) -> Result<Built> {
+    let failed = |error: object_store::Error| invalid(config, error);
+    let keys = [
+        ("base_url", &config.endpoint),
+        ("service_account_key", &config.secret_access_key),
+        ("bearer_token", &config.session_token),
+    ];
+    let empty = GoogleCloudStorageBuilder::new().with_client_options(client.clone());
+    let empty = empty.with_bucket_name(&config.bucket).with_retry(retry);
+    let mut builder = configure(empty.clone(), GoogleCloudStorageBuilder::with_config, config, "google_", &keys)?;
+    builder = builder.with_bucket_name(&config.bucket);
+    let credentials: GcpCredentialProvider = match federation::find(&builder, config.uses_environment) {
+        Some(file) => {
+            // The library would fail to parse the file as a service account's key.
+            let set = |builder: GoogleCloudStorageBuilder, key: GoogleConfigKey, value: String| match key {
+                GoogleConfigKey::ServiceAccount | GoogleConfigKey::ServiceAccountKey | GoogleConfigKey::Bucket => {
+                    builder
+                }
+                _ => builder.with_config(key, value),
+            };
+            builder = configure(empty, set, config, "google_", &keys)?;
+            let client = http::connect(config, client).map_err(failed)?;
+            Arc::new(Federation::new(file, client).map_err(|error| invalid(config, error))?)
+        }
+        None => builder.clone().build().map_err(failed)?.credentials().clone(),
+    };
+    let credentials = tolerant(&credentials);
+    let url = builder.get_config_value(&GoogleConfigKey::BaseUrl).unwrap_or_else(|| GOOGLE_URL.to_owned());
+    let settings = Settings::Google { url, credentials: credentials.clone() };
+    Ok((Arc::new(builder.with_credentials(credentials).build().map_err(failed)?), Some(settings)))
 }
 
 /// Applies the environment variables that begin with `prefix`, then `keys`, then the options.

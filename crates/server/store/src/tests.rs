@@ -1,6 +1,8 @@
 //! A directory against the simulated store, and the HTTP clients against scripted responses. `interop/stores` has
 //! the tests with real servers.
 
+mod credentials;
+
 use std::time::Duration;
 
 use runtime::Random;
@@ -189,7 +191,7 @@ async fn the_check_passes_a_directory_and_finds_a_server_that_accepts_everything
 #[test]
 fn costly_settings_give_warnings() {
     let mut config = StoreConfig::new(StoreProvider::S3, "bucket", "");
-    let count = |config: &StoreConfig, version| check::cost_warnings(config, version).len();
+    let count = |config: &StoreConfig, version| check::cost_warnings(config, version, None).len();
     assert_eq!([None, Some("null"), Some("3sL4kqtJ")].map(|it| count(&config, it)), [0, 0, 1]);
     config.options.insert("server_side_encryption".to_owned(), "aws:kms".to_owned());
     assert_eq!(count(&config, None), 1);

@@ -1,0 +1,49 @@
+//! Reads whether a Google bucket or an Azure account keeps deleted objects. No request for an object shows that.
+
+use object_store::ClientOptions;
+use object_store::azure::{AzureAuthorizer, AzureCredentialProvider};
+use object_store::gcp::GcpCredentialProvider;
+use serde_json::Value;
+
+use crate::StoreConfig;
+use crate::http::{self, Failure};
+
+/// Where the settings are.
+#[derive(Clone)]
+pub(crate) enum Settings {
+    Google { url: String, credentials: GcpCredentialProvider },
+    Azure { url: String, account: String, credentials: AzureCredentialProvider },
+}
+
+/// What outlives a deletion.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Kept {
+    pub(crate) deleted_objects: bool,
+    pub(crate) versions: bool,
+}
+
+impl Settings {
+    /// It needs a permission that nodes often lack.
+    pub(crate) async fn read(&self, config: &StoreConfig, options: &ClientOptions) -> Result<Kept, Failure> {
+        let client = http::connect(config, options)?;
+        match self {
+            Settings::Google { url, credentials } => {
+                let url = format!("{url}/storage/v1/b/{}?fields=softDeletePolicy,versioning", config.bucket);
+                let bearer = format!("Bearer {}", credentials.get_credential().await?.bearer);
+                let request = http::request(&url, &[("authorization", &bearer)], None)?;
+                let bucket: Value = serde_json::from_str(&http::send(&client, request).await?)?;
+                let seconds = bucket["softDeletePolicy"]["retentionDurationSeconds"].as_str().unwrap_or("0");
+                Ok(Kept { deleted_objects: seconds != "0", versions: bucket["versioning"]["enabled"] == true })
+            }
+            Settings::Azure { url, account, credentials } => {
+                let mut request = http::request(&format!("{url}/?restype=service&comp=properties"), &[], None)?;
+                let credential = credentials.get_credential().await?;
+                AzureAuthorizer::new(&credential, account).try_authorize(&mut request)?;
+                let properties = http::send(&client, request).await?;
+                let rest = properties.split_once("<DeleteRetentionPolicy>").unwrap_or_default().1;
+                let policy = rest.split_once("</DeleteRetentionPolicy>").unwrap_or_default().0;
+                Ok(Kept { deleted_objects: policy.contains("<Enabled>true"), versions: false })
+            }
+        }
+    }
+}
