@@ -1,5 +1,5 @@
-//! The file `vltava-store-claim`. Controllers of Apache Kafka and of release 0.1.0 cannot record the cluster's store, so
-//! under them each broker remembers it in its metadata directory.
+//! The file `vltava-store-claim` in a broker's metadata directory. Controllers of Apache Kafka and of release 0.1.0
+//! cannot record the cluster's store, and Kafka's snapshots omit an earlier record, so each broker keeps a copy.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

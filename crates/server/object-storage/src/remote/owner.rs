@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `vltava/owner` in the store | which cluster owns it, and in which incarnation |
 //! | `vltava/<incarnation>/lineage` | which metadata log that cluster has |
-//! | the claim in the metadata log, or else in a file (`claim_file`) | which store the cluster uses, and in which incarnation |
+//! | the claim in the metadata log, and its copy in a file (`claim_file`) | which store the cluster uses, and in which incarnation |
 //!
 //! A lost one is written again from the other two. Only `vltava restore` and `vltava store claim` change the owner.
 
@@ -116,8 +116,11 @@ impl Remote {
 
     /// The later of the two claims. For one incarnation, the metadata log decides.
     fn claim(&self) -> Option<StoreClaim> {
-        let on_disk = self.ownership.file.claim().filter(|it| it.cluster_id == self.cluster_id.as_str());
-        on_disk.into_iter().chain(self.recorded_claim()).max_by_key(|it| it.incarnation)
+        self.claim_on_disk().into_iter().chain(self.recorded_claim()).max_by_key(|it| it.incarnation)
+    }
+
+    fn claim_on_disk(&self) -> Option<StoreClaim> {
+        self.ownership.file.claim().filter(|it| it.cluster_id == self.cluster_id.as_str())
     }
 
     fn recorded_claim(&self) -> Option<StoreClaim> {
@@ -349,16 +352,21 @@ impl Remote {
         }
     }
 
-    /// Returns when the metadata log or this broker's disk has a claim of this incarnation.
+    /// Returns when the metadata log or this broker's disk has a claim of this incarnation. Normally both have.
     async fn record_claim(&self, owner: &Owner) -> Result<(), RemoteError> {
         self.offer_claim(owner).await?;
-        if self.claim().is_some_and(|it| it.incarnation >= owner.incarnation) {
+        let recorded = self.recorded_claim().filter(|it| it.incarnation >= owner.incarnation);
+        let is_recorded = recorded.is_some();
+        let on_disk = self.claim_on_disk().filter(|it| it.incarnation >= owner.incarnation);
+        if on_disk.is_some() && (!is_recorded || on_disk == recorded) {
             return Ok(());
         }
-        let claim = claim_of(&self.store, &self.cluster_id, owner.incarnation);
+        let claim = recorded.unwrap_or_else(|| claim_of(&self.store, &self.cluster_id, owner.incarnation));
         let file = self.ownership.file.clone();
-        let written = self.blocking(move || Ok(file.write(claim))).await?;
-        written.map_err(|error| RemoteError::ClaimFile(error.to_string()))
+        match self.blocking(move || Ok(file.write(claim))).await? {
+            Err(error) if !is_recorded => Err(RemoteError::ClaimFile(error.to_string())),
+            _ => Ok(()),
+        }
     }
 
     /// Returns when the metadata has a claim of this incarnation, or the controller does not support claims.
