@@ -1,9 +1,10 @@
 //! Which files a path means: itself, or everything of Kafka's below it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use runtime::Disk;
-use storage::inspect::FileKind;
+use storage::inspect::{FileKind, relies_on_journal};
 use terminal::exit::Failure;
 
 /// Directories in directories in directories: a log directory has no more.
@@ -29,11 +30,24 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failur
         })?;
         files.push((path.clone(), kind));
     }
+    warn_of_journal(&disk, &files);
     match files.is_empty() {
         true => {
             Err(Failure::new("no Kafka files were found: specify a log directory, a partition directory or a file"))
         }
         false => Ok(files),
+    }
+}
+
+fn warn_of_journal(disk: &Disk, files: &[(PathBuf, FileKind)]) {
+    let segments = files.iter().filter(|(_, kind)| *kind == FileKind::Log);
+    let partitions: BTreeSet<&Path> = segments.filter_map(|(path, _)| path.parent()).collect();
+    if let Some(partition) = partitions.into_iter().find(|partition| relies_on_journal(disk, partition)) {
+        terminal::warn(&format!(
+            "the node of {} is running or did not stop cleanly; after a power failure, the newest records may be only \
+             in its journal until you start the node",
+            partition.display()
+        ));
     }
 }
 

@@ -142,7 +142,10 @@ impl Partition {
 }
 
 /// Starts the syncs of partitions whose flags the caller has set.
-fn schedule(directory: usize, partitions: Vec<Arc<Partition>>) {
+fn schedule(directory: usize, mut partitions: Vec<Arc<Partition>>) {
+    for partition in partitions.extract_if(.., |partition| partition.log.bypasses_journal()) {
+        sync_alone(partition, directory);
+    }
     let Some(context) = partitions.first().map(|partition| partition.context.clone()) else { return };
     match context.sync_turns.schedule(directory, partitions) {
         Next::Alone(partitions) => partitions.into_iter().for_each(|partition| sync_alone(partition, directory)),
@@ -163,7 +166,7 @@ fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
     while let Some(partition) = next {
         let turns = &partition.context.sync_turns;
         let is_wanted = partition.sync_now();
-        let keeps_turn = is_wanted && !turns.is_crowded(directory);
+        let keeps_turn = is_wanted && (!turns.is_crowded(directory) || partition.log.bypasses_journal());
         next = turns.end(directory, keeps_turn.then(|| partition.clone()));
         if is_wanted && !keeps_turn {
             schedule(partition.directory(), vec![partition]);

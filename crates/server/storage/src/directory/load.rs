@@ -387,7 +387,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    pub(super) fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
+    fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
         let kind = if error.is_full() { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
         DirectoryError::io("write", &self.path.join(name), io::Error::new(kind, error.to_string()))
     }

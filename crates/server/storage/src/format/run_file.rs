@@ -2,7 +2,7 @@
 //! unclean shutdown checks the logs against it (`directory/run.rs`). Kafka ignores it.
 //!
 //! ```text
-//! 1
+//! <version: 1, or 2 if synced>
 //! <broker epoch> <boot id or -> <synced: true or false> <ctime of meta.properties> [<broker id>:<broker epoch> …]
 //! <topic> <partition> [<end offset> <base offset>:<bytes> …]
 //! <topic> <partition> first=<base offset>
@@ -21,6 +21,9 @@ use types::{NodeId, Offset, TopicPartition};
 use super::offset_checkpoint::Offsets;
 
 const VERSION: &str = "1";
+/// The same format, written when the logs count as fsynced. They may be so only in the journal, and a program that does
+/// not replay it must not trust them.
+const SYNCED_VERSION: &str = "2";
 const NO_BOOT_ID: &str = "-";
 const FIRST: &str = "first=";
 
@@ -46,7 +49,8 @@ pub(crate) struct Logs {
 pub(crate) fn encode_header(header: &Header) -> String {
     let Header { broker_epoch, is_synced, meta_changed_ns, .. } = header;
     let boot_id = header.boot_id.as_deref().unwrap_or(NO_BOOT_ID);
-    let mut text = format!("{VERSION}\n{broker_epoch} {boot_id} {is_synced} {meta_changed_ns}");
+    let version = if *is_synced { SYNCED_VERSION } else { VERSION };
+    let mut text = format!("{version}\n{broker_epoch} {boot_id} {is_synced} {meta_changed_ns}");
     for (broker, epoch) in &header.covered {
         let _ = write!(text, " {broker}:{epoch}");
     }
@@ -74,7 +78,7 @@ pub(crate) fn encode_changing_segments(partition: &TopicPartition, max_first_seg
 pub(crate) fn decode(content: &[u8]) -> Option<(Header, Logs)> {
     let text = String::from_utf8_lossy(content);
     let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
-    lines.next().filter(|version| *version == VERSION)?;
+    lines.next().filter(|version| [VERSION, SYNCED_VERSION].contains(version))?;
     let mut words = lines.next()?.split(' ');
     let header = Header {
         broker_epoch: words.next()?.parse().ok()?,
@@ -130,7 +134,8 @@ mod tests {
         let parts =
             [encode_header(&header), encode_log(&partition, 120, [(0, 900), (80, 70)]), encode_log(&partition, 0, [])];
         let content = parts.concat();
-        assert_eq!(content, "1\n17 boot true 99 3:12\nt 0 120 0:900 80:70\nt 0 0\n");
+        assert_eq!(content, "2\n17 boot true 99 3:12\nt 0 120 0:900 80:70\nt 0 0\n");
+        assert_eq!(decode(content.replacen('2', "1", 1).as_bytes()).unwrap().0, header, "as version 0.1.0 wrote it");
         for length in 0..=content.len() {
             let complete = (1..=3).filter(|&count| parts[..count].concat().len() <= length).count();
             let expected = [None, Some(None), Some(Some(120)), Some(Some(0))][complete];

@@ -103,7 +103,9 @@ pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
         // `Log::sync` reports a failure, and needs no room.
         let _ = files.write_round(&health, logs, &mut round.is_durable);
     }
-    let is_flush_due = files.is_spare_in_use && files.current.position() >= files.max_length / 2;
+    // A file that a checkpoint has retired is often nearly empty, and the next checkpoint frees it at no cost.
+    let used = files.current.position() + files.spare.position();
+    let is_flush_due = files.is_spare_in_use && used >= files.max_length / 2;
     if is_flush_due && !health.journal.is_flush_requested.swap(true, Ordering::AcqRel) {
         round.flush = Some(JournalFlush(health.clone()));
     }

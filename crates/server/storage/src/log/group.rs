@@ -211,7 +211,7 @@ impl Log {
             open.active.headroom.forget();
             let error = open.active.segment.failed("append to", error);
             // Only an fsync of the segment keeps those bytes from coming back. A failure takes the directory offline.
-            let _ = self.leave_journal(Offset::MAX);
+            let _ = self.blocking(|| self.leave_journal(Offset::MAX));
             return Err(error);
         }
         self.note_write(began, group.position - start + zeros);

@@ -64,9 +64,21 @@ impl Unsynced {
     }
 }
 
+/// The bytes between two places, if a round may copy them.
+fn journaled_length(durable: Place, end: Option<Place>) -> Option<u64> {
+    let end = end.filter(|end| end.segment == durable.segment)?;
+    end.position.checked_sub(durable.position).filter(|length| *length <= MAX_JOURNALED_BYTES)
+}
+
 impl Log {
     pub(crate) fn health(&self) -> Arc<Health> {
         self.home.health()
+    }
+
+    /// Is it known that a round would leave this log out, because it has rolled or has much new data?
+    pub fn bypasses_journal(&self) -> bool {
+        let Membership::In { durable, .. } = *self.journaled.membership.lock() else { return false };
+        journaled_length(durable, self.state.peek(|state| state.end.place)).is_none()
     }
 
     /// What a round of this directory must copy; `None` if the log needs an fsync of its own.
@@ -77,11 +89,10 @@ impl Log {
             return None;
         };
         let (end, segment) = self.state.peek(|state| (state.end, state.active().cloned()));
-        let place = end.place.filter(|place| place.segment == durable.segment && self.is_in(directory))?;
+        let length = journaled_length(durable, end.place).filter(|_| self.is_in(directory))?;
         drop(membership);
-        let length = place.position.checked_sub(durable.position).filter(|it| *it <= MAX_JOURNALED_BYTES)?;
-        // The records may rely on a new name, such as the marker. The second call waits for an fsync in progress.
-        if self.home.has_unsynced_names() || self.home.sync_names().is_err() {
+        // The records may rely on a new name, such as the marker.
+        if !self.home.are_names_synced() {
             return None;
         }
         let file = segment?.file().ok()?;

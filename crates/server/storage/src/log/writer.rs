@@ -273,7 +273,7 @@ impl Log {
         // ends there, and not in padding or a write that failed. A gap must be the leader's, and never that of a lost end.
         let has_gap = base_offset > self.log_end_offset();
         if has_gap || base_offset <= self.promised.load(Ordering::Acquire) {
-            old.sync()?;
+            self.seal(&old)?;
         }
         self.write_epochs(false)?;
         open.producers.set_end(base_offset);

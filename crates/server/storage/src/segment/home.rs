@@ -314,10 +314,11 @@ impl Home {
         self.with_file("sync", name, sync).map(|_| ())
     }
 
-    /// Would [`Home::sync_names`] have to start an fsync?
-    pub(crate) fn has_unsynced_names(&self) -> bool {
+    /// Has [`Home::sync_names`] nothing to do or to wait for?
+    pub(crate) fn are_names_synced(&self) -> bool {
+        let Some(_turn) = self.names_turn.try_lock() else { return false };
         let flags = [&self.names_changed, &self.identity_changed, &self.has_unsynced_line];
-        flags.iter().any(|flag| flag.load(Ordering::Acquire))
+        !flags.iter().any(|flag| flag.load(Ordering::Acquire)) && self.check().is_ok()
     }
 
     /// Makes new and removed names durable, where there are any. Nobody tries it again after a failure, so that takes the directory

@@ -119,11 +119,42 @@ fn start_after_a_kill_fsyncs_the_segments_before_it_removes_the_journal() {
 }
 
 #[test]
+fn journal_is_replayed_if_the_page_cache_was_lost_without_a_restart_of_the_machine() {
+    let mut node = Node::new(1, 1, 1 << 20);
+    node.directory().record_boot().unwrap();
+    let size = node.logs[0].size();
+    node.commit(700);
+    let segment = node.simulated.disk().open(Path::new("/logs/t-0/00000000000000000000.log"), Open::ReadWrite);
+    segment.unwrap().set_len(size).unwrap();
+    node.start();
+    assert_eq!(node.ends(), [2]);
+}
+
+#[test]
+fn offline_readers_can_tell_that_a_log_relies_on_the_journal() {
+    let root = tempfile::tempdir().unwrap();
+    let (disk, clock) = (Disk::os(), Clock::manual(1_000_000));
+    LogDirectory::format(&disk, root.path(), CLUSTER, 1).unwrap();
+    let directory = LogDirectory::open(&disk, root.path(), CLUSTER, 1, clock).unwrap();
+    directory.enable_journal(1 << 20);
+    let logs = [directory.create_log(partition(), Uuid::from_bytes([7; 16]), Arc::default())];
+    for is_journaled in [false, true] {
+        logs[0].append(Append::from_client(plain(1, 10, 1000), 0)).unwrap();
+        assert_eq!(sync_through_journal(&logs).is_durable, [is_journaled]);
+        logs[0].sync().unwrap();
+        assert_eq!(crate::inspect::relies_on_journal(&disk, &logs[0].path()), is_journaled);
+    }
+    directory.close(&logs, EPOCH, 1).unwrap();
+    assert!(!crate::inspect::relies_on_journal(&disk, &logs[0].path()));
+}
+
+#[test]
 fn large_batches_and_new_segments_are_left_to_a_direct_fsync() {
     let node = Node::new(1, 2, 1 << 22);
     assert_eq!(node.round(200_000).is_durable, [false, false]);
-    assert_eq!(node.journal_bytes(), 0);
+    assert!(node.journal_bytes() == 0 && node.logs[0].bypasses_journal());
     node.logs.iter().for_each(|log| assert_eq!(log.sync().unwrap(), 2));
+    assert!(!node.logs[0].bypasses_journal());
     node.logs[0].roll().unwrap();
     assert_eq!(node.round(10).is_durable, [false, true]);
 }
