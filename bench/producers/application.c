@@ -5,26 +5,8 @@
 // `src/loads/cluster/application.rs` describes what it reads and prints.
 
 #include <pthread.h>
-#include <stdint.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <time.h>
-#include <unistd.h>
 
-// The library comes from confluent-kafka's wheel, which has no header. These declarations are part of its stable ABI.
-struct message { int error; void *topic; int32_t partition; char *value; size_t length; char *key; };
-enum { PRODUCER = 0, CONSUMER = 1, ANY_PARTITION = -1, COPY = 2 };
-void *rd_kafka_conf_new(void);
-int rd_kafka_conf_set(void *, const char *, const char *, char *, size_t);
-void *rd_kafka_new(int, void *, char *, size_t);
-void *rd_kafka_topic_new(void *, const char *, void *);
-int rd_kafka_produce(void *, int32_t, int, void *, size_t, const void *, size_t, void *);
-void *rd_kafka_topic_partition_list_new(int);
-void *rd_kafka_topic_partition_list_add(void *, const char *, int32_t);
-int rd_kafka_subscribe(void *, const void *);
-struct message *rd_kafka_consumer_poll(void *, int);
-void rd_kafka_message_destroy(struct message *);
+#include "librdkafka.h"
 
 enum { KEYS = 100000, BODIES = 1000, ID_AT = 7, ID_DIGITS = 12, MAX_UNREAD = 25000 };
 enum { GRACE_US = 200000, DRAIN_TIMEOUT_US = 90000000 };
@@ -32,42 +14,17 @@ enum { GRACE_US = 200000, DRAIN_TIMEOUT_US = 90000000 };
 static struct group { void *consumer; int *waits; _Atomic long received; } groups[2];
 static _Atomic long first, count, rate, begin, limit, late;
 
-static void require(int condition, const char *problem) {
-    if (condition) return;
-    fprintf(stderr, "%s\n", problem);
-    _exit(1);
-}
-
-static long now(void) {
-    struct timespec time;
-    clock_gettime(CLOCK_MONOTONIC, &time);
-    return time.tv_sec * 1000000 + time.tv_nsec / 1000;
-}
-
 static long due(long number) { return begin + number * 1000000 / rate; }
 static long received(void) { return groups[groups[1].received < groups[0].received].received; }
 static int ascending(const void *a, const void *b) { return *(const int *)a - *(const int *)b; }
 
-static void set(void *config, const char *key, const char *value) {
-    char error[256];
-    require(rd_kafka_conf_set(config, key, value, error, sizeof error) == 0, error);
-}
-
 static void *client(char **settings, const char *group) {
-    char error[256];
-    void *config = rd_kafka_conf_new();
-    for (; *settings; settings++) {
-        char *value = strdup(*settings), *key = strsep(&value, "=");
-        set(config, key, value);
-        free(key);
-    }
+    void *config = configuration(settings);
     if (group) {
         set(config, "group.id", group);
         set(config, "auto.offset.reset", "earliest");
     }
-    void *handle = rd_kafka_new(group ? CONSUMER : PRODUCER, config, error, sizeof error);
-    require(handle != NULL, error);
-    return handle;
+    return start(group ? CONSUMER : PRODUCER, config);
 }
 
 static void *consume(void *argument) {

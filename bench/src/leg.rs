@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::failure::{Failure, Within};
+use crate::loads::cluster::producers::Producers;
 use crate::meter::{Meter, Usage};
 use crate::pages::Ballast;
 use crate::raw::connection::Connection;
@@ -26,6 +27,8 @@ pub struct Leg<'a> {
     pub door: Door,
     /// What servers show who speaks TLS.
     pub certificate: &'a Certificate,
+    /// The client programs, if a row of the run needs them.
+    pub producers: Option<&'a Producers>,
     /// Where loads that start a server of their own put it.
     pub scratch: &'a Scratch,
     /// How long the load runs.

@@ -15,6 +15,7 @@ pub mod rebalance;
 pub mod start;
 pub mod topics;
 pub mod transactions;
+pub mod window;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -11,7 +11,7 @@ use crate::loads::consume::Readers;
 use crate::loads::produce::Shape;
 use crate::loads::{
     cluster, compaction, connections, consume, defaults, durable, encrypted, flood, latency, partitions, produce,
-    rebalance, start, topics, transactions,
+    rebalance, start, topics, transactions, window,
 };
 use crate::raw::member::Protocol;
 use crate::servers::cluster::Setup;
@@ -76,6 +76,7 @@ enum Load {
     Produce(Shape),
     ProduceBesideFloor(Shape),
     Defaults(Shape),
+    Window { partitions: i32 },
     Consume { batch_bytes: usize, readers: Readers },
     EndToEnd { records_per_second: u64, value_bytes: usize },
     Polling { records_per_second: u64, value_bytes: usize },
@@ -128,6 +129,11 @@ impl Row {
             || self.cluster_load().is_some_and(cluster::Load::drops_packets)
     }
 
+    /// True if it runs third-party clients.
+    pub fn needs_producers(&self) -> bool {
+        matches!(self.load, Load::Window { .. }) || self.cluster_load().is_some_and(cluster::Load::needs_producers)
+    }
+
     /// Makes one leg.
     pub fn measure(&self, leg: &Leg<'_>) -> Result<Measurement, Failure> {
         self.load.measure(leg)
@@ -139,6 +145,7 @@ impl Row {
             self.load,
             Load::Produce(_)
                 | Load::ProduceBesideFloor(_)
+                | Load::Window { .. }
                 | Load::Consume { readers: Readers::Cached(1), .. }
                 | Load::EndToEnd { .. }
                 | Load::Polling { .. }
@@ -164,6 +171,7 @@ impl Load {
             Load::Produce(shape) => produce::run(leg, shape),
             Load::ProduceBesideFloor(shape) => produce::run_beside_floor(leg, shape),
             Load::Defaults(shape) => defaults::run(leg, shape),
+            Load::Window { partitions } => window::run(leg, *partitions),
             Load::Consume { batch_bytes, readers } => consume::run(leg, *batch_bytes, *readers),
             Load::EndToEnd { records_per_second, value_bytes } => {
                 latency::run_beside_floor(leg, *records_per_second, *value_bytes)

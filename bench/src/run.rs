@@ -12,6 +12,7 @@ use clap::{Args, ValueEnum};
 
 use crate::failure::{Failure, Within};
 use crate::leg::{Door, Leg, Measurement};
+use crate::loads::cluster::producers::Producers;
 use crate::rows::Row;
 use crate::scratch::Scratch;
 use crate::servers::certificate::Certificate;
@@ -152,6 +153,8 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         contestants.insert(contestants.len() - 1, baseline);
     }
     let plan = cluster::Plan::new(options, &rows)?;
+    let prepare = || Producers::prepare(options.kafka()?, options.python.as_deref());
+    let producers = rows.iter().any(|row| row.needs_producers()).then(prepare).transpose()?;
     // After the downloads, because the namespace has only a loopback interface.
     if rows.iter().any(|row| row.needs_namespace()) {
         network::enter_namespace()?;
@@ -165,8 +168,19 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let rows: Vec<_> = rows.into_iter().filter(|row| row.cluster_load().is_none()).collect();
     let servers = if rows.is_empty() { Vec::new() } else { start(&contestants, &scratch, &certificate)? };
     let (outcomes, facts, begin) = (HashMap::new(), OnceCell::new(), Instant::now());
-    let mut run =
-        Run { options, contestants, servers, certificate, scratch, outcomes, warnings, facts, begin, legs: 0 };
+    let mut run = Run {
+        options,
+        producers,
+        contestants,
+        servers,
+        certificate,
+        scratch,
+        outcomes,
+        warnings,
+        facts,
+        begin,
+        legs: 0,
+    };
     rows.iter().for_each(|row| run.row(row, duration));
     run.servers.clear();
     run.cluster_rows(&plan);
@@ -216,6 +230,7 @@ fn start(contestants: &[Contestant], scratch: &Scratch, certificate: &Certificat
 
 struct Run<'a> {
     options: &'a Options,
+    producers: Option<Producers>,
     contestants: Vec<Contestant>,
     // One for each contestant during the rows on one node. Before the scratch directory, so that they are dropped first.
     servers: Vec<Server>,
@@ -286,6 +301,7 @@ impl Run<'_> {
             bystander: self.bystander(index),
             door: Door::Plain,
             certificate: &self.certificate,
+            producers: self.producers.as_ref(),
             scratch: &self.scratch,
             duration,
             number: self.legs,

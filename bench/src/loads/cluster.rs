@@ -5,6 +5,7 @@ pub mod application;
 mod backlog;
 mod catch_up;
 pub mod failover;
+mod floor;
 mod latency;
 mod many_partitions;
 pub mod own_producer;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use self::failover::Fault;
 use self::producers::{Client, Producer, Producers};
 use super::produce::{self, Limit, Shape};
+use super::window::Window;
 use crate::failure::{Failure, Within};
 use crate::leg::Measurement;
 use crate::meter::{self, Meter};
@@ -40,7 +42,14 @@ pub enum Load {
     Idle,
     /// Produces as fast as the cluster acknowledges.
     Produce(Shape),
-    /// The same, followed by Apache Kafka's own load generators.
+    /// The same, followed by the same requests to a bare replicated server.
+    BesideFloor(Shape),
+    /// A librdkafka producer sends as fast as its window allows.
+    Window {
+        /// The topic's partitions.
+        partitions: i32,
+    },
+    /// `Produce`, followed by Apache Kafka's own load generators.
     PerfTest(Shape),
     /// Produces at a fixed rate and times the acknowledgements.
     Latency {
@@ -125,7 +134,7 @@ impl Load {
         matches!(
             self,
             Load::Failover(_) | Load::RollingRestart | Load::Saturation | Load::Application(_) | Load::PerfTest(_)
-        )
+        ) || matches!(self, Load::Window { .. })
     }
 
     /// True if each round needs nodes that have just started.
@@ -136,7 +145,7 @@ impl Load {
     /// True if a warm-up comes first. A failover takes too long to depend on compiled code.
     pub fn warms_up(self) -> bool {
         matches!(self, Load::Produce(_) | Load::PerfTest(_) | Load::Latency { .. } | Load::Application(_))
-            || matches!(self, Load::QueueThroughput | Load::QueueLatency)
+            || matches!(self, Load::QueueThroughput | Load::QueueLatency | Load::BesideFloor(_) | Load::Window { .. })
     }
 
     /// Runs the warm-up and the rounds, up to the first failure.
@@ -147,6 +156,8 @@ impl Load {
                 leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration, 0))?;
                 rounds.repeat(|| throughput_in_parts(leg, &shape))
             }
+            Load::BesideFloor(shape) => floor::run(leg, &shape, rounds),
+            Load::Window { partitions } => window(leg, partitions, rounds),
             Load::PerfTest(shape) => {
                 leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration, 0))?;
                 rounds.repeat(|| {
@@ -238,6 +249,16 @@ fn idle(cluster: &Cluster) -> Result<Measurement, Failure> {
     let idle_cpu_seconds = meter::idle_cpu_seconds_of_all(&pids)? / pids.len() as f64;
     let resident_bytes = pids.iter().try_fold(0, |most, &pid| machine::resident_bytes(pid).map(|it| it.max(most)))?;
     Ok(Measurement { idle_cpu_seconds, resident_bytes, ..Measurement::default() })
+}
+
+fn window(leg: &Leg<'_>, partitions: i32, rounds: &mut Rounds) -> Result<(), Failure> {
+    application::create_topic(leg, partitions, &TOPIC_SETTINGS)?;
+    let servers = leg.cluster.bootstrap_servers();
+    let mut window = Window::start(leg.programs()?, &servers, &leg.topic, leg.scratch.directory())?;
+    rounds.warm_up(&leg.cluster.pids(), |duration| window.run(leg.meter()?, duration, REPLICAS))?;
+    rounds.repeat(|| window.run(leg.meter()?, leg.duration, REPLICAS))?;
+    drop(window);
+    leg.delete_topic(true)
 }
 
 /// A topic takes at most 1 GB, so that the disk does not set the rate. Further topics fill the rest of the round.

@@ -1,5 +1,6 @@
 //! One connection that keeps a fixed number of Produce requests in flight.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::now_ms;
@@ -78,16 +79,21 @@ pub fn run(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
 /// The same, followed by the same requests to a bare server, whose rate is in records.
 pub fn run_beside_floor(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
     let measurement = run(leg, shape)?;
+    Ok(Measurement { bare_rate: bare_rate(leg.scratch.directory(), shape, 1, leg.duration)?, ..measurement })
+}
+
+/// The records per second of a bare server with this many replicas.
+pub fn bare_rate(directory: &Path, shape: &Shape, replicas: usize, duration: Duration) -> Result<f64, Failure> {
     let mut load = Load::prepare("bare", shape)?;
     let batch_bytes = load.request_bytes as usize / shape.partitions as usize;
-    let address = produce_server::start(leg.scratch.directory(), "bare", shape.partitions, batch_bytes)?;
+    let address = produce_server::start(directory, "bare", shape.partitions, batch_bytes, replicas)?;
     let mut connection = Connection::open(address)?;
     load.prime(&mut connection)?;
-    pages::back(leg.scratch.directory(), pages::LEAST)?;
+    pages::back(directory, pages::LEAST)?;
     let begin = Instant::now();
-    let sent = load.run(&mut connection, Limit { duration: leg.duration, bytes: pages::LEAST })?;
+    let sent = load.run(&mut connection, Limit { duration, bytes: pages::LEAST / replicas as u64 })?;
     let records = sent.records_per_partition * shape.partitions as u64;
-    Ok(Measurement { bare_rate: records as f64 / begin.elapsed().as_secs_f64(), ..measurement })
+    Ok(records as f64 / begin.elapsed().as_secs_f64())
 }
 
 /// Frames that are ready, so that nothing is encoded while the clock runs.
@@ -178,8 +184,10 @@ mod tests {
         let mut load = Load::prepare("bare", &shape).unwrap();
         let directory = std::env::temp_dir().join(format!("bench-bare-{}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
-        let address = produce_server::start(&directory, "bare", 3, load.request_bytes as usize / 3).unwrap();
+        for replicas in [1, 3] {
+            let address = produce_server::start(&directory, "bare", 3, load.request_bytes as usize / 3, replicas);
+            assert_eq!(load.prime(&mut Connection::open(address.unwrap()).unwrap()).unwrap().requests, 10);
+        }
         std::fs::remove_dir(directory).unwrap();
-        assert_eq!(load.prime(&mut Connection::open(address).unwrap()).unwrap().requests, 10);
     }
 }

@@ -95,6 +95,28 @@ pub const ROWS: &[Row] = &[
         load: Load::Defaults(Shape { value_bytes: 1024, batch_bytes: USUAL_BATCH, partitions: 1, depth: 5 }),
     },
     Row {
+        name: "window-1000",
+        what: "librdkafka sends keyed 1 KB records to 1,000 partitions with acks=all, at most 5,000 unacknowledged. With \
+               default durability, Vltava fsyncs before it acknowledges, and Kafka does not",
+        figures: &window(Times(1.5)),
+        most_rounds: ANY,
+        load: Load::Window { partitions: 1_000 },
+    },
+    Row {
+        name: "window-100",
+        what: "The load of window-1000 with 100 partitions",
+        figures: &window(Times(1.8)),
+        most_rounds: ANY,
+        load: Load::Window { partitions: 100 },
+    },
+    Row {
+        name: "window-1",
+        what: "The load of window-1000 with one partition",
+        figures: &window(Times(1.0)),
+        most_rounds: ANY,
+        load: Load::Window { partitions: 1 },
+    },
+    Row {
         name: "consume-16kb",
         what: "Fetch of 1 MB, one in flight, of 16 KB batches that were just written",
         figures: CONSUME,
@@ -365,6 +387,13 @@ const fn encrypted(on_top: Must) -> [Figure; 3] {
         higher("data per second of broker CPU", "MB", Times(2.0), megabytes_per_cpu_second),
         lower("broker CPU added by TLS", "s/GB", on_top, cpu_of_encryption_per_gigabyte),
         higher("throughput", "MB/s", Nothing, megabytes_per_second),
+    ]
+}
+
+const fn window(must: Must) -> [Figure; 2] {
+    [
+        higher("throughput", "records/s", must, records_per_second),
+        lower("broker CPU", "µs/record", Nothing, broker_cpu_per_record),
     ]
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::{FIRST_WARM_UP_FACTOR, Options, Run};
 use crate::failure::Failure;
-use crate::loads::cluster::producers::Producers;
 use crate::loads::cluster::{Leg, Load, Rounds};
 use crate::meter;
 use crate::rows::Row;
@@ -16,19 +15,16 @@ use crate::servers::cluster::{Cluster, Setup};
 /// What is the same for every cluster of a run.
 pub struct Plan {
     rows: Vec<(&'static Row, Load)>,
-    producers: Option<Producers>,
     duration: Duration,
 }
 
 impl Plan {
-    /// Takes the cluster benchmarks among the rows, and installs the producers if one of them needs those.
+    /// Takes the cluster benchmarks among the rows.
     pub fn new(options: &Options, rows: &[&'static Row]) -> Result<Plan, Failure> {
         let mut rows: Vec<_> = rows.iter().filter_map(|&row| Some((row, row.cluster_load()?))).collect();
         // Faults restart nodes, which are then cold.
         rows.sort_by_key(|(row, load)| (row.setup().of_nodes(), !matches!(load, Load::Idle), !load.warms_up()));
-        let prepare = || Producers::prepare(options.kafka()?, options.python.as_deref());
-        let producers = rows.iter().any(|(_, load)| load.needs_producers()).then(prepare).transpose()?;
-        Ok(Plan { rows, producers, duration: options.leg_duration()? })
+        Ok(Plan { rows, duration: options.leg_duration()? })
     }
 }
 
@@ -83,7 +79,7 @@ impl Run<'_> {
         }
         let cluster = &mut current.cluster;
         self.warn_of_noise(row, index, meter::share_of_others(cluster.pids(), None)?);
-        let (scratch, producers, duration) = (&self.scratch, plan.producers.as_ref(), plan.duration);
+        let (scratch, producers, duration) = (&self.scratch, self.producers.as_ref(), plan.duration);
         let link = (row.setup() == Setup::RoundTrip).then(|| cluster.delay_packets(scratch)).transpose()?;
         load.measure(&mut Leg { cluster, producers, scratch, duration, topic: scratch.topic() }, rounds)?;
         link.map_or(Ok(()), |link| link.check_used())?;

@@ -32,6 +32,8 @@ pub enum Setup {
     SlowDisk,
     /// Retention is checked every second instead of every five minutes.
     FrequentRetention,
+    /// Vltava fsyncs on every replica before it acknowledges.
+    Synced,
 }
 
 impl Setup {
@@ -49,6 +51,7 @@ impl Setup {
                 certificate.settings()
             ),
             Setup::FrequentRetention => "log.retention.check.interval.ms=1000\n".to_owned(),
+            Setup::Synced => "vltava.durability=synced\n".to_owned(),
             Setup::Plain | Setup::RoundTrip | Setup::SlowDisk => String::new(),
         }
     }

@@ -80,10 +80,9 @@ pub fn run(leg: &Leg<'_>, load: Application, rounds: &mut Rounds) -> Result<(), 
 }
 
 /// Each node leads a third of the partitions. Each gets a record, so that all replicas have their files before the load.
-fn create_topic(leg: &Leg<'_>, load: Application) -> Result<(), Failure> {
-    let led_by = |id: i32| (id - 1) * load.partitions / 3..id * load.partitions / 3;
+pub(super) fn create_topic(leg: &Leg<'_>, partitions: i32, settings: &[(&str, &str)]) -> Result<(), Failure> {
+    let led_by = |id: i32| (id - 1) * partitions / 3..id * partitions / 3;
     let placement: Vec<_> = NODE_IDS.into_iter().flat_map(|id| led_by(id).map(move |it| replicas(id, it))).collect();
-    let settings = if load.scenario == Scenario::PastRetention { &RETENTION_SETTINGS[..] } else { &TOPIC_SETTINGS };
     topics::create_placed(&mut leg.cluster.connect(NODE_IDS[0])?, &leg.topic, &placement, settings)?;
     leg.await_full_isr()?;
     NODE_IDS.into_iter().try_for_each(|id| {
@@ -103,7 +102,8 @@ struct Running<'a> {
 
 impl<'a> Running<'a> {
     fn start(leg: &'a Leg<'a>, load: Application) -> Result<Running<'a>, Failure> {
-        create_topic(leg, load)?;
+        let settings = if load.scenario == Scenario::PastRetention { &RETENTION_SETTINGS[..] } else { &TOPIC_SETTINGS };
+        create_topic(leg, load.partitions, settings)?;
         let directory = leg.scratch.directory();
         let mut command = leg.programs()?.application_command(load.client, directory)?;
         command.args([

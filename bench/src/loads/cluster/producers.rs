@@ -109,8 +109,13 @@ impl Producers {
             command.arg(source("producers/Application.java"));
             return Ok(command);
         }
+        self.librdkafka_command("producers/application.c", directory)
+    }
+
+    /// A C program on librdkafka, which is compiled into `directory`.
+    pub fn librdkafka_command(&self, path: &str, directory: &Path) -> Result<Command, Failure> {
         let library = machine::first_line_of(Command::new(&self.python).args(["-c", FIND_LIBRDKAFKA]));
-        tool::compile("producers/application.c", library.as_deref().map(Path::new), directory)
+        tool::compile(path, library.as_deref().map(Path::new), directory)
     }
 
     /// A JVM for a client under load.

@@ -1,8 +1,8 @@
 //! The benchmarks on three nodes, in the order in which one cluster serves them.
 
-use super::super::Must::{AtMost, Nothing, Times};
+use super::super::Must::{AtLeast, AtMost, Nothing, Times};
 use super::super::{Figure, Load, Must, Row};
-use super::{LARGE_BATCH, USUAL_BATCH, higher, lower};
+use super::{LARGE_BATCH, OF_BARE_SERVER, USUAL_BATCH, higher, lower, records_per_second, window};
 use super::{broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second};
 use crate::loads::cluster;
 use crate::loads::cluster::failover::{Fault, Victim};
@@ -13,6 +13,12 @@ use crate::servers::cluster::Setup;
 
 /// A round takes minutes.
 const ROUNDS: u32 = 3;
+
+const BESIDE_FLOOR: &[Figure] = &[
+    higher("throughput", "records/s", Nothing, records_per_second),
+    Figure { must: AtLeast(0.8), ..OF_BARE_SERVER },
+    lower("CPU of all nodes", "µs/record", Nothing, broker_cpu_per_record),
+];
 
 /// The rows. Their names begin with `cluster-`.
 pub const ROWS: &[Row] = &[
@@ -32,6 +38,31 @@ pub const ROWS: &[Row] = &[
         produce(LARGE_BATCH),
     ),
     row("cluster-16kb", "The same with 16 KB batches", &throughput(3.0, Times(4.0)), produce(USUAL_BATCH)),
+    row(
+        "cluster-partitions-100",
+        "Three replicas, acks=all, one 100 B record for each of a leader's 100 partitions in a request, 5 in flight",
+        BESIDE_FLOOR,
+        cluster::Load::BesideFloor(Shape { value_bytes: 100, batch_bytes: 0, partitions: 100, depth: 5 }),
+    ),
+    row(
+        "cluster-record",
+        "The same with one partition and a record of 1 KiB",
+        BESIDE_FLOOR,
+        cluster::Load::BesideFloor(shape(0)),
+    ),
+    row(
+        "cluster-window-1000",
+        "The load of window-1000 with three replicas",
+        &window(Nothing),
+        cluster::Load::Window { partitions: 1_000 },
+    ),
+    row_with(
+        Setup::Synced,
+        "cluster-window-1000-synced",
+        "The same with vltava.durability=synced, which Kafka ignores",
+        &window(Nothing),
+        cluster::Load::Window { partitions: 1_000 },
+    ),
     row_with(
         Setup::RoundTrip,
         "cluster-1mb-rtt",
