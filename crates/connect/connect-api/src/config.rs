@@ -235,6 +235,12 @@ impl Config {
         &self.1
     }
 
+    /// Whether a transform takes each record's topic from its content. Only then is an invalid name the record's fault.
+    pub fn routes_by_content(&self) -> bool {
+        let is_router = |class: &str| class.contains("EventRouter") || class.contains("ExtractTopic");
+        self.list("transforms").iter().any(|alias| is_router(self.text(&format!("transforms.{alias}.type"))))
+    }
+
     /// All keys and values.
     pub fn properties(&self) -> &Properties {
         &self.0

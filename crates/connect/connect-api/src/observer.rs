@@ -16,6 +16,9 @@ pub trait Observer: Send + Sync {
 
     /// See [`Warnings::copied_again`](crate::Warnings::copied_again).
     fn copied_again(&self, table: &str, requested_ms: i64);
+
+    /// See [`Warnings::withdraw`](crate::Warnings::withdraw).
+    fn withdraw(&self, _key: &str) {}
 }
 
 /// An operation that a task retries by itself. The worker raises a condition when it keeps failing, and clears it at a

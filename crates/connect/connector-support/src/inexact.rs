@@ -38,3 +38,12 @@ pub fn report_risk(config: &Config, subject: &str, message: impl Display) -> Res
     config.warnings().warn(subject, message);
     Ok(())
 }
+
+/// For a past event that has made the copy differ. It stops the task, or stores the difference until it is dismissed.
+pub fn report_event(config: &Config, subject: &str, message: impl Display) -> Result<()> {
+    if stops(config) {
+        return Err(failure(subject, message));
+    }
+    config.warnings().copy_differs(subject, None, message);
+    Ok(())
+}

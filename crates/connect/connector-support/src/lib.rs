@@ -5,3 +5,5 @@ pub mod digits;
 pub mod hex;
 pub mod inexact;
 pub mod net;
+pub mod reused_offsets;
+pub mod stamps;

@@ -42,7 +42,10 @@ impl<C> Reporting<C> {
         match setting {
             Some((key, value)) => self.warnings.warn(
                 key,
-                format_args!("in the topic {topic}, {loss}; `{key}={value}` keeps the nulls of optional fields"),
+                format_args!(
+                    "in the topic {topic}, {loss}; `{key}={value}` keeps the nulls of optional fields; check both the \
+                     source and the sink"
+                ),
             ),
             None => self.warnings.warn(loss.name(), format_args!("in the topic {topic}, {loss}")),
         }

@@ -77,12 +77,17 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         herder.report(job, healthy, &status);
         return keep_stored(herder, &job.connector, &[]).await;
     }
+    let key_warnings = status.details.clone();
     let mut retry = herder.environment.conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
     loop {
         let mut secrets = herder.catalog.masker(config).secrets(config);
         let generating = timeout(GENERATE_TIMEOUT, catch_panic(generate(herder, job, config, &mut secrets)));
         match generating.await.unwrap_or_else(|_| Err(Error::failed("timed out while dividing the work into tasks"))) {
-            Ok((tasks, refresh_interval)) => {
+            Ok(Generated { tasks, refresh_interval, warnings }) => {
+                status.details.clone_from(&key_warnings);
+                for (key, warning) in warnings {
+                    status.add_warning(&key, &secrets.scrub(&warning));
+                }
                 status.trace = None;
                 status.next_restart_ms = None;
                 retry.succeeded();
@@ -111,13 +116,15 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
     }
 }
 
-/// The task configurations, and the time after which they are generated again.
-async fn generate(
-    herder: &Herder,
-    job: &Job,
-    config: &Properties,
-    secrets: &mut Secrets,
-) -> Result<(Vec<Properties>, Option<Duration>)> {
+/// What a connector returns when it divides its work.
+struct Generated {
+    tasks: Vec<Properties>,
+    /// The time after which the tasks are generated again.
+    refresh_interval: Option<Duration>,
+    warnings: Properties,
+}
+
+async fn generate(herder: &Herder, job: &Job, config: &Properties, secrets: &mut Secrets) -> Result<Generated> {
     let (connector, context) = herder.catalog.prepare(&job.connector, config, secrets).await?;
     let max_tasks = context.config.count("tasks.max").max(1);
     let tasks = connector.tasks(&context, max_tasks).await?;
@@ -128,7 +135,11 @@ async fn generate(
     check_task_bytes(tasks.len() * json_bytes(config) + tasks.iter().map(json_bytes).sum::<usize>())?;
     let complete =
         |own: Properties| config.clone().into_iter().chain(own).filter(|(key, _)| key != JAVA_TASK_KEY).collect();
-    Ok((tasks.into_iter().map(complete).collect(), connector.refresh_interval(&context.config)))
+    Ok(Generated {
+        tasks: tasks.into_iter().map(complete).collect(),
+        refresh_interval: connector.refresh_interval(&context.config),
+        warnings: context.config.warnings().messages(),
+    })
 }
 
 fn differs(state: &ConfigState, name: &str, tasks: &[Properties]) -> bool {

@@ -129,6 +129,18 @@ impl Control {
         }
     }
 
+    /// Removes a warning from the status.
+    pub fn remove_warning(&self, key: &str) {
+        let details = &mut self.status.lock().details;
+        let Some(serde_json::Value::Object(warnings)) = details.get_mut("warnings") else { return };
+        if warnings.remove(&key[..key.floor_char_boundary(super::MAX_WARNING_BYTES)]).is_some() {
+            if warnings.is_empty() {
+                details.remove("warnings");
+            }
+            self.details_changed.notify_one();
+        }
+    }
+
     fn scrub(&self, value: &mut serde_json::Value) {
         match value {
             serde_json::Value::String(text) => *text = self.owner.scrub(text),

@@ -184,7 +184,11 @@ impl ErrorHandler {
         match failure.error.kind {
             ErrorKind::Data if self.tolerates => {}
             ErrorKind::Data => {
-                return Err(Error::data(format!("{message}; `errors.tolerance=all` skips such records")));
+                let remedy = failure.stage.remedy();
+                return Err(Error::data(format!(
+                    "{message}. {remedy}, or move such records to a dead letter queue with \
+                     `errors.deadletterqueue.topic.name` and `errors.tolerance=all`"
+                )));
             }
             kind => return Err(Error { kind, message }),
         }

@@ -26,6 +26,7 @@ mod sender;
 mod settings;
 mod sink;
 mod source;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod topics;

@@ -72,6 +72,10 @@ impl Observer for Control {
         self.monitor.update_differences(|updates| differences::add(&mut updates.added, key, new));
     }
 
+    fn withdraw(&self, key: &str) {
+        self.remove_warning(key);
+    }
+
     fn copied_again(&self, table: &str, requested_ms: i64) {
         self.monitor.update_differences(|updates| _ = updates.copied.insert(table.to_owned(), requested_ms));
     }

@@ -41,6 +41,16 @@ impl Stage {
             Stage::Put => "TASK_PUT",
         }
     }
+
+    /// What lets a record pass this stage without losing it.
+    pub fn remedy(&self) -> String {
+        match self {
+            Stage::Converter(_) => format!("Make `{self}` and its keys fit the data"),
+            Stage::Transform(_) => format!("Correct `{self}` or give it a predicate"),
+            Stage::Produce => "Remove the cause and restart the task".to_owned(),
+            Stage::Put => "Make the target or the sink's configuration accept the record".to_owned(),
+        }
+    }
 }
 
 /// The key that configures it.

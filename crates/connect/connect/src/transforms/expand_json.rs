@@ -17,6 +17,8 @@ const MAX_FIELDS: usize = 4096;
 const MAX_VALUES: usize = 1 << 20;
 /// Each nested struct has its whole path as its name.
 const MAX_NAME_BYTES: usize = 16 << 20;
+/// A double holds each integer up to this one.
+const MAX_EXACT_INTEGER: u64 = 1 << 53;
 const TOO_LARGE: &str = "it has too many fields";
 const MIXED: &str = "the items of an array have no common type";
 
@@ -148,6 +150,9 @@ impl Expander {
             (_, Type::Array(_)) if is_empty(one) => other.clone(),
             (Type::Array(_), _) if is_empty(other) => one.clone(),
             _ if one == other => one.clone(),
+            // JavaScript and Go write 10.0 as 10, so the numbers of one field differ in their types.
+            (Type::Int32, Type::Int64) | (Type::Int32 | Type::Int64, Type::Float64) => other.clone(),
+            (Type::Int64, Type::Int32) | (Type::Float64, Type::Int32 | Type::Int64) => one.clone(),
             (Type::Array(one), Type::Array(other)) => optional(Type::Array(self.merge(one, other)?)),
             (Type::Struct(all), _) if all.len() > MAX_FIELDS => return Err(TOO_LARGE),
             (Type::Struct(all), Type::Struct(more)) => {
@@ -183,6 +188,11 @@ impl Expander {
                     }
                 }
                 Ok(Struct::new(schema.clone(), values).into())
+            }
+            (Value::Int32(number), Type::Int64) => Ok(Value::Int64(number.into())),
+            (Value::Int32(number), Type::Float64) => Ok(Value::Float64(number.into())),
+            (Value::Int64(number), Type::Float64) if number.unsigned_abs() <= MAX_EXACT_INTEGER => {
+                Ok(Value::Float64(number as f64))
             }
             (value, kind) if value.is_null() || value.type_name() == kind.name() => Ok(value),
             _ => Err(MIXED),

@@ -4,6 +4,7 @@ use connect_api::{
     Config, ConfigError, Data, Error, Field, Header, Key, KeyType, Pattern, Record, Result, Schema, Struct, Text,
     Transform, Value, Verdict,
 };
+use jiff::tz::TimeZone;
 
 use super::expand_json::{self, Expander};
 use super::fields;
@@ -15,10 +16,13 @@ const ID: &str = "table.field.event.id";
 const KEY: &str = "table.field.event.key";
 const PAYLOAD: &str = "table.field.event.payload";
 const TIMESTAMP: &str = "table.field.event.timestamp";
+const ZONE: &str = "table.field.event.timestamp.timezone";
 const VERSION: &str = "table.field.event.schema.version";
 const ADDITIONAL: &str = "table.fields.additional.placement";
 const ON_UPDATE: &str = "table.op.invalid.behavior";
 const ROUTE: &str = "route.by.field";
+/// By default, a broker rejects a timestamp that is further in the future (`message.timestamp.after.max.ms`).
+const MAX_AHEAD_MS: i64 = 3_600_000;
 
 pub(super) fn keys() -> Vec<Key> {
     let key = |name, doc| Key::new(name, KeyType::String, doc);
@@ -28,6 +32,7 @@ pub(super) fn keys() -> Vec<Key> {
         key(KEY, "The column for the key.").default("aggregateid"),
         key(PAYLOAD, "The column for the value.").default("payload"),
         key(TIMESTAMP, "The column for the timestamp. The default is the time of the capture."),
+        key(ZONE, "The time zone of that column, if its type has none. The default is UTC."),
         key(VERSION, "The column for the version of the envelope's schema."),
         key("table.field.event.type", "Not used.").default("type").ignored("Debezium does not use it either"),
         Key::new(ADDITIONAL, KeyType::List, "More columns, each as `COLUMN:header|envelope|partition[:ALIAS]`."),
@@ -81,7 +86,9 @@ pub(super) fn new(config: &Config) -> Built<dyn Transform> {
     let additional: Option<Vec<Additional>> = config.list(ADDITIONAL).into_iter().map(Additional::parse).collect();
     let malformed = || ConfigError::new(ADDITIONAL, "write each item as COLUMN:header|envelope|partition[:ALIAS]");
     let regex = "route.topic.regex";
+    let zone = config.get(ZONE).map(TimeZone::get).transpose();
     Ok(Box::new(EventRouter {
+        zone: zone.map_err(|_| ConfigError::new(ZONE, "use the name of a time zone, such as Asia/Kolkata"))?,
         additional: additional.ok_or_else(malformed)?,
         ignores_missing: config.text("table.field.additional.missing") == "ignore"
             || !config.flag("table.fields.additional.error.on.missing"),
@@ -97,6 +104,7 @@ struct EventRouter {
     config: Config,
     additional: Vec<Additional>,
     ignores_missing: bool,
+    zone: Option<TimeZone>,
     pattern: Pattern,
     expander: Option<Expander>,
     topics: TopicCache<Text>,
@@ -126,19 +134,35 @@ impl EventRouter {
         column(row, key, self.config.text(key))
     }
 
-    fn timestamp_ms(&self, row: &Struct) -> Result<Option<i64>> {
-        let Some(name) = self.config.get(TIMESTAMP) else { return Ok(None) };
+    fn timestamp_ms(&self, row: &Struct, captured_ms: Option<i64>) -> Result<Option<i64>> {
+        let Some(name) = self.config.get(TIMESTAMP) else { return Ok(captured_ms) };
         let (schema, value) = column(row, TIMESTAMP, name)?;
+        let local = |ms| self.local_time_ms(ms, captured_ms);
         let ms = match (value, schema.name.as_deref().and_then(|name| name.strip_prefix("io.debezium.time."))) {
-            (Value::Null, _) => return Ok(None),
-            (Value::Timestamp(ms), _) | (Value::Int64(ms), Some("Timestamp")) => Some(ms),
-            (Value::Int64(micros), Some("MicroTimestamp")) => Some(micros / 1000),
-            (Value::Int64(nanos), Some("NanoTimestamp")) => Some(nanos / 1_000_000),
+            (Value::Null, _) => return Ok(captured_ms),
+            (Value::Timestamp(ms), _) | (Value::Int64(ms), Some("Timestamp")) => local(ms),
+            (Value::Int64(micros), Some("MicroTimestamp")) => local(micros / 1000),
+            (Value::Int64(nanos), Some("NanoTimestamp")) => local(nanos / 1_000_000),
             (Value::String(text), Some(_)) => text.parse().ok().map(jiff::Timestamp::as_millisecond),
             _ => None,
         };
         let invalid = || Error::data(format!("`{TIMESTAMP}`: the column `{name}` must have a timestamp after 1970"));
         ms.filter(|ms| *ms >= 0).map(Some).ok_or_else(invalid)
+    }
+
+    /// The instant of a column without a time zone, which the source has read as UTC.
+    fn local_time_ms(&self, ms: i64, captured_ms: Option<i64>) -> Option<i64> {
+        if let Some(zone) = &self.zone {
+            let local = TimeZone::UTC.to_datetime(jiff::Timestamp::from_millisecond(ms).ok()?);
+            return zone.to_timestamp(local).ok().map(jiff::Timestamp::as_millisecond);
+        }
+        if captured_ms.is_some_and(|captured_ms| ms.saturating_sub(captured_ms) > MAX_AHEAD_MS) {
+            let message = "read as UTC, an event's timestamp is more than an hour in the future, so it got the time of \
+                its capture; set this key to the column's time zone";
+            self.config.warnings().warn(ZONE, message);
+            return captured_ms;
+        }
+        Some(ms)
     }
 
     /// Sets all parts of the record but its timestamp.
@@ -213,7 +237,7 @@ impl Transform for EventRouter {
             }
             (Some("d" | "t"), _) => Ok(Verdict::Drop),
             (_, Some(Value::Struct(row))) => {
-                record.timestamp_ms = self.timestamp_ms(row)?.or_else(|| event.get("ts_ms")?.as_i64());
+                record.timestamp_ms = self.timestamp_ms(row, event.get("ts_ms").and_then(Value::as_i64))?;
                 self.route(row, record).map(|()| Verdict::Keep)
             }
             _ => Err(Error::data("the change event has no row in `after`")),

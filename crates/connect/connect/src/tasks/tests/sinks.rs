@@ -194,3 +194,26 @@ async fn topic_is_reported_again_by_the_first_record_after_a_reset() {
         assert!(rig.world.topics.lock().remove("in"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_names_a_missing_topic_until_it_exists_and_a_recreated_one() {
+    let rig = Rig::new(&[("consumer.metadata.max.age.ms", "100")]).await;
+    let warns = |key: &str| {
+        rig.world
+            .statuses
+            .lock()
+            .last()
+            .is_some_and(|it| it.details.get("warnings").is_some_and(|all| all[key].is_string()))
+    };
+    let config = sink(&[("topics", ""), ("topics.regex", "i.")]);
+    let _task = rig.spawn(0, &config);
+    eventually("the pattern is reported", async || warns("topics.regex (missing)")).await;
+    rig.produce(1, &["a", "b"]).await;
+    eventually("the warning ends", async || !warns("topics.regex (missing)")).await;
+    eventually("both are committed", async || rig.offsets(&config).await == json!([{ "kafka_offset": 2 }])).await;
+    assert!(!warns("in (recreated)"));
+    rig.admin().delete_topics(["in"]).await;
+    rig.produce(1, &["c"]).await;
+    assert_eq!(rig.world.has_output(3).await, ["a", "b", "c"]);
+    eventually("the recreation is reported", async || warns("in (recreated)")).await;
+}

@@ -152,7 +152,7 @@ async fn a_lasting_send_error_repeats_the_earlier_records_only_once() {
 async fn a_dead_letter_queue_that_rejects_writes_repeats_records_only_once() {
     let rig = Rig::new(&[]).await;
     rig.admin().create_topics([NewTopic::new("dead", 1, 1).config("max.message.bytes", "1")], Execution::Apply).await;
-    rig.world.append(&["a", "lost"]);
+    rig.world.append(&["a", &"x".repeat(1 << 20)]);
     let _task = rig.spawn(0, &source(&[("errors.tolerance", "all"), ("errors.deadletterqueue.topic.name", "dead")]));
     waits_for_a_user_after_one_repeat(&rig).await;
 }
@@ -216,12 +216,15 @@ async fn invalid_topics_and_timestamps_follow_the_error_tolerance() {
         ("topic.creation.default.replication.factor", "1"),
     ]);
     let _task = rig.spawn(0, &config);
-    for (position, line) in (1..).zip(["future", "lost", "a"]) {
+    for (position, line) in (1..).zip(["future", "a"]) {
         rig.world.append(&[line]);
         stored(&rig, position).await;
     }
     assert_eq!(rig.values("lines").await, ["a"]);
-    assert_eq!(rig.values("dead").await, ["future", "lost"]);
+    rig.world.append(&["lost"]);
+    let failed = rig.world.status(TaskState::Failed).await;
+    assert!(failed.trace.unwrap().contains("RegexRouter"), "an invalid topic is about the target");
+    assert_eq!(rig.values("dead").await, ["future"]);
     assert_eq!(*rig.world.topics.lock(), ["lines".to_owned()].into());
 }
 

@@ -34,6 +34,37 @@ fn outbox_routes_only_inserts() {
     assert_eq!(apply("EventRouter route.tombstone.on.empty.payload=true", outbox("r", " ")).value, Data::NULL);
 }
 
+#[test]
+fn numbers_of_an_array_get_the_narrowest_type_that_holds_all() {
+    for (payload, expected) in [
+        (r#"{"a":[{"p":10},{"p":19.9}]}"#, r#"{"a":[{"p":10.0},{"p":19.9}]}"#),
+        (r#"{"a":[3000000000,1]}"#, r#"{"a":[3000000000,1]}"#),
+        (r#"{"a":[0.5,9007199254740993]}"#, r#""{\"a\":[0.5,9007199254740993]}""#),
+    ] {
+        assert_eq!(text(&apply("EventRouter table.expand.json.payload=true", outbox("c", payload)).value), expected);
+    }
+}
+
+#[test]
+fn local_timestamp_follows_its_zone_and_never_lies_hours_ahead() {
+    let mut columns =
+        Vec::from(["id", "aggregatetype", "aggregateid", "payload"].map(|it| (it, optional(Type::String))));
+    columns.push(("at", optional(Type::Int64).named("io.debezium.time.Timestamp")));
+    let row = Schema::structure(columns.into_iter().map(|(name, schema)| Field::new(name, schema)));
+    let parts = [
+        ("before", row.clone().with_optional(true)),
+        ("after", row),
+        ("op", optional(Type::String)),
+        ("ts_ms", optional(Type::Int64)),
+    ];
+    let event = json!({"op": "c", "ts_ms": 9000, "after": {"aggregatetype": "a", "at": 19_807_000}});
+    let event = record(Some(structure(parts).named("db.users.Envelope")), &event.to_string());
+    for (zone, expected) in [("", 9000), ("Asia/Kolkata", 7000), ("UTC", 19_807_000)] {
+        let spec = format!("EventRouter table.field.event.timestamp=at table.field.event.timestamp.timezone={zone}");
+        assert_eq!(apply(&spec, event.clone()).timestamp_ms, Some(expected), "{zone}");
+    }
+}
+
 fn generate(random: &Random, kind: u64, depth: u32) -> serde_json::Value {
     let any = || random.next_u64() % 8;
     match kind {
@@ -56,6 +87,10 @@ fn without_nulls(value: serde_json::Value) -> serde_json::Value {
         serde_json::Value::Array(items) => items.into_iter().map(without_nulls).collect(),
         serde_json::Value::Object(all) => {
             all.into_iter().filter(|(_, it)| !it.is_null()).map(|(key, it)| (key, without_nulls(it))).collect()
+        }
+        // An integer among fractions becomes a double.
+        serde_json::Value::Number(it) if it.as_i64().is_some_and(|it| it.unsigned_abs() <= 1 << 53) => {
+            json!(it.as_f64())
         }
         other => other,
     }
