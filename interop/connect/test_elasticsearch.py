@@ -18,7 +18,7 @@ from harness.environment import CACHE, installed
 from harness.node import SingleNode
 from harness.ports import reserve_port
 from harness.server import Server
-from harness.topics import client_settings, create_topic
+from harness.topics import client_settings, command, create_topic
 from harness.waiting import eventually, wait_for
 
 SEED = int(os.environ.get("SEED") or 1)
@@ -131,7 +131,7 @@ def test_replay_passes_and_a_recreated_topic_replaces_nothing(rig):
         rig.worker.create(name, config)
         wait_for("the offset", lambda name=name: rig.worker.call("GET", f"/connectors/{name}/offsets")["offsets"])
         rig.worker.call("DELETE", f"/connectors/{name}")
-    rig.node.admin.delete_topics(["logs"])["logs"].result()
+    command(rig.node, "topics", "delete", "logs")
     create_topic(rig.node, "logs")
     rig.send("logs", [(None, {"day": 2})])
     rig.worker.create("logs", config)

@@ -100,7 +100,7 @@ impl SearchTask {
         for SinkRecord { origin, .. } in records {
             start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
         }
-        let start = self.targets.stamp(self.conflicts.limit(start));
+        let start = self.targets.stamps.stamp(self.conflicts.limit(start));
         self.guard(&mut lanes, &start).await?;
         let waits = self.writer.config.text(keys::CONFLICTS) == "fail";
         let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
@@ -147,7 +147,7 @@ impl SinkTask for SearchTask {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (partition, committed) in partitions {
             let Some(committed) = committed.as_ref().filter(|it| it.offset > 0) else { continue };
-            self.targets.open(partition, committed);
+            self.targets.stamps.open(partition, committed);
             self.writer.resumed.insert(partition.clone());
         }
         Ok(())
@@ -181,7 +181,7 @@ impl SinkTask for SearchTask {
 
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
         self.targets.check_written(&self.writer.server).await?;
-        Ok(self.targets.stamp(self.conflicts.limit(consumed)))
+        Ok(self.targets.stamps.stamp(self.conflicts.limit(consumed)))
     }
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {

@@ -1,29 +1,23 @@
 //! Notices that the name of an index has come to mean another index, or several.
-//!
-//! The metadata of each committed offset has the name and the UUID of its topic's last index. So a task also notices
-//! what has changed while it was stopped.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
-use connect_api::{CommittedOffset, Config, Result, SinkOffsets, Text, TopicPartition};
+use connect_api::{Config, Result, Text, TopicPartition};
 use connector_support::inexact;
+use connector_support::stamps::Stamps;
 use reqwest::Method;
 
 use super::document::Operation;
 use super::keys;
 use super::server::Server;
 
-const METADATA_PREFIX: &str = "index-1 ";
-/// Full lists are emptied.
-const MAX_KNOWN: usize = 4096;
+/// A full list is emptied.
+const MAX_CHECKED: usize = 4096;
 
 pub(super) struct Targets {
     config: Config,
     is_stream: bool,
-    /// The last index of each topic.
-    indices: HashMap<String, Text>,
-    /// The UUID of each index that is no alias.
-    ids: HashMap<Text, String>,
+    pub stamps: Stamps,
     /// The indices that this task has checked.
     checked: HashSet<Text>,
     /// The indices that were written since the last flush, and whether by keys.
@@ -37,21 +31,10 @@ impl Targets {
         Targets {
             config: config.clone(),
             is_stream: keys::is_data_stream(config),
-            indices: HashMap::new(),
-            ids: HashMap::new(),
+            stamps: Stamps::default(),
             checked: HashSet::new(),
             written: BTreeMap::new(),
             last: None,
-        }
-    }
-
-    pub(super) fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
-        let Some(stamp) = committed.metadata.strip_prefix(METADATA_PREFIX) else { return };
-        let (index, id) = stamp.split_once(' ').unwrap_or((stamp, ""));
-        let index = Text::from(index.to_owned());
-        self.indices.entry(partition.topic.to_string()).or_insert_with(|| index.clone());
-        if !id.is_empty() {
-            self.ids.entry(index).or_insert_with(|| id.to_owned());
         }
     }
 
@@ -61,10 +44,7 @@ impl Targets {
         if self.is_stream || self.last.as_ref().is_some_and(|last| last.0 == *partition && last.1 == *index) {
             return Ok(());
         }
-        if self.checked.len().max(self.indices.len()) >= MAX_KNOWN {
-            *self = Targets::new(&self.config);
-        }
-        if let Some(former) = self.indices.get(&*partition.topic).filter(|it| operation.has_key && *it != index) {
+        if let Some(former) = self.stamps.target(&partition.topic).filter(|it| operation.has_key && **it != **index) {
             let message = format_args!(
                 "records with keys go to {former} and to {index}, and an update or a delete reaches only one of them; \
                  route each key to one index, or set `key.ignore=true` if the records are events"
@@ -74,7 +54,7 @@ impl Targets {
         if !self.checked.contains(index) {
             self.check(server, index, operation.has_key).await?;
         }
-        self.indices.insert(partition.topic.to_string(), index.clone());
+        self.stamps.set_target(&partition.topic, index);
         *self.written.entry(index.clone()).or_default() |= operation.has_key;
         self.last = Some((partition.clone(), index.clone()));
         Ok(())
@@ -91,6 +71,9 @@ impl Targets {
 
     async fn check(&mut self, server: &Server, index: &Text, has_keys: bool) -> Result<()> {
         let response = server.call(Method::GET, &[index, "_settings", "index.uuid"], Vec::new()).await?;
+        if self.checked.len() >= MAX_CHECKED {
+            self.checked.clear();
+        }
         self.checked.insert(index.clone());
         // The user may lack `view_index_metadata`.
         let Some(found) = response.body.as_object().filter(|_| response.is_success()) else { return Ok(()) };
@@ -99,31 +82,6 @@ impl Targets {
                 documents stay; use one index, or set `key.ignore=true` if the records are events";
             inexact::report_risk(&self.config, &format!("{index} (alias)"), message)?;
         }
-        let Some(id) = response.body[&**index]["settings"]["index"]["uuid"].as_str() else {
-            self.ids.remove(index);
-            return Ok(());
-        };
-        if self.ids.get(index).is_some_and(|known| known != id) {
-            let subject = format!("{index} (replaced)");
-            let message = "the index was deleted or restored, and may lack the records before the sink's offsets; to \
-                write them again, stop the connector and reset its offsets";
-            if inexact::is_strict(&self.config) {
-                return Err(inexact::failure(subject, message));
-            }
-            self.config.warnings().copy_differs(&subject, None, message);
-        }
-        self.ids.insert(index.clone(), id.to_owned());
-        Ok(())
-    }
-
-    /// Adds the metadata that [`Targets::open`] reads.
-    pub(super) fn stamp(&self, mut offsets: SinkOffsets) -> SinkOffsets {
-        for (partition, offset) in &mut offsets {
-            if let Some(index) = self.indices.get(&*partition.topic) {
-                let id = self.ids.get(index).map_or("", String::as_str);
-                offset.metadata = format!("{METADATA_PREFIX}{index} {id}");
-            }
-        }
-        offsets
+        self.stamps.set_id(&self.config, index, response.body[&**index]["settings"]["index"]["uuid"].as_str())
     }
 }
