@@ -18,7 +18,7 @@ from connect.servers import Worker
 from harness.environment import IS_LONG, ROOT
 from harness.expectations import expect
 from harness.ports import reserve_port
-from harness.topics import Reader, create_topic
+from harness.topics import Reader, command, create_topic
 from harness.waiting import wait_for
 from mongo.mongo_edges import EDGES, LONG_EDGES
 from mongo.mongo_rig import BY_KEY, BYTES, COPY, EVENTS, PARTITIONS, SEED, TASKS, TOMBSTONES, Rig
@@ -115,7 +115,7 @@ def rotated_unique_values_converge_and_a_lasting_duplicate_changes_nothing(rig: 
 
 
 def replaced_things_are_reported(rig: Rig) -> None:
-    """A collection is missing and then selected differently, and its topic is recreated."""
+    """A collection is missing and then selected differently, its topic is recreated, and its copy is dropped."""
     events, copy = rig.mongo.client.shop.events, rig.mongo.client.copy.events
     rig.source("events", "events", COPY | {"publish.full.document.only": True})
     rig.wait_for_status("events", "finds no collection for shop.events")
@@ -127,7 +127,7 @@ def replaced_things_are_reported(rig: Rig) -> None:
     wait_for("the first document", copy.find_one)
     for name in ["events", "events-sink"]:
         stop(rig.worker, name)
-    rig.node.admin.delete_topics(["events"])["events"].result()
+    command(rig.node, "topics", "delete", "events")
     create_topic(rig.node, "events")
     events.insert_one({"day": 2})
     rig.worker.call("PATCH", "/connectors/events/config", {"pipeline": "[{$match: {}}]"})
@@ -135,6 +135,13 @@ def replaced_things_are_reported(rig: Rig) -> None:
         rig.worker.call("PUT", f"/connectors/{name}/resume")
         rig.wait_for_status(name, text)
     expect(copy.distinct("day") == [1], "the old document was replaced")
+    rig.sink("events-again", BY_KEY | {"topics": "events", "collection": "again"})
+    wait_for("the sink's offset", lambda: offset(rig.worker, "events-again-sink") == {"kafka_offset": 1})
+    stop(rig.worker, "events-again-sink")
+    rig.mongo.client.copy.again.drop()
+    events.insert_one({"day": 3})
+    rig.worker.call("PUT", "/connectors/events-again-sink/resume")
+    rig.wait_for_status("events-again-sink", "copy.again (replaced)")
 
 
 def copy_through_mongos_equals_the_source(rig: Rig) -> None:

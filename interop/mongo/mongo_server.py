@@ -155,7 +155,8 @@ class Generator:
         return self.random.choice(self.values)
 
     def document(self) -> dict[str, Any]:
-        return {"seat": self.random.getrandbits(62), "x": self.value(), "list": [f"item {it:40}" for it in range(6)], "inner": {"y": self.value()}}
+        return {"seat": self.random.getrandbits(62), "x": self.value(),
+                "list": [f"item {it:40}" for it in range(6)], "inner": {"y": self.value()}}
 
     def every_value(self, key: str) -> dict[str, Any]:
         return {"_id": key, "seat": key} | {f"v{number}": value for number, value in enumerate(self.values)}

@@ -10,7 +10,7 @@ use base64::Engine;
 use connect_api::{Config, ConfigError, ConnectorContext, Error, ErrorKind, Key, KeyType, Result};
 use connector_support::net::{self, ConfiguredFile, TlsFiles};
 use futures_util::future::BoxFuture;
-use mongodb::bson::{Document, RawDocumentBuf, doc};
+use mongodb::bson::{Document, RawDocument, RawDocumentBuf, doc};
 use mongodb::error::ErrorKind as Cause;
 use mongodb::options::{
     AuthMechanism, ClientOptions, ConnectionString, RunCursorCommandOptions, ServerAddress, ServerApi,
@@ -216,6 +216,11 @@ fn pem_file(chain: &[CertificateDer<'_>], key: Option<&PrivateKeyDer<'_>>, path:
     });
     written
         .map_err(|error| Error::failed(format!("cannot convert a store: {error}; set TMPDIR to a writable directory")))
+}
+
+/// The first document of a response with a cursor.
+pub(super) fn first_document(response: &RawDocument) -> Option<&RawDocument> {
+    response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()
 }
 
 /// The server's error code, or 0.

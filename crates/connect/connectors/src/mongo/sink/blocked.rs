@@ -18,7 +18,7 @@ use super::commands::{Commands, DUPLICATE_KEY};
 use super::keys::DUPLICATE_TIMEOUT;
 use super::route::Route;
 use super::writes::Write;
-use crate::mongo::client::failure;
+use crate::mongo::client::{failure, first_document};
 use crate::mongo::{ID, Namespace};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -102,8 +102,7 @@ impl Queue {
         let Some(query) = write.query() else { return Ok(()) };
         let find = rawdoc! {"find": namespace.1.as_str(), "filter": query.to_owned(), "limit": 1, "singleBatch": true};
         let response = round.commands.client.command(&namespace.0, find, None).await.map_err(failure)?;
-        let found = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0));
-        let Ok(former) = found.and_then(Document::try_from) else { return Ok(()) };
+        let Some(Ok(former)) = first_document(&response).map(Document::try_from) else { return Ok(()) };
         let id = doc! {"_id": former.get(ID)};
         self.undo = Some(Write::replace(id.clone(), former)?);
         round.commands.send_one(&self.route, namespace, &Write::delete(id)?, round.records).await.map(drop)

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{CommittedOffset, Config, Error, ErrorKind, Result, SinkOffsets, SinkRecord, TaskContext, TaskHost};
+use connector_support::stamps::Stamps;
 use mongodb::bson::{DateTime, Document, doc};
 use tokio::time::Instant;
 
@@ -32,6 +33,8 @@ pub(super) struct Lease {
     forms: BTreeMap<Command, Option<Form>>,
     /// The first offsets of writes that wait. No commit passes them.
     pub floor: SinkOffsets,
+    /// The metadata of all commits.
+    pub stamps: Stamps,
     /// The batch of a command that the server may accept after [`TERM`].
     in_doubt: SinkOffsets,
 }
@@ -93,8 +96,8 @@ pub(super) fn lower(offsets: &mut SinkOffsets, floor: &SinkOffsets) {
 impl Lease {
     pub(super) fn new(context: &TaskContext) -> Lease {
         let (host, config) = (context.host.clone(), context.connector.config.clone());
-        let (forms, floor, in_doubt) = Default::default();
-        Lease { host, config, start: None, term: TERM, forms, floor, in_doubt }
+        let (forms, floor, stamps, in_doubt) = Default::default();
+        Lease { host, config, start: None, term: TERM, forms, floor, stamps, in_doubt }
     }
 
     /// The offsets that are safe to commit while the task writes `records`.
@@ -103,8 +106,12 @@ impl Lease {
         for SinkRecord { origin, .. } in records {
             offsets.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
         }
+        self.committable(offsets)
+    }
+
+    pub(super) fn committable(&self, mut offsets: SinkOffsets) -> SinkOffsets {
         lower(&mut offsets, &self.floor);
-        offsets
+        self.stamps.stamp(offsets)
     }
 
     fn age(&self) -> Duration {
@@ -201,6 +208,7 @@ mod tests {
                 term: TERM,
                 forms: BTreeMap::new(),
                 floor: SinkOffsets::new(),
+                stamps: Stamps::default(),
                 in_doubt: [(TopicPartition::new("t", 0), CommittedOffset::new(0))].into(),
             };
             if let Some(time) = response_time {

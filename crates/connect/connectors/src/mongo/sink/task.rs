@@ -3,7 +3,7 @@
 //! `put` returns when the server has acknowledged all writes, except the [blocked](super::blocked) ones. A retry continues
 //! with the unacknowledged command.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use connect_api::{
     CommittedOffset, Error, ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, TaskContext, TaskHost,
     TopicPartition, async_trait,
 };
+use connector_support::hex::hex;
 use connector_support::reused_offsets;
 use mongodb::bson::{Document, doc};
 
@@ -19,8 +20,8 @@ use super::commands::{Commands, DUPLICATE_KEY, Outcome, Rejection, is_duplicate_
 use super::keys::TIME_FIELD;
 use super::route::{Route, Routes};
 use super::writes::{INSERT, UPDATE, Write};
-use super::{ids, lease, timeseries};
-use crate::mongo::client::failure;
+use super::{ids, timeseries};
+use crate::mongo::client::{self, failure};
 use crate::mongo::{ID, Namespace, TOLERANCE, encode, tolerates_errors};
 
 const MAX_STATEMENTS: usize = 1000;
@@ -49,6 +50,8 @@ pub(super) struct WriteTask {
     batch: Vec<(TopicPartition, i64)>,
     pending: VecDeque<Pending>,
     blocked: Blocked,
+    /// The collections that were written since the last flush, unless records name them.
+    written: BTreeMap<Namespace, Arc<Route>>,
     /// It shrinks to find the statement for which the server rejects a whole command.
     limit: usize,
     time_series: Vec<Namespace>,
@@ -71,6 +74,7 @@ impl WriteTask {
             batch: Vec::new(),
             pending: VecDeque::new(),
             blocked: Blocked::default(),
+            written: BTreeMap::new(),
             limit: MAX_STATEMENTS,
             time_series: Vec::new(),
         })
@@ -128,6 +132,13 @@ impl WriteTask {
     async fn send(&mut self, records: &[SinkRecord]) -> Result<Option<Rejection>> {
         let (count, first) = (self.next_count(), &self.pending[0]);
         let writes = Vec::from_iter(self.pending.range(..count).map(|it| &it.write));
+        if !first.route.is_mapped() {
+            let (database, collection) = &first.namespace;
+            let target = format!("{database}.{collection}");
+            // A command can have the records of several topics. One of them is enough to keep the collection's id.
+            self.commands.lease.stamps.set_target(&records[first.record].origin.partition.topic, &target);
+            self.written.insert(first.namespace.clone(), first.route.clone());
+        }
         match self.commands.send(&first.route, &first.namespace, &writes, records).await? {
             Outcome::Rejected(rejection) => {
                 self.limit = count.div_ceil(2);
@@ -238,6 +249,19 @@ impl WriteTask {
         self.retry_blocked(records).await
     }
 
+    /// Reports the written collections that were dropped and created again.
+    async fn check_written(&mut self) -> Result<()> {
+        for ((database, collection), route) in &self.written {
+            let list = doc! {"listCollections": 1, "filter": {"name": collection}};
+            let Some(response) = self.commands.client.if_allowed(database, list).await? else { continue };
+            let Some(found) = client::first_document(&response) else { continue };
+            let id = found.get_document("info").and_then(|it| it.get_binary("uuid")).ok().map(|it| hex(it.bytes));
+            self.commands.lease.stamps.set_id(&route.config, &format!("{database}.{collection}"), id.as_deref())?;
+        }
+        self.written.clear();
+        Ok(())
+    }
+
     fn note_blocked(&mut self) {
         self.commands.lease.floor = self.blocked.start();
         self.host.set_detail("blocked_documents", Some(self.blocked.len()).filter(|count| *count > 0).into());
@@ -260,14 +284,20 @@ impl WriteTask {
 
 #[async_trait]
 impl SinkTask for WriteTask {
-    async fn open(&mut self, _: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
+    async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
+        for (partition, committed) in partitions {
+            committed.iter().for_each(|it| self.commands.lease.stamps.open(partition, it));
+        }
         self.commands.wait_for_former_owner();
         Ok(())
     }
 
-    async fn flush(&mut self, mut consumed: SinkOffsets) -> Result<SinkOffsets> {
-        lease::lower(&mut consumed, &self.commands.lease.floor);
-        Ok(consumed)
+    async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
+        // While the server is unavailable, the check would hold up a stop or a rebalance. Later tasks find the old id.
+        if self.batch.is_empty() {
+            self.check_written().await?;
+        }
+        Ok(self.commands.lease.committable(consumed))
     }
 
     fn wake_after(&self) -> Option<Duration> {

@@ -10,7 +10,7 @@ use mongodb::raw_batch_cursor::RawBatchCursor;
 
 use super::fragments::SPLIT_STAGE;
 use super::keys::{BEFORE, COPY_DISK, COPY_PIPELINE, COPY_REGEX, DOCUMENT_KEY, EXPANDED, FULL, FULL_ONLY, START_TIME};
-use crate::mongo::client::{Client, DriverResult, Topology, code, failure};
+use crate::mongo::client::{Client, DriverResult, Topology, code, failure, first_document};
 use crate::mongo::{ID, Namespace, document, documents, encode, json};
 
 const NOT_SUPPORTED_ON_VIEW: i32 = 167;
@@ -214,10 +214,6 @@ impl Queries {
         found.make_contiguous().sort();
         Ok(found)
     }
-}
-
-fn first_document(response: &RawDocument) -> Option<&RawDocument> {
-    response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()
 }
 
 /// The names in a list, each with whether it is a plain collection.
