@@ -1,9 +1,9 @@
 //! Ties a stored offset to the topic that it was read from, by the ids of the topic and of its cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use connect_api::{Error, Result, SourceOffset};
+use connect_api::{Error, Result, SourceOffset, Warnings};
 use tokio::time::Instant;
 use vltava_client::{Admin, Uuid};
 
@@ -81,4 +81,24 @@ impl Origins {
             None => Ok(()),
         }
     }
+}
+
+/// Reports the copies that are deleted while the task runs. The producer or the broker creates them again, empty.
+pub(super) async fn watch_copies(target: Admin, names: BTreeSet<String>, warnings: Warnings) {
+    let mut ids = BTreeMap::new();
+    loop {
+        for (name, described) in target.within(INTERVAL).describe_topics(&names).await {
+            let Ok(described) = described else { continue };
+            if ids.insert(name.clone(), described.id).is_some_and(|known| known != described.id) {
+                report_deleted_copy(&warnings, &name);
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+pub(super) fn report_deleted_copy(warnings: &Warnings, name: &str) {
+    let message = "the copy was deleted, and the new one lacks the records before the stored offsets; to copy them \
+        again, stop the connector, delete the copy and reset the offsets of its source";
+    warnings.copy_differs(&format!("{name} (deleted)"), None, message);
 }

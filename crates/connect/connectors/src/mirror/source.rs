@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerError, Producer, ProducerRecord};
 
 use super::flow::{self, Flow};
-use super::origins::{Origin, Origins};
+use super::origins::{self, Origin, Origins};
 use super::runs::{Run, Slots};
 use super::target::{self, Copies};
 use super::{keys, wire};
@@ -167,10 +167,10 @@ impl CopyTask {
         if !context.is_trial {
             let created = Copies::new(&flow, sources.iter().map(|it| &*it.topic))?.create().await?;
             for name in created.iter().filter(|name| resumed.contains(*name)) {
-                let message = "the copy was deleted, and the new one lacks the records before the stored offsets; to copy \
-                    them again, stop the connector, delete the copy and reset the offsets of its source";
-                config.warnings().copy_differs(&format!("{name} (deleted)"), None, message);
+                origins::report_deleted_copy(config.warnings(), name);
             }
+            let copies = partitions.iter().map(|it| it.name.to_string()).collect();
+            jobs.spawn(origins::watch_copies(flow.admin("target")?, copies, config.warnings().clone()));
             start_jobs(&flow, &sources, &mut jobs)?;
             jobs.spawn(watch_source(consumer.admin().clone(), config.warnings().retrying("reach the source cluster")));
             syncs = sync_producer(&flow).await?;
