@@ -261,7 +261,7 @@ impl<'a> Survey<'a> {
         }
         for (it, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
             if let Some(position) = own().filter_map(|metadata| Position::read(metadata, &it.store.name)).max() {
-                check_position(instance, it, position).await?;
+                self.check_position(it, position, &inputs).await?;
             }
         }
         lost_output.iter().for_each(|problem| tracing::warn!("{problem}"));
@@ -275,6 +275,28 @@ impl<'a> Survey<'a> {
             marks.push((TopicUse::Input(index), self.new_mark(&instance.plan.topics[topic.0].name)));
         }
         Ok(marks)
+    }
+
+    /// Stops at a changelog that does not fit the position of the last exactly-once commit.
+    async fn check_position(
+        &self,
+        it: &Evidence<'_>,
+        position: Position,
+        inputs: &[TopicPartition],
+    ) -> Result<(), Fault> {
+        let Some(event) = compare_position(self.instance, it, position).await? else { return Ok(()) };
+        // If this thread was paused, another one may have taken over the task and committed.
+        let latest = self.consumer.committed(inputs).await?;
+        if latest.values().filter_map(|commit| Position::read(&commit.metadata, &it.store.name)).max() != Some(position)
+        {
+            return Err(Fault::Retry(format!("another member has committed to {}", it.changelog)));
+        }
+        let problem = format!("{}, the changelog of store {}, {event}", it.changelog, it.store.name);
+        if self.instance.config.lost_state == LostState::Stop {
+            return Err(stop(self.instance, &problem));
+        }
+        tracing::warn!("{problem}; continuing as `state.lost.action` allows");
+        Ok(())
     }
 
     /// Brings a store and its changelog into agreement, and returns the changelog's mark.
@@ -390,15 +412,19 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// Checks that a changelog has the records of the last exactly-once commit, and no later ones.
-async fn check_position(instance: &Instance, it: &Evidence<'_>, position: Position) -> Result<(), Fault> {
+/// Returns the problem unless a changelog has the records of the last exactly-once commit, and no later ones.
+async fn compare_position(
+    instance: &Instance,
+    it: &Evidence<'_>,
+    position: Position,
+) -> Result<Option<&'static str>, Fault> {
     let Position { offset, records } = position;
     let end = offset.saturating_add(records);
     // A marker follows the records, and that of the previous commit may precede them.
     let markers = if records > 0 { 2 } else { 1 };
     let is_other_topic = it.mark.is_some_and(|mark| !mark.has_id(it.id));
     if !instance.config.is_exactly_once() || (!it.has_moved && (is_other_topic || it.range.end - markers <= end)) {
-        return Ok(());
+        return Ok(None);
     }
     let range = offset.max(it.range.start)..it.range.end;
     let (count, last) = moves::committed_records(instance, &it.changelog, range, records.saturating_add(1)).await?;
@@ -406,19 +432,10 @@ async fn check_position(instance: &Instance, it: &Evidence<'_>, position: Positi
     let is_newer = count > records || (it.has_moved && last >= Some(end.saturating_add(MAX_MARKERS)));
     // An operator can repair a row with a plain producer, which writes no marker.
     let is_repaired = !it.has_moved && last == Some(it.range.end - 1);
-    let event = if is_newer && !is_repaired {
-        "is newer than the committed offsets, so records would count twice"
-    } else if it.has_moved && count == 0 && records > 0 && offset >= it.range.start {
-        "lacks the last commit"
-    } else {
-        return Ok(());
-    };
-    let problem = format!("{}, the changelog of store {}, {event}", it.changelog, it.store.name);
-    if instance.config.lost_state == LostState::Stop {
-        return Err(stop(instance, &problem));
+    if is_newer && !is_repaired {
+        return Ok(Some("is newer than the committed offsets, so records would count twice"));
     }
-    tracing::warn!("{problem}; continuing as `state.lost.action` allows");
-    Ok(())
+    Ok((it.has_moved && count == 0 && records > 0 && offset >= it.range.start).then_some("lacks the last commit"))
 }
 
 /// Appends all entries of the local copy to the changelog, and returns its new end. It can be repeated after a crash.
