@@ -2,6 +2,7 @@
 
 import json
 import random
+from dataclasses import make_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID
@@ -44,6 +45,11 @@ def test_amounts_and_exact_json_stay_decimal():
 ])
 def test_usual_types_can_be_written(value, text):
     assert Json().encode(value).decode() == text
+
+
+def test_dataclass_may_hold_numpy_scalars():
+    cls = make_dataclass("Row", [("x", float), ("n", int), ("b", bool)])
+    assert Json().encode(cls(np.float32(0.5), np.int64(1), np.bool_(True))) == b'{"x":0.5,"n":1,"b":true}'
 
 
 def test_uuid_and_numpy_scalar_can_be_a_key_and_a_value_of_output():

@@ -66,6 +66,7 @@ def from_native(
         if original is not None:
             notes = [note for note in state.get("__notes__", ()) if note != previous]
             state["__notes__"] = [*notes, f"raised {position(error)}"]
-            if part and (note := f"raised while decoding the {part}; check the source's {part}=") not in notes:
+            note = f"raised while decoding the {part}; for another format, pass a serde such as {part}=str or Avro(...)"
+            if part and note not in notes:
                 state["__notes__"].insert(-1, note)
     return error

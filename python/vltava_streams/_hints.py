@@ -166,7 +166,8 @@ class Converters:
         return exact_float(_expect(value, Decimal, int))
 
     def _dump_float(self, value: Any) -> float | str:
-        number = value if isinstance(value, float) else exact_float(_expect(value, int))
+        value = value if type(value) is float else _expect(value, float, int)
+        number = value if isinstance(value, float) else exact_float(value)
         if math.isfinite(number):
             return number
         if self._format == "JSON":

@@ -155,6 +155,8 @@ def to_json(value: object) -> object:
         return members
     if isinstance(value, list | tuple):
         return list(value)
+    if isinstance(value, timedelta):
+        raise TypeError("timedelta has no JSON form; write its total_seconds()")
     if isinstance(value, set | frozenset):
         try:
             return sorted(value)
