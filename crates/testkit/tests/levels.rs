@@ -249,7 +249,8 @@ const COMMANDS: Layers = &[
       "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
 ];
 
-const NODE: Layers = &[&["format", "service"], &["registry", "worker"], &["serve"], &["dev", "restore", "store_check"]];
+const NODE: Layers =
+    &[&["format", "service", "silent_owner"], &["registry", "worker"], &["serve"], &["dev", "restore", "store_check"]];
 
 #[rustfmt::skip]
 const KAFKA_TOOLS: Layers = &[
