@@ -9,7 +9,7 @@ use security::{PatternType, Permission, ResourceType};
 use types::{Str, Uuid};
 use wire::describe_acls_response::Resource;
 use wire::mirror_update::Acl;
-use wire::{DescribeAclsRequest, MirrorUpdate};
+use wire::{DescribeAclsRequest, DescribeAclsResponse, MirrorUpdate};
 
 use super::Result;
 use super::settings::MirrorSettings;
@@ -18,6 +18,8 @@ use super::view::{View, setting};
 
 /// The code of ANY in each field of a filter.
 const ANY: i8 = 1;
+/// The principals that one response names.
+const MAX_NOTES: usize = 20;
 
 /// The key of the fingerprints of the source's ACLs that have existed here.
 const APPLIED: &str = "state.acls";
@@ -30,20 +32,7 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     if !source.settings.copies_acls {
         return Ok(None);
     }
-    let request = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-        ..Default::default()
-    };
-    let response = source.ask(&source.any.clone(), &request).await?;
-    source::check(response.error_code, "Describe on the cluster").map_err(|error| {
-        super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message))
-    })?;
+    let response = read(source).await?;
     let (mut wanted, topics) = (BTreeSet::<Fields>::new(), Topics::of(view));
     for resource in &response.resources {
         for it in &resource.acls {
@@ -95,6 +84,66 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     );
     let update = MirrorUpdate { acls: acls.collect(), removed_acl_ids, settings, ..MirrorUpdate::default() };
     Ok(Some(update).filter(|it| !it.acls.is_empty() || !it.removed_acl_ids.is_empty() || !it.settings.is_empty()))
+}
+
+async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let response = source.ask(&source.any.clone(), &request).await?;
+    source::check(response.error_code, "Describe on the cluster").map_err(|error| {
+        super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message))
+    })?;
+    Ok(response)
+}
+
+/// Names the principals that only this cluster allows to use these topics, which are in order. On the way back, their
+/// permissions were usually revoked on the standby. They may also be this cluster's own, so the operator decides.
+pub(super) async fn only_here(source: &mut Source, view: &View, topics: &[Str]) -> Vec<Str> {
+    if !source.settings.copies_acls {
+        return Vec::new();
+    }
+    // `plan` reports the error.
+    let Ok(response) = read(source).await else { return Vec::new() };
+    let is_topic_grant = |resource_type: i8, permission: i8| {
+        resource_type == ResourceType::Topic.code() && permission == Permission::Allow.code()
+    };
+    let mut granted = BTreeSet::new();
+    for resource in &response.resources {
+        for it in resource.acls.iter().filter(|it| is_topic_grant(resource.resource_type, it.permission_type)) {
+            let names = covered(topics, resource.pattern_type, &resource.resource_name);
+            granted.extend(names.iter().map(|name| (&it.principal, &it.host, it.operation, name)));
+        }
+    }
+    let mut found = BTreeMap::new();
+    for it in view.image.acls().values().filter(|it| is_topic_grant(it.resource_type, it.permission_type)) {
+        let mut names = covered(topics, it.pattern_type, &it.resource_name).iter();
+        let extra = names.find(|name| !granted.contains(&(&it.principal, &it.host, it.operation, *name)));
+        found.extend(extra.map(|name| (&it.principal, name)));
+    }
+    let notes = found.into_iter().take(MAX_NOTES).map(|(principal, topic)| {
+        format!(
+            "{principal} has permissions on {topic} here that it lacks at the source: if they were revoked there, see \
+             `vltava acls list --principal {principal}` and remove them here too"
+        )
+    });
+    notes.map(Str::from).collect()
+}
+
+/// The note for a switch to a cluster with an authorizer.
+pub(super) fn not_carried(view: &View) -> Str {
+    let is_copied = view.stored.get("acls.sync").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    Str::from_static(match is_copied {
+        true => "not carried: ACLs on the cluster resource, which Connect and the console need: add them here",
+        false => "not carried: ACLs, because the mirror runs without --acls: add them here",
+    })
 }
 
 fn fingerprint((codes, names): &Fields) -> i64 {

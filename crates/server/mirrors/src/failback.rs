@@ -20,6 +20,9 @@ use super::topics::Plan;
 use super::view::{LocalTopic, View, entry, offset_entries};
 use super::{Key, Mirrors, Result};
 
+/// The topics that one response names as missing at the source.
+const MAX_NOTES: usize = 20;
+
 impl Mirrors {
     /// The stopped topics that were mirrored from this cluster id.
     pub(super) fn origins(&self, cluster_id: &str) -> Mirror {
@@ -50,6 +53,13 @@ impl Mirrors {
         // This also shows that every broker supports mirrors.
         let status = self.gather(view, &task(view, STATUS, names)).await.complete()?;
         let origins = if plan.conflicts.is_empty() { Vec::new() } else { self.read_origins(source).await? };
+        if !origins.is_empty() {
+            let is_selected = |name: &&Str| !name.starts_with("__") && source.settings.selects_topic(name);
+            let only_here = view.image.topic_names().filter(is_selected).filter(|name| !topics.contains_key(*name));
+            plan.notes.extend(only_here.take(MAX_NOTES).map(|name| {
+                Str::from(format!("topic {name} exists only here: if it was deleted at the source, delete it here too"))
+            }));
+        }
         let starts =
             if plan.conflicts.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };
         let mut truncated = BTreeMap::new();

@@ -17,7 +17,7 @@ use super::resets::RESETS;
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
-use super::{Key, Mirrors, Result, cleanup, gaps, invalid, rejoin, source_groups, topics, uncopied};
+use super::{Key, Mirrors, Result, acls, cleanup, gaps, invalid, rejoin, source_groups, topics, uncopied};
 
 /// How long one request waits for the topics to become writable.
 const STOP_WAIT: Duration = Duration::from_secs(2);
@@ -105,6 +105,9 @@ impl Mirrors {
                     .extend(self.gather(&view, &task(&view, RESETS, names_of(&selection.pending(&view)))).await.notes);
             }
             response.notes.extend(super::not_carried::notes(&view, &selection.pending(&view), is_planned));
+            if !self.parts.logs.settings.get_str("authorizer.class.name").is_empty() {
+                response.notes.push(acls::not_carried(&view));
+            }
             if request.dry_run || !response.blockers.is_empty() {
                 response.notes.extend(selection.omissions(&view));
                 return Ok(respond(response, &view, &status, &selection));
@@ -251,6 +254,7 @@ impl Mirrors {
                     .keys()
                     .iter()
                     .find_map(|key| blocker(key, ends.get(key), status.leaders.get(key), request.quiet_ms)),
+                false if described.error.is_empty() => Some(format!("topic {} is {}", described.name, described.state)),
                 false => Some(format!("topic {} is {}; {}", described.name, described.state, described.error)),
             };
             blockers.extend(reason.map(Str::from).or_else(|| gaps::warning(topic)));
@@ -278,6 +282,9 @@ impl Mirrors {
                         .into(),
                 );
             }
+        }
+        if response.blockers.is_empty() {
+            response.notes.extend(Box::pin(acls::only_here(source, view, &names_of(&pending))).await);
         }
         if response.blockers.is_empty() && !request.dry_run {
             let copied = self.copy_offsets(view, COMMIT_FINAL, &[], groups.clone()).await?;

@@ -154,9 +154,12 @@ async fn skipped_records_are_reported_until_they_are_dismissed() {
 async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte() {
     let pair = Pair::start().await;
     pair.source.run("vltava topics create table --config cleanup.policy=compact");
+    pair.source.run("vltava topics create app-words-repartition");
     pair.create("");
     pair.until_copied("a.b", "1\n").await;
     pair.target.run("vltava mirrors failover dr --accept-retention && vltava mirrors delete dr");
+    // Streams writes this one again itself, so it is never sent.
+    pair.source.run("echo word | vltava produce app-words-repartition");
     pair.source.run(r"printf '\0\377\226\n' | vltava produce a.b --key k --header trace=7 --header trace=8");
     pair.source.run("echo old | vltava produce table --key k");
     let last_record = || {

@@ -22,6 +22,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Without a terminal, progress is a line this often.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
+/// A broker reports no lag for this long after the copy was last complete.
+const UNREPORTED_LAG_MS: i64 = 3_000;
 
 /// Make the topics writable without losing a record. Waits until the source's producers and consumers have stopped.
 #[derive(Debug, Args)]
@@ -174,7 +176,7 @@ fn report_loss(mirror: &Mirror, report: &mut Report) {
     let missing = mirror.topics.iter().map(known_lag).fold(0, i64::saturating_add);
     let ages = || mirror.topics.iter().map(|it| it.lag_ms);
     let period = match ages().max().filter(|_| ages().all(|ms| ms >= 0)) {
-        Some(ms) => format!("in the {} s before the switch, or accepts later", seconds(ms.max(1_000))),
+        Some(ms) => format!("in the {} s before the switch, or accepts later", seconds(ms.max(UNREPORTED_LAG_MS))),
         None => "after the last fetch".to_owned(),
     };
     report.line(format!(

@@ -87,7 +87,8 @@ impl StateTopic {
     /// omits them.
     pub fn backup_configs(name: &str, present: &Configs, configs: &Configs) -> Vec<(Str, Str)> {
         let Some(kind) = StateTopic::of(name, configs) else { return Vec::new() };
-        let is_due = StateTopic::of(name, present).is_none() || is_true(present, DISKLESS);
+        // A repartition topic is recognized by its name alone, so only the lack of configs shows that it is new.
+        let is_due = present.is_empty() || StateTopic::of(name, present).is_none() || is_true(present, DISKLESS);
         if !is_due || STORAGE_KEYS.iter().any(|key| configs.contains_key(*key)) {
             return Vec::new();
         }
