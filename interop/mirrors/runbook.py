@@ -60,7 +60,10 @@ def check_runbook(folder: Path) -> Iterator[str]:
 
         primary.brokers[0].start()
         await_leaders(primary, "orders")
-        expect_in("save and truncate 1 record", shell(go_back))
+        vltava(primary, "topics create retired")
+        output = shell(go_back)
+        expect_in("save and truncate 1 record", output)
+        expect_in("topic retired exists only here", output)
         shell(promote)
         vltava(primary, "produce orders", lines="e\n")
         expect_equal("the group's next record", vltava(primary, "consume orders --group billing --count 1"), "e\n")

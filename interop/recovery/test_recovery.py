@@ -49,7 +49,8 @@ def await_groups(nodes):
     """Waits until the standby has some offsets of each part of the application, and the queue's configs."""
     for group in ("workers", "words", "connect-copy"):
         wait_for(f"the offsets of {group}",
-                 lambda group=group: re.search(r"(jobs|input) +0 +\d+ ", vltava(nodes, f"groups describe {group}")))
+                 lambda group=group: re.search(r"(jobs|input) +0 +\d+ ", vltava(nodes, f"groups describe {group}")),
+                 transient=(CheckError,))
     wait_for("the group's configs", lambda: "dlq.jobs" in vltava(nodes, "configs describe --group workers"))
 
 
@@ -115,10 +116,9 @@ def test_restore(folder):
 def test_promotion(folder):
     application = Application(folder, java(folder))
     with site("source", folder, has_store=False) as old, site("target", folder, has_store=False) as new:
-        replacements = {"orders.*": ".*", "orders": "jobs", "1 topic": "…", "mirroring +0": "mirroring",
-                        "mirroring 0": "mirroring", " old": " old --command-config target.properties",
-                        "mirror old --command-config target.properties": "mirror old",
-                        "health --ignore": "health --command-config target.properties --ignore"}
+        target = "--command-config target.properties"
+        replacements = {"orders.*": ".*", "orders": "jobs", "1 topic": "…",
+                        "vltava mirrors": f"vltava mirrors {target}", "vltava cluster": f"vltava cluster {target}"}
         with terminal(folder, replacements) as shell:
             create, wait, promote, finish = steps("how-to/mirrors.md")
             application.install(old)
