@@ -59,6 +59,8 @@ DATA = [
 ]
 
 POSTGRES = [
+    # The order in which Debezium merges the objects of an array depends on the run. Vltava's is that of the payload.
+    r"routing (expanded|nulls): record \d+ @/value/(schema/fields/a/items/fields|payload/a/\d): order ",
     # Debezium streams these values as null.
     r"postgres [^@]*types: record \d+ @\S+/name_\d+: null != ",
     r'postgres (connect|micros) public\.toasted: record \d+ @\S+/y: null != "(__debezium_unavailable_value|\?)"',
