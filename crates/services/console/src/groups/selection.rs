@@ -2,9 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
+use config::units;
+use runtime::Clock;
 use vltava_client::OffsetTarget;
 
 use crate::frame::Form;
@@ -53,20 +52,17 @@ fn target(kind: &str, value: &str) -> Result<OffsetTarget, (&'static str, &'stat
         "earliest" => return Ok(OffsetTarget::Earliest),
         "latest" => return Ok(OffsetTarget::Latest),
         "time" => (
-            number.or_else(|| parse_time(value)).filter(|ms| *ms >= 0).map(OffsetTarget::Timestamp),
-            "Enter a time such as 2026-01-31 12:00 (UTC), or milliseconds since 1970.",
+            number
+                .or_else(|| units::time_ms(value, Clock::system().now_ms()))
+                .filter(|ms| *ms >= 0)
+                .map(OffsetTarget::Timestamp),
+            "Enter a time such as 2026-01-31 12:00 (UTC), an age such as 15m, or milliseconds since 1970.",
         ),
         "offset" => (number.filter(|offset| *offset >= 0).map(OffsetTarget::Offset), "Enter an offset of 0 or more."),
         "shift" => (number.map(OffsetTarget::ShiftBy), "Enter a number of records. A negative one moves back."),
         _ => return Err(("to", "Choose a target.")),
     };
     target.ok_or(("value", message))
-}
-
-/// ISO 8601, in UTC unless the text has an offset.
-fn parse_time(text: &str) -> Option<i64> {
-    let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
-    text.parse::<Timestamp>().ok().or_else(in_utc).map(Timestamp::as_millisecond)
 }
 
 fn parse_ranges(text: &str) -> Option<Vec<RangeInclusive<i32>>> {
@@ -103,6 +99,7 @@ mod tests {
         for text in ["1970-01-02", "1970-01-02 00:00", "1970-01-02T01:00:00+01:00", "86400000"] {
             assert_eq!(target("time", text), Ok(OffsetTarget::Timestamp(86_400_000)), "{text}");
         }
+        assert!(matches!(target("time", "15m"), Ok(OffsetTarget::Timestamp(ms)) if ms > 86_400_000));
         // ListOffsets reads negative timestamps as commands.
         assert!(["-2", "1969-12-31", "noon", ""].iter().all(|text| target("time", text).is_err()));
     }
