@@ -12,6 +12,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-defined,unused-ignore]
+
 from connect.copy_tables import LAST, generate
 from connect.servers import Postgres, Worker
 from harness.environment import IS_LONG
@@ -81,15 +84,36 @@ class Pipeline:
         ends = "".join(f"SELECT 1 FROM {it} WHERE n = {LAST};" for it in tables)
         wait_for("the last rows", lambda: self.status() and len(self.postgres.sql(ends, self.copy)) == len(tables))
 
+    def wait_for_source(self) -> None:
+        """Waits until Kafka has all changes so far."""
+        end = self.sql("SELECT pg_current_wal_lsn()")[0]
+        confirmed = (f"SELECT 1 FROM pg_replication_slots WHERE slot_name = '{self.source}' "
+                     f"AND confirmed_flush_lsn >= '{end}'")
+        wait_for("the source's offset", lambda: self.status() and self.sql(confirmed))
+
+    def wait_for_offsets(self, topics: list[str], partitions: int) -> None:
+        """Waits until the sink has committed all records of these topics."""
+        def committed() -> int:
+            stored = self.worker.call("GET", f"/connectors/{self.copy}/offsets")["offsets"]
+            return sum(int(it["offset"]["kafka_offset"]) for it in stored if it["offset"])
+
+        def written() -> int:
+            ends = {TopicPartition(topic, index): OffsetSpec.latest()
+                    for topic in topics for index in range(partitions)}
+            return sum(int(future.result().offset) for future in admin.list_offsets(ends).values())
+
+        admin = AdminClient({"bootstrap.servers": self.worker.node.address})
+        wait_for("the sink's offsets", lambda: self.status() and committed() == written())
+
     def rows(self, database: str, tables: list[str]) -> dict[tuple[str, str], dict[str, str | None]]:
         """The text of all values, by table and row number."""
         query = "".join(f"SELECT json_build_array('{it}', hstore(t)) FROM {it} t;" for it in tables)
         return {(table, row["n"]): row for table, row in map(json.loads, self.postgres.sql(query, database))}
 
 
-def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str) -> None:
+def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str, partitions: int) -> None:
     # Protobuf's repeated fields have no nulls.
-    work = generate(seed, pipeline.version, has_null_arrays="Protobuf" not in converter)
+    work = generate(seed, pipeline.version, has_null_arrays="Protobuf" not in converter, has_moves=partitions == 1)
     tables = {table.name: table for table in work.tables}
     registry = {"schema.registry.url": pipeline.registry} if "confluent" in converter else {}
     options = {**CONVERTERS[converter], **registry}
@@ -98,10 +122,15 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str)
     pipeline.postgres.sql(work.copy, pipeline.copy)
     pipeline.sql(work.before)
     pipeline.capture({**converters, **MODES[mode], "include.unknown.datatypes": True,
-                      "publish.via.partition.root": True})
+                      "publish.via.partition.root": True, "skipped.operations": "none",
+                      "topic.creation.default.partitions": partitions, "topic.creation.default.replication.factor": 1})
     pipeline.sql(work.after)
+    # The sink would create a missing topic with one partition.
+    pipeline.wait_for_source()
     # Small batches separate the records of some key updates.
-    pipeline.write_copy(list(tables), {**converters, "consumer.override.max.poll.records": 7})
+    pipeline.write_copy(list(tables), {**converters, "consumer.override.max.poll.records": 7, "tasks.max": 2,
+                                       "truncate.enabled": True})
+    pipeline.wait_for_offsets([f"{pipeline.source}.public.{it}" for it in tables], partitions)
     source, copy = (pipeline.rows(database, list(tables)) for database in [pipeline.source, pipeline.copy])
     expect_equal("rows on one side only", source.keys() ^ copy.keys(), set())
     wrong, reported = set(), set()
@@ -208,8 +237,9 @@ def scenarios(version: int) -> Iterator[tuple[str, Callable[[Pipeline], None]]]:
         mode = list(MODES)[seed % len(MODES)]
         # The converter rejects distant years as a `google.type.Date`.
         mode = "default" if mode == "lossy" and "Protobuf" in converter else mode
-        name = f"{converter.rpartition('.')[2]}, mode {mode}, seed {seed}"
-        yield name, partial(copy_equals_source, seed=seed, converter=converter, mode=mode)
+        partitions = 1 if seed % 4 == 3 else 3
+        name = f"{converter.rpartition('.')[2]}, mode {mode}, {partitions} partitions, seed {seed}"
+        yield name, partial(copy_equals_source, seed=seed, converter=converter, mode=mode, partitions=partitions)
 
 
 @contextlib.contextmanager

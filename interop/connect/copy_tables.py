@@ -88,7 +88,7 @@ class Table:
         row = self.key_of(number) | {name: values[number % len(values)] for name, (_, values) in self.columns.items()}
         return f"INSERT INTO {self.name} ({', '.join(row)}) VALUES ({', '.join(row.values())});"
 
-    def change(self, random: Random, kind: str, fresh: int) -> str:
+    def change(self, random: Random, kind: str, fresh: int, has_moves: bool) -> str:
         if kind == "insert" or not self.rows:
             return self.insert(fresh)
         if kind == "add":
@@ -103,6 +103,8 @@ class Table:
         self.rows.append(fresh if kind == "key" else number)
         name = random.choice(list(self.columns))
         row = self.key_of(self.rows[-1]) | {name: random.choice(self.columns[name][1])}
+        if kind == "key" and not has_moves:
+            row["big"] = random.choice(self.columns["big"][1])
         return f"UPDATE {self.name} SET {', '.join(f'{it} = {row[it]}' for it in row)} WHERE n = {number};"
 
 
@@ -127,7 +129,24 @@ def all_columns(version: int, has_null_arrays: bool) -> list[tuple[str, list[str
     return columns
 
 
-def generate(seed: int, version: int, has_null_arrays: bool) -> Workload:
+def add_unique(work: Workload, random: Random) -> None:
+    """A table that is truncated and filled again, and whose rows exchange their unique values."""
+    table = Table("codes", {"k": "int"}, {"code": ("int UNIQUE", ["NULL"])})
+    work.tables.append(table)
+    work.copy += table.create()
+    work.before += table.create() + "INSERT INTO codes SELECT n, n, n FROM generate_series(0, 11) n;"
+    for first in (100, 200):
+        work.after += "TRUNCATE codes;"
+        work.after += f"INSERT INTO codes SELECT n + {first}, n + {first}, n FROM generate_series(0, 11) n;"
+        for step in range(8):
+            one, other = random.sample(range(12), 2)
+            moves = [(one, -1 - step), (other, one), (-1 - step, other)]
+            work.after += "".join(f"UPDATE codes SET code = {new} WHERE code = {old};" for old, new in moves)
+    work.after += table.insert(LAST)
+
+
+def generate(seed: int, version: int, has_null_arrays: bool, has_moves: bool) -> Workload:
+    """`has_moves` allows key updates that lack a TOAST value, which need a topic with one partition."""
     random, work = Random(seed), Workload()
     pool = all_columns(version, has_null_arrays)
     random.shuffle(pool)
@@ -156,7 +175,7 @@ def generate(seed: int, version: int, has_null_arrays: bool) -> Workload:
         table.rows = table.rows[count:]
         kinds = ["add", "drop", "key", "update", "delete", *random.choices(["insert", "update", "key", "delete"], k=6)]
         random.shuffle(kinds)
-        work.after += "".join(table.change(random, kind, fresh) for fresh, kind in enumerate(kinds, 100))
+        work.after += "".join(table.change(random, kind, fresh, has_moves) for fresh, kind in enumerate(kinds, 100))
         work.after += "".join(map(table.insert, range(LAST - count + 1, LAST + 1)))
     edges = enumerate(EDGES + (EDGES_SINCE_17 if version >= 17 else []))
     table = Table("edges", {"k": "int"}, {f"c{index}": (kind, [literal(text)]) for index, (kind, text) in edges})
@@ -164,4 +183,5 @@ def generate(seed: int, version: int, has_null_arrays: bool) -> Workload:
     work.copy += table.create()
     work.before += table.create() + table.insert(0)
     work.after += table.insert(LAST)
+    add_unique(work, random)
     return work

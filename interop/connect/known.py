@@ -84,7 +84,7 @@ MYSQL = [
     r"(mysql|mariadb) default: record \d+ @/value/payload/source/row: 1 != 0",
     # Debezium's BEGIN can have an earlier event's time.
     r"mariadb default transaction: record \d*[13579] @/value/payload/ts_ms:",
-    rf"{BINLOG}/offsets/0/offset/vltava_file_id:",
+    rf"{BINLOG}/offsets/0/offset/vltava_(file_id|lists):",
 ]
 
 KNOWN = [*REST, *DATA, *POSTGRES, *MYSQL]

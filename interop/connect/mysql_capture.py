@@ -6,7 +6,7 @@ import shlex
 import subprocess
 from collections.abc import Callable
 
-from connect import mysql_ddl, mysql_edges, mysql_failures
+from connect import mysql_ddl, mysql_edges, mysql_failures, mysql_history, mysql_pipelines
 from connect.crashes import QUICK_RECOVERY
 from connect.mysql_failures import TABLE
 from connect.mysql_servers import Pipeline, Session, manual, numbers
@@ -55,6 +55,12 @@ def types(it: Pipeline) -> None:
     for table in tables:
         rows = [event["after"] for event in it.events(table.name) if event["source"]["snapshot"] == "incremental"]
         table.check(it, sorted(rows, key=lambda row: row["id"]))
+
+
+def types_without_names(it: Pipeline) -> None:
+    """The same holds with the server's default `binlog_row_metadata`."""
+    with mysql_history.default_metadata(it):
+        types(it)
 
 
 def rollbacks(it: Pipeline) -> None:
@@ -118,7 +124,7 @@ def settings(it: Pipeline) -> None:
     expect("Access denied" in rejection({"database.password": "wrong"}), "the wrong password is not named")
     expect("initial.statements" in rejection({"database.initial.statements": "wrong"}), "the key is not named")
     rejection({"database.user": "capture", "database.ssl.mode": "verify_identity"})
-    it.sql("SET GLOBAL binlog_format = MIXED, GLOBAL binlog_row_image = NOBLOB, GLOBAL binlog_row_metadata = MINIMAL")
+    it.sql("SET GLOBAL binlog_format = MIXED, GLOBAL binlog_row_image = NOBLOB")
     for remedy in rejection({}).split(" run ")[1:]:
         it.sql(remedy.split(" and add")[0].split(";")[0].split("\n")[0])
     it.sql(f"{TABLE}; INSERT INTO t VALUES (1, 1, 'a')")
@@ -132,8 +138,6 @@ def unreadable(it: Pipeline) -> None:
     cases = [(f"{statements} UPDATE t SET n = n + 1", "binlog_format"),
              (f"{statements} DELETE FROM outside.v WHERE id = 2", "binlog_format"),
              ("SET binlog_row_image = MINIMAL; UPDATE t SET n = n + 1", "binlog_row_image"),
-             ("SET GLOBAL binlog_row_metadata = MINIMAL; UPDATE t SET n = 0; SET GLOBAL binlog_row_metadata = FULL",
-              "binlog_row_metadata"),
              ("SET binlog_row_value_options = PARTIAL_JSON; UPDATE t SET j = JSON_SET(j, '$[0]', 2)", "partial JSON")]
     it.sql(f"""{TABLE}; ALTER TABLE t ADD j json; CREATE DATABASE outside; CREATE VIEW outside.v AS SELECT * FROM t;
                CREATE TABLE outside.t (n int);
@@ -260,6 +264,8 @@ def merged_keys(it: Pipeline) -> None:
 
 
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged,
-                                           mysql_edges.swapped, truncated]
+                                           mysql_edges.swapped, truncated, mysql_history.history,
+                                           mysql_pipelines.copied, mysql_pipelines.coverage]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
-       *mysql_ddl.SCENARIOS, *mysql_failures.SCENARIOS]
+       *mysql_ddl.SCENARIOS, *mysql_history.SCENARIOS, *mysql_pipelines.SCENARIOS, types_without_names,
+       *mysql_failures.SCENARIOS]

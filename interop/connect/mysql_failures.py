@@ -256,6 +256,13 @@ def reset(it: Pipeline) -> None:
     it.sql(f"DO SLEEP(1); {statement};" + "".join(f"INSERT INTO t VALUES ({row}, 0, '');" for row in range(9)))
     it.start()
     it.fails("was reset")
+    it.sql("FLUSH BINARY LOGS")
+    it.stream({"snapshot.mode": "when_needed"})
+    it.stop()
+    # The stored file does not exist now, and the new GTIDs include the captured ones.
+    it.sql(f"{statement};" + "".join(f"INSERT INTO t VALUES ({row}, 0, '');" for row in range(10, 30)))
+    it.start({"snapshot.mode": "initial"})
+    it.fails("was reset")
 
 
 SCENARIOS: list[Callable[[Pipeline], None]] = [

@@ -38,6 +38,7 @@ class Worker(Server):
                  name: str = "vltava-worker") -> None:
         super().__init__(name, folder)
         self.url = f"http://{self.address}"
+        self.node = node
         stores = ["config", "offset", "status"]
         self.properties = write_properties(folder / f"{name}.properties", {
             "bootstrap.servers": node.address,

@@ -26,7 +26,8 @@ def worker(module_folder, registry):
     settings = {"vltava.durability": "kafka", "vltava.registry.listener": registry,
                 "vltava.registry.schema.compatibility.level": "none"}
     with (SingleNode(module_folder, settings) as node,
-          Worker(module_folder, node, "copies", {"vltava.task.restart.max.attempts": 0}) as started):
+          Worker(module_folder, node, "copies", {"vltava.task.restart.max.attempts": 0,
+                                                 "offset.flush.interval.ms": 200}) as started):
         yield started
 
 

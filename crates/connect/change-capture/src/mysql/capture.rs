@@ -153,6 +153,10 @@ impl Capture {
             }
             None => Box::pin(self.start()).await?,
         }
+        while self.offset.snapshot.is_some() {
+            let offset = self.offset.clone();
+            Box::pin(self.resume(offset)).await?;
+        }
         if settings.streams() { self.stream(None).await } else { Ok(()) }
     }
 

@@ -1,5 +1,6 @@
 //! Reads the existing rows in one view, table by table and in key order.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use connect_api::{Config, Error, Result};
@@ -12,13 +13,15 @@ use super::charset::Charset;
 use super::offset::Cursor;
 use super::select::{Order, Select};
 use super::view::View;
-use super::wire::Wire;
+use super::wire::{Wire, code, if_available};
 use crate::debezium::envelopes::set_marker;
 use crate::debezium::keys::snapshot_query;
 use crate::debezium::waiting::{self, Reread};
 
 /// A query that sorts or filters a large table can be silent for long.
 const READ_TIMEOUT: Duration = Duration::from_secs(86_400);
+const DDL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// See [`Cursor::selection`].
 pub(super) fn selection(config: &Config) -> u32 {
@@ -44,6 +47,8 @@ pub(super) async fn check(capture: &mut Capture) -> Result<()> {
 }
 
 /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
+///
+/// It ends early, with its cursor in the offset, if only the end of the view can release a table.
 pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool) -> Result<()> {
     capture.host.set_detail("phase", "snapshot".into());
     view.wire.timeout = READ_TIMEOUT;
@@ -53,10 +58,12 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
     for (index, name) in view.tables.iter().enumerate() {
         let (id, cursor) = (name.to_string(), capture.offset.snapshot.clone().unwrap_or_default());
         if (&id, false) >= (&cursor.table, cursor.is_complete) && capture.settings.selection.snapshots(&id)? {
-            let outcome =
-                read(capture, &mut view.wire, &mut altered, name, cursor, view.tables.len() - index, may_repeat).await;
-            outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?;
-            // This releases the table's metadata lock, behind which DDL and then all other statements would wait.
+            let outcome = read(capture, &mut view.wire, &mut altered, &view.tables, index, cursor, may_repeat).await;
+            if outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?.is_break() {
+                drop(view);
+                return capture.flush().await;
+            }
+            // On MySQL, this releases the table's metadata lock, behind which DDL and then all other statements would wait.
             view.wire.query("ROLLBACK TO unlocked").await?;
         }
     }
@@ -82,24 +89,59 @@ async fn lock(capture: &mut Capture, wire: &mut Wire, altered: &mut Altered, nam
     Err(Error::failed("DDL has altered or replaced it; the snapshot continues when the task restarts"))
 }
 
-/// Ends the query and releases all locks until the worker has taken the batch. See [`waiting`].
-async fn wait_unlocked(capture: &mut Capture, wire: &mut Wire, select: Select, connection: &str) -> Result<()> {
-    capture.lock = None;
-    select.cancel(wire, connection, &mut capture.catalog.wire).await?;
+/// Waits until the worker has taken the batch, without holding up DDL on `tables`, of which the one at `index` is being
+/// read. See [`waiting`]. It breaks if the view has to end.
+async fn wait_unlocked(
+    capture: &mut Capture,
+    wire: &mut Wire,
+    tables: &[Name],
+    index: usize,
+    is_ordered: bool,
+) -> Result<ControlFlow<()>> {
     wire.query("ROLLBACK TO unlocked").await?;
-    waiting::until_unblocked(&capture.batches).await?;
-    capture.flush().await
+    let batches = capture.batches.clone();
+    let mut unblocked = std::pin::pin!(waiting::until_unblocked(&batches));
+    if !capture.server.is_mariadb {
+        unblocked.await?;
+        return capture.flush().await.map(ControlFlow::Continue);
+    }
+    // MariaDB keeps the locks until the transaction ends. A new view repeats rows of tables without a key, so in that
+    // case the snapshot keeps this one until DDL waits for it.
+    let mut can_resume = is_ordered && capture.settings.streams();
+    for name in &tables[index + 1..] {
+        can_resume = can_resume && capture.catalog.describe(name).await?.is_none_or(|it| !it.key.is_empty());
+    }
+    while !can_resume && !has_waiting_ddl(&mut capture.catalog.wire, &tables[..=index]).await? {
+        if let Ok(outcome) = tokio::time::timeout(DDL_CHECK_INTERVAL, &mut unblocked).await {
+            outcome?;
+            return capture.flush().await.map(ControlFlow::Continue);
+        }
+    }
+    Ok(ControlFlow::Break(()))
+}
+
+/// A statement that waits for an exclusive lock blocks new readers.
+async fn has_waiting_ddl(wire: &mut Wire, tables: &[Name]) -> Result<bool> {
+    for name in tables {
+        let sql = format!("SET STATEMENT lock_wait_timeout = 0 FOR SELECT 1 FROM {} LIMIT 0", name.sql());
+        match if_available(wire.query(&sql).await) {
+            Err(error) if code(&error) == Some(LOCK_WAIT_TIMEOUT) => return Ok(true),
+            outcome => drop(outcome?),
+        }
+    }
+    Ok(false)
 }
 
 async fn read(
     capture: &mut Capture,
     wire: &mut Wire,
     altered: &mut Altered,
-    name: &Name,
+    tables: &[Name],
+    index: usize,
     stored: Cursor,
-    tables_left: usize,
     may_repeat: bool,
-) -> Result<()> {
+) -> Result<ControlFlow<()>> {
+    let (name, tables_left) = (&tables[index], tables.len() - index);
     let (settings, missing) = (capture.settings.clone(), "it is gone, or the user lacks SELECT on the whole table");
     let [connection] = wire.row("SELECT CONNECTION_ID()").await?;
     lock(capture, wire, altered, name).await?;
@@ -156,7 +198,11 @@ async fn read(
             let detail = json!({"table": cursor.table, "table_rows_read": rows, "table_rows_estimated": estimate, "tables_left": tables_left});
             capture.host.set_detail("snapshot", detail);
             if waiting::is_blocked(&capture.batches).await {
-                Box::pin(wait_unlocked(capture, wire, select, &connection)).await?;
+                capture.lock = None;
+                select.cancel(wire, &connection, &mut capture.catalog.wire).await?;
+                if Box::pin(wait_unlocked(capture, wire, tables, index, !order.key.is_empty())).await?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
                 lock(capture, wire, altered, name).await?;
                 select = Select::start(wire, &sql(cursor.last.as_ref().or(last)), &table, custom.is_some()).await?;
                 reread.restart();
@@ -181,5 +227,5 @@ async fn read(
             set_marker(last, "last_in_data_collection");
         }
     }
-    Ok(())
+    Ok(ControlFlow::Continue(()))
 }

@@ -30,8 +30,7 @@ pub(super) struct Change<'a> {
     pub is_event: bool,
     /// Whether no field was left out for its TOAST placeholder.
     pub is_complete: bool,
-    /// See [`is_uniform`].
-    pub is_uniform: bool,
+    pub record: &'a Record,
 }
 
 impl<'a> Change<'a> {
@@ -75,8 +74,7 @@ impl<'a> Change<'a> {
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
         }
         let table = settings.naming.table(&record.record.topic, value.get("source"))?;
-        let is_uniform = is_event || is_uniform(&record.record);
-        Ok(Some(Change { table, action, fields, key_count, is_event, is_complete, is_uniform }))
+        Ok(Some(Change { table, action, fields, key_count, is_event, is_complete, record: &record.record }))
     }
 }
 

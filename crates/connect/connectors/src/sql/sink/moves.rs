@@ -91,12 +91,23 @@ fn is_same_update(delete: &Record, create: &Record, old_key: &Value) -> bool {
     if let (Some(first), Some(second)) = (lsn(delete), lsn(create)) {
         return first == second;
     }
-    // The header converter keeps no types, so the keys are compared as text.
-    let key = &delete.key.value;
+    is_old_key(&delete.key.value, old_key, |text| text)
+}
+
+/// The header converter keeps no types, so the keys are compared as text, after `fold`.
+fn is_old_key(key: &Value, old_key: &Value, fold: fn(String) -> String) -> bool {
+    let is_same = |first: &Value, second: &Value| fold(first.to_string()) == fold(second.to_string());
     match old_key {
-        Value::Map(fields) => fields.iter().all(|(name, value)| {
-            name.as_str().and_then(|name| key.get(name)).unwrap_or(key).to_string() == value.to_string()
-        }),
-        other => other.to_string() == key.to_string(),
+        Value::Map(fields) => fields
+            .iter()
+            .all(|(name, value)| is_same(name.as_str().and_then(|name| key.get(name)).unwrap_or(key), value)),
+        other => is_same(other, key),
     }
+}
+
+/// Whether the create of a key update changes only case or spaces, so that a collation may take both keys for one row.
+pub(super) fn has_similar_keys(create: &Record) -> bool {
+    let old_key = create.headers.iter().find(|it| *it.key == *OLD_KEY);
+    old_key
+        .is_some_and(|old| is_old_key(&create.key.value, &old.data.value, |text| text.to_lowercase().replace(' ', "")))
 }

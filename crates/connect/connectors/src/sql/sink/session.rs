@@ -8,7 +8,7 @@ use connect_api::{ConnectorContext, Error, ErrorKind, Result, SinkRecord};
 use super::change::{Change, is_captured, is_uniform};
 use super::config::{Action, Settings};
 use super::conflicts::Conflicts;
-use super::moves::{Moves, is_move};
+use super::moves::{Moves, has_similar_keys, is_move};
 use super::statement::{self, OldRow, Operation};
 use super::tables::{Owners, Tables};
 use crate::sql::connect;
@@ -117,6 +117,19 @@ impl Session {
         for (index, record) in
             records.iter().enumerate().filter(|(index, _)| moves.waiting.binary_search(index).is_err())
         {
+            if settings.dialect == Dialect::MySql
+                && !moves.deletes.is_empty()
+                && moves.deletes.get(&index).is_some_and(Vec::is_empty)
+                && has_similar_keys(&record.record)
+            {
+                let message = "a key changed only in case or spaces, and its delete is in another partition. Unless the \
+                    copy's key has a binary collation, that can delete the row; take a snapshot of the source";
+                settings.warnings.copy_differs(
+                    &format!("{} (key update)", record.origin.partition.topic),
+                    None,
+                    message,
+                );
+            }
             let prepared = match Change::of(record, settings) {
                 Ok(Some(change))
                     if let Err(error) = topics.owners.check(&record.record.topic, &change.table, settings) =>

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use connect_api::{Error, ErrorKind, Result, Text};
 
-use super::change::{Change, Field, shared_table};
+use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Settings};
 use super::convert::{Converter, column_kind};
 use super::statement::{OldRow, Operation, Table};
@@ -103,7 +103,7 @@ impl Tables {
         let lacks_column = error.message.starts_with(NO_COLUMN);
         if error.kind != ErrorKind::Data || (settings.routes_by_content && !lacks_column) {
             return error;
-        } else if change.is_uniform {
+        } else if is_uniform(change.record) {
             return Error::failed(error);
         }
         let misfits = self.misfits.entry(change.table.clone()).or_default();

@@ -45,6 +45,7 @@ pub(super) struct SqlSinkTask {
     in_doubt: Vec<TopicPartition>,
     truncates: Truncates,
     reuse: Reuse,
+    last_batch: Instant,
     next_check: Instant,
     stall: Retrying,
 }
@@ -70,6 +71,9 @@ impl SinkTask for SqlSinkTask {
             [] => Duration::ZERO,
             _ => MOVE_TIMEOUT,
         };
+        if !batch.is_empty() {
+            self.last_batch = Instant::now();
+        }
         // Nothing may come between the attempts at an unfinished batch.
         if self.is_waiting() && self.applied.is_empty() && (batch.is_empty() || Instant::now() >= self.next_check) {
             Box::pin(self.check()).await?;
@@ -118,7 +122,8 @@ impl SinkTask for SqlSinkTask {
         if self.is_waiting() {
             return Some(self.next_check.saturating_duration_since(Instant::now()));
         }
-        (!self.waiting.is_empty()).then_some(IDLE_MOVE_TIMEOUT)
+        // The worker asks again after each commit, which must not restart the timeout.
+        (!self.waiting.is_empty()).then(|| IDLE_MOVE_TIMEOUT.saturating_sub(self.last_batch.elapsed()))
     }
 }
 
@@ -137,6 +142,7 @@ impl SqlSinkTask {
             in_doubt: Vec::new(),
             truncates: Truncates::default(),
             reuse: Reuse::default(),
+            last_batch: Instant::now(),
             next_check: Instant::now(),
         }
     }

@@ -83,3 +83,16 @@ async fn geometry_fills_a_spatial_column() {
     start(&database, &UPSERT).await.1.put(&keyed(&[("1", &event("c", row))])).await.unwrap();
     assert_eq!(database.rows("SELECT ST_AsText(p), ST_SRID(p) FROM t").await, ["POINT(1 2)|4326"]);
 }
+
+#[tokio::test]
+async fn key_that_changes_only_in_case_across_partitions_is_reported() {
+    let Some(mut database) = Database::mariadb().await else { return };
+    database.execute("CREATE TABLE t (id VARCHAR(9) PRIMARY KEY)").await;
+    for (old, is_reported) in [("b", false), ("a", true)] {
+        let ((host, mut task), mut batch) = (start(&database, &UPSERT).await, keyed(&[(r#"{"id":"A"}"#, "{}")]));
+        let data = plain(&format!(r#"{{"id":"{old}"}}"#));
+        batch[0].record.headers.push(connect_api::Header { key: "__debezium.oldkey".into(), data });
+        task.put(&batch).await.unwrap();
+        assert_eq!(host.warnings().messages().contains_key("t (key update)"), is_reported);
+    }
+}
