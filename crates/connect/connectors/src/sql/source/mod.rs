@@ -2,6 +2,7 @@
 
 mod config;
 mod decode;
+mod identity;
 mod query;
 mod tables;
 mod task;
@@ -70,7 +71,7 @@ impl Connector for SqlSource {
     }
 
     fn check_offset(&self, _: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
-        let Some(offset) = offset else { return Ok(()) };
+        let Some(offset) = offset.filter(|_| !partition.contains_key(identity::PARTITION_KEY)) else { return Ok(()) };
         if !["table", "query"].iter().any(|key| partition.get(*key).is_some_and(serde_json::Value::is_string)) {
             return Err(Error::fatal(r#"the partition must be {"protocol":"1","table":NAME} or {"query":"query"}"#));
         }

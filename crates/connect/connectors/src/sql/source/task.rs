@@ -19,6 +19,7 @@ use types::Backoff;
 
 use super::config::Settings;
 use super::decode::{self, Decoder};
+use super::identity::Identity;
 use super::query::{self, Position, Query};
 use super::watch::Watch;
 use crate::sql::connect;
@@ -150,6 +151,8 @@ struct Stream {
     decoder: Option<Decoder>,
     /// The position from which the configuration starts.
     initial: Position,
+    /// Only for a table in the mode `incrementing`.
+    identity: Option<Identity>,
     /// When to check the end of the table next. It is `None` from a report until the next row.
     next_end_check: Option<Instant>,
 }
@@ -175,6 +178,11 @@ impl Stream {
             }
         }
         let initial = initial_position(context)?;
+        let identity = match table.as_ref().filter(|_| settings.incrementing.is_some() && settings.timestamp.is_none())
+        {
+            Some(table) => Some(Identity::load(table, &*context.host).await?),
+            None => None,
+        };
         Ok(Stream {
             position: stored.as_ref().map_or(Ok(initial), Position::parse)?,
             topic: super::tables::topic(table.as_ref(), settings).into(),
@@ -184,6 +192,7 @@ impl Stream {
             next_end_check: Some(Instant::now()),
             table,
             initial,
+            identity,
         })
     }
 
@@ -199,6 +208,16 @@ impl Stream {
             Some(table) => database.table(table).await?,
             None => Some(query::columns_of_query(database, settings).await?),
         };
+        if let (Some(identity), Some(table)) = (&mut self.identity, &self.table)
+            && identity.has_changed(columns.is_some(), database, settings.dialect).await?
+            && let Some(last) = self.position.number.filter(|_| self.position != self.initial)
+        {
+            let message = format_args!(
+                "the table was created again, and its rows up to the offset {last} are not read. To read them, stop the \
+                 connector and reset its offsets"
+            );
+            settings.warnings.copy_differs(&format!("{table} (recreated)"), None, message);
+        }
         let Some(columns) = columns else { return Ok(()) };
         let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
         self.decoder.take_if(|decoder| decoder.columns != query.columns);
@@ -283,7 +302,8 @@ impl Stream {
             return Ok(());
         }
         let offset = Some(position.to_offset()).filter(|offset| !offset.is_empty());
-        let offsets = offset.map(|offset| (self.partition.clone(), Some(offset))).into_iter().collect();
+        let offset = offset.map(|offset| (self.partition.clone(), Some(offset)));
+        let offsets = offset.into_iter().chain(self.identity.as_ref().and_then(Identity::offset)).collect();
         batches.send(Ok(SourceBatch { records, offsets, ..SourceBatch::default() })).await.map_err(Error::failed)?;
         // An error of the query cancels the send, so the position advances only afterwards.
         self.position = position;

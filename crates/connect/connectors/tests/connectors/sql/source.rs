@@ -280,3 +280,16 @@ async fn query_that_waits_for_the_worker_releases_its_table() {
     }
     assert_eq!(ids, Vec::from_iter(1..=500));
 }
+
+#[tokio::test]
+async fn recreated_table_that_has_passed_the_offset_is_reported() {
+    const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1)";
+    let Some(mut database) = Database::postgres().await else { return };
+    let host = Arc::default();
+    for (sql, id, is_reported) in [(TABLE, 1, false), ("VACUUM FULL t", 2, false), (TABLE, 3, true)] {
+        database.execute(sql).await;
+        database.execute(&format!("INSERT INTO t VALUES ({id}) ON CONFLICT DO NOTHING")).await;
+        assert_eq!(Source::start(&database, &host, &[("mode", "incrementing")]).await.ids().await, [id]);
+        assert_eq!(host.warnings().messages().contains_key("public.t (recreated)"), is_reported);
+    }
+}
