@@ -164,9 +164,10 @@ fn check_declarations(name: &str) {
 fn image_is_built_with_the_dist_profile_and_has_what_its_scripts_need() {
     let file = deploy("Dockerfile");
     let (stages, last) = file.split_once("\nFROM base\n").expect("a last stage");
-    assert!(
-        stages.contains("--profile dist") && stages.contains("apk add --no-cache bash ca-certificates curl tzdata\n")
-    );
+    // deploy/release/build splits the file at this stage.
+    let (build, base) = stages.split_once(" AS base\n").expect("a stage `base`");
+    assert!(build.contains("--profile dist"));
+    assert!(base.contains(" busybox ca-certificates curl netcat-openbsd tzdata "));
     for script in last.split("\"/etc/kafka/docker/").skip(1).filter_map(|rest| rest.split('"').next()) {
         assert!(deploy(&format!("image/{script}")).starts_with("#!/bin/bash\n"), "{script}");
     }
