@@ -132,7 +132,7 @@ fn part(field: &Field) -> &'static str {
 #[cold]
 fn mismatch(field: &Field, value: &Value, expected: &str) -> CodecError {
     let part = part(field);
-    let remedy = format!("convert it, or pass another serde, such as {part}=Json()");
+    let remedy = format!("convert it, or pass its type or another serde, such as {part}=Json()");
     CodecError::Invalid(value.wrong_type(&format!("{expected} as the {part} of {}", field.topic), &remedy))
 }
 

@@ -2,12 +2,14 @@
 
 import json
 import random
+from collections import deque
 from dataclasses import make_dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import msgspec
 import numpy as np
 import pytest
 import vltava_streams as vs
@@ -31,14 +33,21 @@ def test_printed_float_is_a_float_and_passes_through_unchanged(form):
         assert passed == sent
 
 
+@pytest.mark.parametrize("number", [1e15 + 0.25, 1.2345678e25])
+def test_large_float_with_six_places_is_a_float(number):
+    assert repr(Json().decode(b"%f" % number)) == repr(number)
+
+
 def test_amounts_and_exact_json_stay_decimal():
-    for serde, text in [(Json(), "80046999920793.59"), (Json(exact=True), "19.989999999999998")]:
+    for serde, text in [
+        (Json(), "80046999920793.59"), (Json(), "80046999920793.590000"), (Json(exact=True), "19.989999999999998"),
+    ]:
         assert repr(serde.decode(text.encode())) == repr(Decimal(text))
 
 
 @pytest.mark.parametrize("value, text", [
     (datetime(2026, 1, 2, tzinfo=timezone.utc), '"2026-01-02T00:00:00+00:00"'),
-    ([date(2026, 1, 2), time(3), Decimal("1.10")], '["2026-01-02","03:00:00",1.10]'),
+    (deque([date(2026, 1, 2), time(3), Decimal("1.10")]), '["2026-01-02","03:00:00",1.10]'),
     ({UUID(int=1): {10, 9}, 2: None}, '{"00000000-0000-0000-0000-000000000001":[9,10],"2":null}'),
     ([np.int64(1), np.bool_(True), np.float32(0.5), np.float64(0.1), np.str_("a")], '[1,true,0.5,0.1,"a"]'),
     ([np.arange(4).reshape(2, 2), np.datetime64("2026-01-02")], '[[[0,1],[2,3]],"2026-01-02"]'),
@@ -47,8 +56,9 @@ def test_usual_types_can_be_written(value, text):
     assert Json().encode(value).decode() == text
 
 
-def test_dataclass_may_hold_numpy_scalars():
-    cls = make_dataclass("Row", [("x", float), ("n", int), ("b", bool)])
+@pytest.mark.parametrize("define", [make_dataclass, msgspec.defstruct])
+def test_model_may_hold_numpy_scalars(define):
+    cls = define("Row", [("x", float), ("n", int), ("b", bool)])
     assert Json().encode(cls(np.float32(0.5), np.int64(1), np.bool_(True))) == b'{"x":0.5,"n":1,"b":true}'
 
 
@@ -62,6 +72,7 @@ def test_uuid_and_numpy_scalar_can_be_a_key_and_a_value_of_output():
 
 @pytest.mark.parametrize("value, message", [
     ({1: "a", "1": "b"}, "same text"), ({(1, 2): 3}, "tuple keys"), (np.complex64(1), "numpy.complex64 has no JSON"),
+    ([DELETE], "use None"),
 ])
 def test_value_without_json_form_is_named(value, message):
     with pytest.raises((TypeError, ValueError), match=message):
@@ -71,7 +82,7 @@ def test_value_without_json_form_is_named(value, message):
 @pytest.mark.parametrize("value", [
     Decimal("1.50"), Decimal("19.989999999999998"), (1, [2.5, ("list", None)]), {1: {2}, (3,): frozenset("a")}, b"\xff",
     {"id": UUID(int=1), "on": date.min, "for": timedelta(-1, 2, 3), "big": 10**30, "at": time(1, tzinfo=timezone.utc)},
-    datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Prague")),
+    datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Prague")), deque([1.5, (2,)], maxlen=10),
 ], ids=repr)
 def test_default_store_returns_other_types_unchanged(value):
     app = App("app")
@@ -82,6 +93,29 @@ def test_default_store_returns_other_types_unchanged(value):
     driver.send("other", "a", 1)
     driver.restart()
     assert repr(driver.store("rows")["a"]) == repr(driver.store("state")["a"]) == repr(value)
+
+
+def test_default_store_rejects_a_time_zone_whose_rules_it_would_lose():
+    class Seasonal(tzinfo):
+        def utcoffset(self, moment):
+            return moment and timedelta(hours=2 if 3 < moment.month < 11 else 1)
+
+    app = App("app")
+    app.stream("in").group_by_key().aggregate("rows", 0, lambda *_: datetime(2026, 1, 2, tzinfo=Seasonal()))
+    with pytest.raises(TypeError, match="astimezone"):
+        TestDriver(app).send("in", "a", 1)
+
+
+@pytest.mark.parametrize("text, millis", [
+    ("2026-01-01T00:00:00.123999999Z", 123), ("2026-01-01T01:00:00.9999999+01:00", 999),
+    ("2026-01-01T00:00:00.5Z", 500), ("2026-01-01 00:00:01+00:00", 1000), ("2026-01-01T00:00:00", None),
+])
+def test_timestamp_may_be_text_with_a_time_zone(text, millis):
+    app = App("app", on_error="skip")
+    app.stream("in", timestamp=col("at")).to("out")
+    driver = TestDriver(app)
+    driver.send("in", None, {"at": text})
+    assert [it.timestamp - 1767225600000 for it in driver.read("out")] == ([] if millis is None else [millis])
 
 
 def test_default_store_sums_decimals_and_keeps_numpy_scalars_as_json():
@@ -188,3 +222,5 @@ def test_function_without_return_is_reported_before_the_start(caplog):
     assert caplog.text == ""
     stream.map_values(enrich)
     assert "enrich in map-values never returns a value" in caplog.text
+    with pytest.raises(TypeError, match="enrich in table-filter never returns"):
+        App("app", on_none="fail").table("in").filter(enrich)

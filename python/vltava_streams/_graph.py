@@ -216,7 +216,10 @@ class Graph:
         if inspect.isgeneratorfunction(function) and not step.startswith("flat"):
             raise TypeError(f"{step} would never run the body of a generator; use flat_map_values")
         if step not in ("peek", "for-each") and self.on_none != "delete" and never_returns_value(function):
-            logger.warning("%s in %s never returns a value, so it deletes or drops each record", _name(function), step)
+            problem = f"{_name(function)} in {step} never returns a value, so it deletes or drops each record"
+            if self.on_none == "fail":
+                raise TypeError(problem)
+            logger.warning("%s", problem)
         self.note_python(step, function)
         if not inspect.isasyncgenfunction(function):
             return function, parameters

@@ -19,7 +19,7 @@ from . import _native
 from ._hints import MAX_CACHED_TYPES, Converter, Converters, MayDrop, SchemaType, field_hints, field_names
 from ._losses import InputCheck
 from ._serde import Format, Json, Serde
-from ._typed import type_name
+from ._typed import from_numpy, type_name
 from ._values import IMMUTABLE, V
 
 
@@ -146,7 +146,13 @@ def _library_model(hint: Any, format: SchemaType, may_drop: MayDrop) -> _Model |
 def _msgspec_functions(hint: Any) -> tuple[Callable[[bytes], Any], Callable[[Any], bytes]]:
     import msgspec
 
-    return msgspec.json.Decoder(hint).decode, msgspec.json.Encoder().encode
+    return msgspec.json.Decoder(hint).decode, msgspec.json.Encoder(enc_hook=_scalar).encode
+
+
+def _scalar(value: object) -> object:
+    if type(scalar := from_numpy(value)) is type(value):
+        raise TypeError(f"{type_name(value)} has no JSON form; convert it")
+    return scalar
 
 
 def _pydantic_functions(hint: Any) -> tuple[Callable[[bytes], Any], Callable[[Any], bytes]]:

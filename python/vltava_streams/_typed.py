@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import json
 import sys
+from collections import deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -37,7 +38,14 @@ def type_name(value: object) -> str:
 
 
 def _dump_time(value: datetime | time) -> object:
-    return [value.isoformat(), value.fold, value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None]
+    zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+    # Only a fixed offset is known without a date.
+    if zone is None and value.tzinfo is not None and value.tzinfo.utcoffset(None) is None:
+        raise TypeError(
+            f"the default serde would lose the rules of the time zone {value.tzinfo!r}; convert the time with "
+            "astimezone() to a ZoneInfo or to UTC"
+        )
+    return [value.isoformat(), value.fold, zone]
 
 
 def _load_time(cls: type[datetime | time], text: str, fold: int, zone: str | None) -> object:
@@ -59,6 +67,7 @@ _FORMS: dict[type, tuple[Callable[[Any], object], Callable[[Any], object]]] = {
     tuple: (_dump_items, lambda items: tuple(map(_load, items))),
     set: (_dump_set, lambda items: set(map(_load, items))),
     frozenset: (_dump_set, lambda items: frozenset(map(_load, items))),
+    deque: (lambda it: [it.maxlen, *_dump_items(it)], lambda parts: deque(map(_load, parts[1:]), parts[0])),
     dict: (lambda it: list(map(_dump_items, it.items())), lambda pairs: {_load(k): _load(v) for k, v in pairs}),
     bytes: (lambda data: base64.b64encode(data).decode(), base64.b64decode),
     Decimal: (str, Decimal),

@@ -7,7 +7,9 @@ import enum
 import gc
 import json
 import operator
+import re
 import sys
+from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
@@ -37,6 +39,7 @@ Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | N
 
 MAX_TIME = 2**63 - 1
 _EPOCH = datetime.fromtimestamp(0, timezone(timedelta()))
+_RFC_3339 = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(?:\.(\d+))?(?:Z|([+-]\d\d:\d\d))")
 _MILLISECOND = timedelta(milliseconds=1)
 IMMUTABLE = frozenset({type(None), bool, int, float, str, bytes, Decimal, UUID, date, datetime, time, timedelta})
 # What the native module needs to find out whether an object is shared.
@@ -88,10 +91,15 @@ def optional_millis(duration: Duration | None) -> int | None:
 
 
 def to_timestamp(value: Any) -> int:
+    if isinstance(value, str) and (found := _RFC_3339.fullmatch(value)):
+        # Python 3.10 parses neither `Z` nor the nanoseconds of Go and .NET.
+        value = datetime.fromisoformat(f"{found[1]}.{(found[2] or '')[:3]:0<3}{found[3] or '+00:00'}")
     if isinstance(value, datetime) and value.utcoffset() is not None:
         return (value - _EPOCH) // _MILLISECOND
     if isinstance(value, bool) or not hasattr(value, "__index__"):
-        raise TypeError(f"a timestamp is an int of milliseconds or a datetime with a time zone, not {value!r}")
+        raise TypeError(
+            f"a timestamp is an int of milliseconds, or a datetime or RFC 3339 text with a time zone, not {value!r}"
+        )
     return operator.index(value)
 
 
@@ -153,8 +161,10 @@ def to_json(value: object) -> object:
         if len(members) < len(value):
             raise ValueError("two keys of a dict have the same text in JSON; convert them to distinct str")
         return members
-    if isinstance(value, list | tuple):
+    if isinstance(value, list | tuple | deque):
         return list(value)
+    if value is DELETE:
+        raise TypeError("DELETE can only be the result of an aggregator, a joiner or map_values' function; use None")
     if isinstance(value, timedelta):
         raise TypeError("timedelta has no JSON form; write its total_seconds()")
     if isinstance(value, set | frozenset):

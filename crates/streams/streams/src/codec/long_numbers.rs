@@ -118,14 +118,17 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
 }
 
 /// Whether a JSON number is what a program prints for `float` with that many digits, as with C's `%.17g` or `%.20f`.
-/// Integers and numbers with one or two decimal places do not count.
+/// Integers and numbers with one or two decimal places do not count, unless further zeros are the float's own digits.
 #[doc(hidden)]
 pub fn is_printed_float(number: &str, float: f64) -> bool {
     let Some((_, digits, exponent)) = parts(number).filter(|_| float.is_finite()) else { return false };
     let count = digits.trim_end_matches('0').len();
     let places = -exponent - (digits.len() - count) as i64;
     let is_amount = places <= AMOUNT_PLACES && !number.contains(['e', 'E']);
-    !is_amount && (1..=MAX_EXACT_DIGITS).contains(&count) && has_same_digits(number, &format!("{float:.*e}", count - 1))
+    let count = if is_amount { digits.len() } else { count };
+    (!is_amount || -exponent > AMOUNT_PLACES)
+        && (1..=MAX_EXACT_DIGITS).contains(&count)
+        && has_same_digits(number, &format!("{float:.*e}", count - 1))
 }
 
 /// Such an integer is written with other digits even if a float holds it exactly.

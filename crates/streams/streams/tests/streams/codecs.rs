@@ -61,6 +61,7 @@ fn json_rejects_input_that_an_untyped_value_would_round() {
         "9007199254740993.0",
         "80046999920793.59",
         "80046999920793.13",
+        "80046999920793.5900",
     ] {
         let error = read(format!(r#"[0,{{"a":[{number}]}}]"#)).unwrap_err().to_string();
         assert!(error.contains("would round the number at byte 9"), "{error}");
@@ -73,6 +74,7 @@ fn json_rejects_input_that_an_untyped_value_would_round() {
         "1.50000000000000000000",
         "0.10000000000000000555",
         "1234567890.1199999",
+        "12345678000000000461897728.000000",
     ] {
         assert!(read(format!(r#"[0,{{"a":{number}}}]"#)).is_ok(), "{number}");
     }
