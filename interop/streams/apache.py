@@ -64,6 +64,19 @@ def take_over(nodes: Cluster, protocol: str) -> str:
     return f"Rust continues the counts of a stopped Java application that had a {protocol} group"
 
 
+def take_turns(nodes: Cluster) -> str:
+    """Java copies Rust's commit metadata into its own commits, although its changelog positions are outdated there."""
+    with WordCount(nodes, "turns", "word-count") as run:
+        settings = EXACTLY_ONCE | {"statestore.cache.max.bytes": 0, "group.protocol": "classic"}
+        for name, program in [("rust", example()), ("java", java(nodes.folder)), ("again", example())]:
+            run.send_random(100)
+            instance = run.start(program, name, settings)
+            run.wait_for_counts()
+            instance.stop()
+            run.wait("an empty group", lambda: run.group()[-1:] == ["Empty"])
+    return "Rust continues its own application after Java has run it"
+
+
 def change_store(nodes: Cluster) -> str:
     """Replaces a windowed count with a plain one on a new machine, by the command that the error prints."""
     with WordCount(nodes, "changed", "windowed-count") as run:
@@ -102,6 +115,8 @@ def check_takeover(folder: Path, report: Callable[[str], None]) -> None:
     with cluster("takeover", folder, SHORT_SESSIONS) as nodes:
         for protocol in ["classic", "streams"] if IS_LONG else ["classic"]:
             report(take_over(nodes, protocol))
+        if IS_LONG:
+            report(take_turns(nodes))
 
 
 def check_tools(folder: Path, report: Callable[[str], None]) -> None:

@@ -175,9 +175,30 @@ def test_new_field_and_edited_function_only_cause_warnings(new_app, caplog):
         groups.aggregate("sums", 0, add)
         assert "was built" not in caplog.text
         with app:
-            app.wait_until_running()
+            wait_until(lambda app=app, parts=parts: parts or app.metrics().processed == 3)
     assert "store rows was built without field n" in caplog.text
     assert "store sums was built with another function" in caplog.text
+
+
+def test_store_that_a_commit_cannot_describe_is_not_taken_for_a_new_one(new_app, caplog):
+    for first in (0, 1):
+        app = new_app()
+        groups = app.stream("in").group_by_key()
+        for number in range(first, 30):
+            groups.count(vs.Materialized(f"rows-{number}", in_memory=True))
+        with app:
+            wait_until(lambda app=app, first=first: first or app.metrics().processed == 3)
+    assert "cannot describe so many stores" in caplog.text and "store rows-0 is no longer used" in caplog.text
+
+
+def test_reset_offsets_beside_old_state_cause_a_warning(new_app, kafka_broker, caplog):
+    kafka_broker.create_topic("app-rows-changelog", config={"cleanup.policy": "compact"})
+    kafka_broker.produce("app-rows-changelog", bytes(8), "a")
+    app = new_app()
+    app.stream("in").group_by_key().count("rows")
+    with app:
+        app.wait_until_running()
+    assert "offsets have expired or were reset" in caplog.text
 
 
 def test_stop_in_a_function_leaves_the_later_records_for_the_next_start(new_app):

@@ -256,7 +256,9 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let [left_name, right_name, unmatched_name] =
             store_names.unwrap_or_else(|| default_store_names(&name, is_outer));
         let (names, retention) = ([&right_name, &left_name], windows.before + windows.after + windows.grace);
-        topology.define(&left_name, "windows", &format!("{} ms before, {} ms after", windows.before, windows.after));
+        for store in names {
+            topology.define(store, "windows", &format!("{} ms before, {} ms after", windows.before, windows.after));
+        }
         let output = Stream::of(topology, node);
         let join = Arc::new(Join {
             left: topology.store_codecs(&left_name, key.clone(), left),

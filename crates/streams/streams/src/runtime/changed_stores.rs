@@ -16,13 +16,27 @@ const STORE_OVERHEAD_BYTES: usize = 110;
 /// Runs before the instance joins its group. Only all commits together show that a store was renamed.
 pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Result<(), Fault> {
     warn_of_size(instance);
-    let saved = last_definitions(instance, commits);
+    let metadata = last_metadata(instance, commits);
     let current: Vec<_> = instance.plan.subtopologies.iter().flat_map(|it| &it.definitions).collect();
+    let mark =
+        |metadata: &str, store: &str| instance.any_saved_mark(metadata, &format!("{}-{store}-changelog", instance.id));
+    let mut empty = BTreeSet::new();
+    let mut saved = BTreeSet::new();
+    for &text in &metadata {
+        for definition in Definition::read(text) {
+            match mark(text, &definition.store).is_some_and(|it| it.end == 0) {
+                true => empty.insert(definition.of_empty_store()),
+                false => saved.insert(definition),
+            };
+        }
+    }
     let old_names: BTreeSet<&str> = saved.iter().map(|it| it.store.as_str()).collect();
     let new_names: BTreeSet<&str> = current.iter().map(|it| it.store.as_str()).collect();
+    // A commit from version 0.1, or one without room for a store's definition, still has its mark.
+    let is_new = |store: &&str| !old_names.contains(*store) && metadata.iter().all(|it| mark(it, store).is_none());
     let removed = Vec::from_iter(old_names.difference(&new_names).copied()).join(", ");
-    let added = Vec::from_iter(new_names.difference(&old_names).copied()).join(", ");
-    let mut problems = changes(&saved, &current);
+    let added = Vec::from_iter(new_names.iter().copied().filter(is_new)).join(", ");
+    let mut problems = changes(&(&saved | &empty), &current);
     match (removed.is_empty(), added.is_empty()) {
         (false, false) => problems.push(format!("store {removed} is gone, and store {added} would start empty")),
         (false, true) => tracing::warn!("store {removed} is no longer used; delete its changelog if it is not needed"),
@@ -39,27 +53,22 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
 }
 
 /// Runs before a task opens, because an instance with another topology may have committed since the start.
-pub(super) fn check_task<'a>(
-    instance: &Instance,
-    subtopology: usize,
-    metadata: impl Iterator<Item = &'a String>,
-) -> Result<(), Fault> {
-    let saved = metadata.flat_map(|it| Definition::read(it)).collect();
+pub(super) fn check_task(instance: &Instance, subtopology: usize, saved: &BTreeSet<Definition>) -> Result<(), Fault> {
     let current: Vec<_> = instance.plan.subtopologies[subtopology].definitions.iter().collect();
-    decide(instance, &changes(&saved, &current))
+    decide(instance, &changes(saved, &current))
 }
 
 /// Follows the commits from the source topics through the repartition topics that they have marked. The group also
 /// keeps the offsets of topics that are no longer used.
-fn last_definitions(instance: &Instance, commits: &Commits) -> BTreeSet<Definition> {
+fn last_metadata<'a>(instance: &Instance, commits: &'a Commits) -> Vec<&'a str> {
     let sources = instance.subtopologies.iter().flat_map(|it| &it.source_topics);
     let mut pending: Vec<&str> = sources.map(String::as_str).collect();
     let mut unseen: BTreeSet<&str> = commits.keys().map(|it| &*it.topic).collect();
-    let mut found = BTreeSet::new();
+    let mut found = Vec::new();
     while let Some(topic) = pending.pop() {
         unseen.remove(topic);
         for (_, commit) in commits.iter().filter(|(input, _)| &*input.topic == topic) {
-            found.extend(Definition::read(&commit.metadata));
+            found.push(commit.metadata.as_str());
             pending.extend(unseen.extract_if(.., |name| instance.any_saved_mark(&commit.metadata, name).is_some()));
         }
     }

@@ -14,8 +14,9 @@ use super::instance::Instance;
 use super::storage::{Claim, NO_ORIGIN, Storage};
 use super::topics::{self, Ranges, Topics};
 use super::{LostState, StreamsError, changed_stores, moves};
-use crate::store::{Backend, ByteStore, CLUSTER_KEY, StoreInfo};
+use crate::store::{Backend, ByteStore, CLUSTER_KEY, DEFINITION_KEY, StoreInfo};
 use crate::task::{CommitMetadata, Position, TopicMark, TopicUse};
+use crate::topology::Definition;
 
 pub(super) type Commits = BTreeMap<TopicPartition, CommittedOffset>;
 
@@ -219,7 +220,7 @@ impl<'a> Survey<'a> {
         let own = || inputs.iter().filter_map(|input| commits.get(input)).map(|commit| &commit.metadata);
         let saved = |topic: &str| own().find_map(|metadata| instance.saved_mark(metadata, topic));
         if !is_standby {
-            changed_stores::check_task(instance, task.subtopology, own())?;
+            changed_stores::check_task(instance, task.subtopology, &saved_definitions(&stores, own())?)?;
         }
         for it in &mut stores {
             it.mark = own().find_map(|metadata| instance.any_saved_mark(metadata, &it.changelog.topic));
@@ -260,8 +261,16 @@ impl<'a> Survey<'a> {
             return Err(fault);
         }
         for (it, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
-            if let Some(position) = own().filter_map(|metadata| Position::read(metadata, &it.store.name)).max() {
+            if let Some(position) = last_position(commits, &inputs, it) {
                 self.check_position(it, position, &inputs).await?;
+            } else if own().all(String::is_empty) && !it.range.is_empty() {
+                tracing::warn!(
+                    "{} has records, but the task's offsets have expired or were reset. Store {} keeps its rows, so \
+                     input that is read again counts twice; `{}` empties it",
+                    it.changelog,
+                    it.store.name,
+                    reset_command(instance)
+                );
             }
         }
         lost_output.iter().for_each(|problem| tracing::warn!("{problem}"));
@@ -287,8 +296,7 @@ impl<'a> Survey<'a> {
         let Some(event) = compare_position(self.instance, it, position).await? else { return Ok(()) };
         // If this thread was paused, another one may have taken over the task and committed.
         let latest = self.consumer.committed(inputs).await?;
-        if latest.values().filter_map(|commit| Position::read(&commit.metadata, &it.store.name)).max() != Some(position)
-        {
+        if last_position(&latest, inputs, it) != Some(position) {
             return Err(Fault::Retry(format!("another member has committed to {}", it.changelog)));
         }
         let problem = format!("{}, the changelog of store {}, {event}", it.changelog, it.store.name);
@@ -410,6 +418,34 @@ impl<'a> Survey<'a> {
         }
         Ok(history)
     }
+}
+
+/// What the stores of a task were built for, according to its commits, or else to its local copies.
+fn saved_definitions<'a>(
+    stores: &[Evidence<'_>],
+    metadata: impl Iterator<Item = &'a String>,
+) -> Result<BTreeSet<Definition>, Fault> {
+    let mut saved: BTreeSet<Definition> = metadata.flat_map(|it| Definition::read(it)).collect();
+    if saved.is_empty() {
+        for it in stores.iter().filter(|it| it.own_position() > Some(0)) {
+            let mut text = Vec::new();
+            if it.backend.get(DEFINITION_KEY, &mut text)? {
+                saved.extend(Definition::parse(&String::from_utf8_lossy(&text)));
+            }
+        }
+    }
+    let is_empty = |store: &str| {
+        stores.iter().any(|it| it.store.name == store && it.range.end == 0 && it.position.unwrap_or(0) == 0)
+    };
+    Ok(saved.into_iter().map(|it| if is_empty(&it.store) { it.of_empty_store() } else { it }).collect())
+}
+
+/// The position of a store in the last commit of its task, unless another program has moved the offsets since.
+fn last_position(commits: &Commits, inputs: &[TopicPartition], it: &Evidence<'_>) -> Option<Position> {
+    let own = || inputs.iter().filter_map(|input| commits.get(input));
+    // A copy may have lowered the offsets to the ends of its topics. That makes the positions no less valid.
+    let is_current = it.has_moved || own().all(|commit| Position::belongs_to(&commit.metadata, commit.offset));
+    own().filter_map(|commit| Position::read(&commit.metadata, &it.store.name)).max().filter(|_| is_current)
 }
 
 /// Returns the problem unless a changelog has the records of the last exactly-once commit, and no later ones.

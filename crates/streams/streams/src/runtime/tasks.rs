@@ -29,7 +29,7 @@ use super::storage::{Claim, NO_ORIGIN, Storage};
 use super::topics::{self, Ranges, Topics};
 use super::{Metrics, StreamsConfig, TaskState};
 use crate::data::millis;
-use crate::store::CLUSTER_KEY;
+use crate::store::{CLUSTER_KEY, DEFINITION_KEY};
 use crate::task::{InputOffset, Overflow, Task, TaskConfig};
 use crate::topology::{TopicId, TopicKind};
 
@@ -274,7 +274,9 @@ impl Tasks {
         for (store, backend) in task.stores() {
             let Some(topic) = store.changelog else { continue };
             if let Some(origin) = self.instance.origin.get() {
-                backend.write([(CLUSTER_KEY.to_vec(), Some(origin.tag()))].into(), None)?;
+                let definition = subtopology.definitions.iter().find(|it| it.store == store.name);
+                let definition = (DEFINITION_KEY.to_vec(), definition.map(|it| it.entry().0.into_bytes()));
+                backend.write([(CLUSTER_KEY.to_vec(), Some(origin.tag())), definition].into(), None)?;
             }
             let position = backend.offset(id.partition)?;
             let partition = partition(topic);

@@ -19,6 +19,8 @@ pub(super) const INDEX: u8 = 1;
 pub(super) const STORE_TIME_KEY: &[u8] = &[2];
 /// The cluster whose changelog the store has followed.
 pub(crate) const CLUSTER_KEY: &[u8] = &[3];
+/// What the store was built for. It stands in for the group's record if the offsets have expired or were reset.
+pub(crate) const DEFINITION_KEY: &[u8] = &[4];
 
 /// The kind of a store, which decides its changelog keys and topic configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 //! A mark is a named number in the commit metadata, which Java and earlier versions ignore. The name is `#` and three
 //! hexadecimal numbers: the topic's hash, the hash of its id, and the start offset. The number is the end offset.
 //! A [`Position`] and an [`Origin`] are named numbers too, whose names start with `+` and `!`.
+//! The number `@` repeats the offset that the positions belong to.
 
 use vltava_client::murmur2;
 
@@ -37,6 +38,8 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    pub(super) const INPUT_OFFSET: &str = "@";
+
     fn prefix(store: &str) -> String {
         format!("+{:08x}", murmur2(store.as_bytes()))
     }
@@ -46,6 +49,11 @@ impl Position {
         CommitMetadata::entries(metadata).find_map(|(name, records)| {
             Some(Position { offset: i64::from_str_radix(name.strip_prefix(&prefix)?, 16).ok()?, records })
         })
+    }
+
+    /// Kafka Streams copies the named numbers that it finds into its own commits, where the positions are outdated.
+    pub fn belongs_to(metadata: &str, input_offset: i64) -> bool {
+        CommitMetadata::entries(metadata).all(|(name, saved)| name != Position::INPUT_OFFSET || saved == input_offset)
     }
 
     pub(super) fn entry(self, store: &str) -> (String, i64) {

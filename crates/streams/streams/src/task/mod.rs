@@ -407,8 +407,10 @@ impl Task {
         let clocks: Vec<_> = clocks.filter(|(_, time)| *time >= 0).collect();
         let offset = |(index, input): (usize, &Input)| {
             let metadata = CommitMetadata { partition_time: input.time, clocks: clocks.clone() };
-            let metadata = metadata.encode_with(self.evidence(index));
-            Some(InputOffset { input: index, offset: input.next_offset()?, metadata })
+            let offset = input.next_offset()?;
+            let repeated = self.cx.config.saves_positions.then(|| (Position::INPUT_OFFSET.to_owned(), offset));
+            let metadata = metadata.encode_with(repeated.into_iter().chain(self.evidence(index)));
+            Some(InputOffset { input: index, offset, metadata })
         };
         self.inputs.iter().enumerate().filter_map(offset).collect()
     }

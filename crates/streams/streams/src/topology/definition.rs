@@ -22,6 +22,15 @@ impl Definition {
     /// The aspect whose change may be harmless, and so only causes a warning.
     pub const FUNCTION: &str = "function";
 
+    /// The aspect that decides the configuration of the changelog.
+    pub const LAYOUT: &str = "layout";
+
+    /// What must stay the same even for an empty store, as when its first record has failed.
+    pub fn of_empty_store(mut self) -> Definition {
+        self.aspects.retain(|aspect, _| aspect == Definition::LAYOUT);
+        self
+    }
+
     pub fn set(&mut self, aspect: &str, value: &str) {
         self.aspects.insert(shortened(aspect), shortened(value));
     }
@@ -31,14 +40,17 @@ impl Definition {
         (["=", self.store.as_str()].into_iter().chain(lines).collect(), 0)
     }
 
+    /// The inverse of [`Definition::entry`].
+    pub fn parse(name: &str) -> Option<Definition> {
+        let mut lines = name.strip_prefix('=')?.split('\n');
+        let store = lines.next()?.to_owned();
+        let aspects = lines.filter_map(|line| line.split_once('\t'));
+        Some(Definition { store, aspects: aspects.map(|(a, b)| (a.to_owned(), b.to_owned())).collect() })
+    }
+
     /// Returns the definitions in the metadata of a committed offset.
     pub fn read(metadata: &str) -> impl Iterator<Item = Definition> + use<> {
-        CommitMetadata::entries(metadata).filter_map(|(name, _)| {
-            let mut lines = name.strip_prefix('=')?.split('\n');
-            let store = lines.next()?.to_owned();
-            let aspects = lines.filter_map(|line| line.split_once('\t'));
-            Some(Definition { store, aspects: aspects.map(|(a, b)| (a.to_owned(), b.to_owned())).collect() })
-        })
+        CommitMetadata::entries(metadata).filter_map(|(name, _)| Definition::parse(&name))
     }
 }
 

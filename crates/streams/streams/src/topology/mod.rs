@@ -161,7 +161,7 @@ impl Topology {
         codecs: Option<ErasedCodecs>,
     ) -> Arc<StoreInfo> {
         let changelog = self.changelog_name(&options.name);
-        self.define(&options.name, "layout", &layout.to_string());
+        self.define(&options.name, Definition::LAYOUT, &layout.to_string());
         options.aspects.iter().for_each(|(aspect, value)| self.define(&options.name, aspect, value));
         let mut graph = self.edit();
         let id = StoreId(graph.stores.len());

@@ -6,6 +6,14 @@ use vltava_streams::{JoinGrace, Materialized, Suppress, Topology, Windows};
 use crate::ms;
 
 #[test]
+fn tutorial_has_the_program_of_the_example() {
+    let page = include_str!("../../../../../docs/tutorials/streams-in-rust.md");
+    let (_, program) = page.split_once("```rust\n").unwrap();
+    let (until_start, _) = program.split_once("    let streams = ").unwrap();
+    assert!(include_str!("../../examples/word_count.rs").contains(until_start), "{until_start}");
+}
+
+#[test]
 fn word_count_is_described_as_text_and_as_a_flowchart() {
     let topology = Topology::new("app");
     topology

@@ -11,6 +11,7 @@ type Commits = Vec<(TopicPartition, CommittedOffset)>;
 
 const MINUTE: Duration = Duration::from_mins(1);
 const COUNT: Aggregate = |words| drop(words.count("counts"));
+const SUM: Aggregate = |words| drop(words.aggregate("counts", I64, || 0, |_, _, _| {}));
 
 impl App {
     async fn with_line() -> App {
@@ -46,11 +47,23 @@ impl App {
         streams.close().await.unwrap();
     }
 
-    async fn expect_stop(&self, config: StreamsConfig, text: &str) {
-        let error = match self.start(COUNT, config).await {
+    /// Runs until a store has a row.
+    async fn fill(&self, aggregate: Aggregate, config: StreamsConfig, store: &str) {
+        let streams = self.start(aggregate, config).await.unwrap();
+        streams.running().await.unwrap();
+        self.read(&format!("{store}-changelog"), |records| !records.is_empty()).await;
+        streams.close().await.unwrap();
+    }
+
+    async fn error(&self, aggregate: Aggregate, config: StreamsConfig) -> StreamsError {
+        match self.start(aggregate, config).await {
             Ok(streams) => failure(&streams).await,
             Err(error) => error,
-        };
+        }
+    }
+
+    async fn expect_stop(&self, config: StreamsConfig, text: &str) {
+        let error = self.error(COUNT, config).await;
         assert!(matches!(&error, StreamsError::LostState(message) if message.contains(text)), "{error}");
     }
 
@@ -113,7 +126,7 @@ async fn changed_store_fails_the_start_on_a_new_machine_until_a_way_out_is_taken
     let renamed: Aggregate = |words| drop(words.count("totals"));
     let changes: [(Aggregate, &str); 4] = [
         (windowed, "store counts was built with layout `key-value`, but now has `window`"),
-        (|words| drop(words.aggregate("counts", I64, || 0, |_, _, _| {})), "operator `count`, but now has `aggregate`"),
+        (SUM, "operator `count`, but now has `aggregate`"),
         (|words| drop(words.aggregate("counts", Json, || 0, |_, _, _| {})), "value codec `I64`, but now has `Json`"),
         (renamed, "store counts is gone, and store totals would start empty"),
     ];
@@ -127,13 +140,14 @@ async fn changed_store_fails_the_start_on_a_new_machine_until_a_way_out_is_taken
     app.count(app.config("new"), "x x y").await;
 
     app.reset().await;
-    app.run(windowed, app.config("a")).await;
+    app.fill(windowed, app.config("a"), "counts").await;
     expect_change(longer, "windows `tumbling 60000 ms`, but now has `tumbling 300000 ms`").await;
 
     let mut accepting = app.config("a");
     accepting.accepts_changed_stores = true;
     app.run(renamed, accepting).await;
-    app.run(renamed, app.config("a")).await;
+    app.produce_lines(&["z"]).await;
+    app.fill(renamed, app.config("a"), "totals").await;
     expect_change(windowed, "store totals is gone").await;
 }
 
@@ -148,6 +162,44 @@ async fn state_without_a_saved_definition_opens() {
     app.commit(app.commits().await.into_iter().map(plain).collect()).await;
     app.produce_lines(&["y"]).await;
     app.count(app.config("a"), "x x y y").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn empty_store_may_change_all_but_its_layout() {
+    let app = App::new().await;
+    app.create(&[("lines", 1)]).await;
+    app.run(|words| drop(words.count("totals")), app.config("a")).await;
+    app.run(SUM, app.config("a")).await;
+    let windowed: Aggregate = |words| drop(words.windowed_by(Windows::tumbling(MINUTE)).count("counts"));
+    assert!(app.error(windowed, app.config("a")).await.to_string().contains("layout `key-value`"));
+    app.produce_lines(&["x x y"]).await;
+    app.count(app.config("a"), "x x y").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn local_store_shows_a_change_after_the_offsets_were_reset() {
+    let app = App::with_line().await;
+    app.count(app.config("a"), "x x y").await;
+    let bare = |(input, commit): (_, CommittedOffset)| (input, CommittedOffset::new(commit.offset));
+    app.commit(app.commits().await.into_iter().map(bare).collect()).await;
+    let error = app.error(SUM, app.config("a")).await;
+    assert!(matches!(&error, StreamsError::ChangedStore(message) if message.contains("operator `count`")), "{error}");
+    app.count(app.config("a"), "x x y").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn positions_that_kafka_streams_has_copied_into_its_commits_are_ignored() {
+    let app = App::with_line().await;
+    app.count(app.exact("a", LostState::Stop), "x x y").await;
+    let earlier = app.commits().await;
+    app.produce_lines(&["y"]).await;
+    app.count(app.exact("a", LostState::Stop), "x x y y").await;
+    let copied = |((input, commit), (_, old)): ((_, CommittedOffset), (_, CommittedOffset))| {
+        (input, CommittedOffset { metadata: old.metadata, ..commit })
+    };
+    app.commit(app.commits().await.into_iter().zip(earlier).map(copied).collect()).await;
+    app.produce_lines(&["z"]).await;
+    app.count(app.exact("a", LostState::Stop), "x x y y z").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -194,6 +246,12 @@ async fn application_continues_in_another_cluster_only_if_its_topics_fit_the_off
 
     app.produce_lines(&["y"]).await;
     app.count(app.exact("b", LostState::Stop), "x x y y").await;
+    let mut lowered = commits.clone();
+    for (_, commit) in &mut lowered {
+        commit.offset -= 1;
+    }
+    let copy = app.copy(&lowered, &ALL).await;
+    copy.expect_stop(copy.exact("a", LostState::Stop), "is newer than the committed offsets").await;
     let copy = app.copy(&commits, &ALL).await;
     copy.expect_stop(copy.exact("a", LostState::Stop), "is newer than the committed offsets").await;
     copy.count(copy.exact("a", LostState::Accept), "x x y y y y").await;
