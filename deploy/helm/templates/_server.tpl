@@ -73,7 +73,8 @@ super.users: User:admin
 {{- if (.Values.connect).enabled }}
 vltava.console.connect.url: {{ printf $url "connect" }}
 {{- end }}
-{{- if (.Values.apacheConnect).enabled }}
+{{- /* The console would send the password of each of its users to the JVM that runs the plug-ins. */}}
+{{- if and (.Values.apacheConnect).enabled (not .Values.auth.enabled) }}
 vltava.console.connect{{ if (.Values.connect).enabled }}.apache{{ end }}.url: {{ printf $url "apache-connect" }}
 {{- end }}
 {{- end }}
