@@ -9,6 +9,7 @@ use connect_api::{CommittedOffset, Config, ConnectorType, Error, Properties, Sou
 use serde_json::{Value, json};
 use vltava_client::{Admin, AdminError, ErrorCode};
 
+use crate::offsets::topic_ids::TopicIds;
 use crate::offsets::{Change, ConnectorOffsets};
 use crate::stores::log::admin_error;
 use crate::tasks::{TaskEnvironment, catch_panic, find_connector};
@@ -82,6 +83,7 @@ pub(crate) async fn reset(environment: &TaskEnvironment, name: &str, properties:
         for outcome in group.admin.delete_groups([&group.id]).await.into_values() {
             ignore_missing(outcome).map_err(|error| group.error(&error))?;
         }
+        TopicIds::of(&environment.offsets, name).clear().await?;
     } else {
         let offsets = source_offsets(environment, name, properties).await?;
         let changes: Vec<Change> = offsets.all().into_iter().map(|(partition, _)| (partition, None)).collect();

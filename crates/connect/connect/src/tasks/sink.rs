@@ -22,9 +22,10 @@ use super::host::{CommitRequest, Services, Start};
 use super::monitor::PLUGIN_PATIENCE;
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
-use super::subscription::{Progress, watch_names};
+use super::subscription::{Progress, Watch};
 use super::topics::ActiveTopics;
 use super::{Client, Target, TaskState};
+use crate::offsets::topic_ids::TopicIds;
 use crate::stall::{KAFKA_PATIENCE, Stall};
 
 /// The loop is woken by events, so a poll may wait for long.
@@ -196,7 +197,14 @@ impl Sink {
             watches.spawn(watch_cluster(consumer.admin().clone(), control.clone()));
         }
         if start.spec.task == 0 {
-            watches.spawn(watch_names(consumer.admin().clone(), start.common.clone(), warnings.clone()));
+            let watch = Watch {
+                admin: consumer.admin().clone(),
+                common: start.common.clone(),
+                warnings: warnings.clone(),
+                ids: TopicIds::of(&start.environment.offsets, &start.spec.connector),
+                control: control.clone(),
+            };
+            watches.spawn(watch.run());
         }
         Ok(Sink {
             task,
@@ -365,6 +373,11 @@ impl Sink {
         for (partition, offset, count) in self.member.consumer.take_skipped() {
             let reason = "the records were deleted before the sink read them; raise the topic's retention";
             self.errors.skipped(&format_args!("{partition} at offset {offset}"), count, reason);
+            // Users set the offset 0 to read all records that are left.
+            if offset > 0 {
+                let message = format_args!("{partition} from offset {offset}: {reason}");
+                self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
+            }
         }
     }
 

@@ -1,40 +1,87 @@
-//! Warns of a sink's topics that do not exist, or that were recreated while the task was reading them.
+//! Reports a sink's topics that do not exist, or that were recreated.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use connect_api::{CommittedOffset, Config, Pattern, SinkRecord, TopicPartition, Warnings};
-use vltava_client::Admin;
+use connect_api::{CommittedOffset, Config, Error, Pattern, Result, SinkRecord, TopicPartition, Warnings};
+use tokio::time::Instant;
+use vltava_client::{Admin, TopicListing};
 
-/// The time between checks while a topic is missing, and before the first one.
+use super::control::Control;
+use crate::offsets::topic_ids::{TopicId, TopicIds};
+
+/// The time between checks while a topic is missing, and before the first warning.
 const MISSING_INTERVAL: Duration = Duration::from_secs(3);
 const PRESENT_INTERVAL: Duration = Duration::from_secs(60);
 /// A full list is emptied.
 const MAX_KNOWN_PARTITIONS: usize = 100_000;
 
-/// A consumer waits for a missing topic without an error, so a misspelled name would look like an idle topic.
-pub(super) async fn watch_names(admin: Admin, common: Config, warnings: Warnings) {
-    let pattern = common.get("topics.regex").and_then(|it| Pattern::new(it).ok());
-    let key = if pattern.is_some() { "topics.regex (missing)" } else { "topics (missing)" };
-    let mut reported = None;
-    loop {
-        let is_complete = reported.as_ref().is_some_and(String::is_empty);
-        tokio::time::sleep(if is_complete { PRESENT_INTERVAL } else { MISSING_INTERVAL }).await;
-        let Ok(listed) = admin.list_topics().await else { continue };
-        let mut missing = common.list("topics");
-        missing.retain(|name| listed.iter().all(|topic| topic.name != *name));
-        if pattern.as_ref().is_some_and(|pattern| !listed.iter().any(|it| pattern.matches(&it.name) == Ok(true))) {
-            missing.push(common.text("topics.regex"));
-        }
-        let missing = missing.join(", ");
-        if reported.as_ref() != Some(&missing) {
-            warnings.withdraw(key);
-            if !missing.is_empty() {
-                let remedy = "create it, correct the name, or grant Describe and Read on it";
-                warnings.warn(key, format_args!("the sink finds no topic for {missing}; {remedy}"));
+/// Checks the subscribed topics for the whole connector.
+pub(super) struct Watch {
+    pub admin: Admin,
+    pub common: Config,
+    pub warnings: Warnings,
+    pub ids: TopicIds,
+    pub control: Arc<Control>,
+}
+
+impl Watch {
+    pub async fn run(self) {
+        let pattern = self.common.get("topics.regex").and_then(|it| Pattern::new(it).ok());
+        let names = self.common.list("topics");
+        let is_subscribed = |name: &str| match &pattern {
+            Some(pattern) => pattern.matches(name) == Ok(true),
+            None => names.contains(&name),
+        };
+        let started = Instant::now();
+        let mut reported = None;
+        loop {
+            let mut is_complete = false;
+            if let Ok(mut listed) = self.admin.list_topics().await {
+                listed.retain(|topic| is_subscribed(&topic.name));
+                let mut missing = names.clone();
+                missing.retain(|name| listed.iter().all(|topic| topic.name != *name));
+                if pattern.is_some() && listed.is_empty() {
+                    missing.push(self.common.text("topics.regex"));
+                }
+                is_complete = self.compare_ids(listed).await.is_ok() && missing.is_empty();
+                // A source that was created with the sink needs a moment to create its topics.
+                let is_due = missing.is_empty() || started.elapsed() >= MISSING_INTERVAL;
+                if is_due && reported.as_ref() != Some(&missing) {
+                    self.report_missing(if pattern.is_some() { "topics.regex" } else { "topics" }, &missing);
+                    reported = Some(missing);
+                }
             }
+            tokio::time::sleep(if is_complete { PRESENT_INTERVAL } else { MISSING_INTERVAL }).await;
         }
-        reported = Some(missing);
+    }
+
+    /// A consumer waits for a missing topic without an error, so a misspelled name would look like an idle topic.
+    fn report_missing(&self, key: &str, missing: &[&str]) {
+        let key = format!("{key} (missing)");
+        self.warnings.withdraw(&key);
+        if !missing.is_empty() {
+            let remedy = "create it, correct the name, or grant Describe and Read on it";
+            self.warnings.warn(&key, format_args!("the sink finds no topic for {}; {remedy}", missing.join(", ")));
+        }
+    }
+
+    async fn compare_ids(&self, mut listed: Vec<TopicListing>) -> Result<()> {
+        let known = self.ids.all();
+        listed.retain(|it| !it.id.is_zero() && known.get(&it.name).is_none_or(|old| old.topic != it.id.to_string()));
+        if listed.is_empty() {
+            return Ok(());
+        }
+        let cluster = self.admin.describe_cluster(false).await.map_err(Error::failed)?.cluster_id;
+        // A mirror on another cluster has another id, but the same records.
+        for topic in listed.iter().filter(|it| known.get(&it.name).is_some_and(|old| old.cluster == cluster)) {
+            report(&topic.name, &self.warnings);
+        }
+        self.control.monitor.store_differences().await?;
+        let ids =
+            listed.into_iter().map(|it| (it.name, TopicId { cluster: cluster.clone(), topic: it.id.to_string() }));
+        self.ids.set(ids.collect()).await
     }
 }
 
@@ -51,7 +98,7 @@ impl Progress {
     pub fn opened(&mut self, partition: &TopicPartition, committed: Option<&CommittedOffset>, warnings: &Warnings) {
         // The coordinator deletes the offsets of a deleted topic. A user can do so only while the task is stopped.
         if self.was_committed.remove(partition) == Some(true) && committed.is_none() {
-            report(partition, warnings);
+            report(&partition.topic, warnings);
         }
         self.next.insert(partition.clone(), committed.map_or(0, |it| it.offset));
     }
@@ -69,14 +116,14 @@ impl Progress {
             let (first, last) = (&run[0].origin, &run[run.len() - 1].origin);
             let Some(next) = self.next.get_mut(&first.partition) else { continue };
             if first.offset < std::mem::replace(next, last.offset + 1) {
-                report(&first.partition, warnings);
+                report(&first.partition.topic, warnings);
             }
         }
     }
 }
 
-fn report(partition: &TopicPartition, warnings: &Warnings) {
+fn report(topic: &str, warnings: &Warnings) {
     let message = "the topic was recreated or truncated, so the sink reads it again from a lower offset. The target keeps \
         the old records, and lacks any that the sink had not written; compare it with the topic";
-    warnings.warn(&format!("{} (recreated)", partition.topic), message);
+    warnings.copy_differs(&format!("{topic} (recreated)"), None, message);
 }

@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
-use connect_api::{Error, Properties};
+use connect_api::{CommittedOffset, Error, Properties, TopicPartition};
 use serde_json::json;
 use testkit::eventually;
 
 use super::fixtures::{Rig, context, properties, text};
 use crate::offset_admin;
+use crate::offsets::differences::Differences;
+use crate::offsets::topic_ids::TopicIds;
 use crate::tasks::{TaskEnvironment, TaskState, check_pipeline, find_connector};
 
 const PLAIN_JSON: [(&str, &str); 2] =
@@ -153,8 +155,8 @@ async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
     let rig = Rig::new(&[]).await;
     let detail = |name: &str| rig.world.statuses.lock().last().and_then(|it| it.details.get(name).cloned());
     rig.produce(1, &["a", "b", "c", "skip"]).await;
-    let (admin, partition) = (rig.admin(), connect_api::TopicPartition::new("in", 0));
-    admin.alter_group_offsets("connect-c", [(partition.clone(), connect_api::CommittedOffset::new(1))]).await.unwrap();
+    let (admin, partition) = (rig.admin(), TopicPartition::new("in", 0));
+    admin.alter_group_offsets("connect-c", [(partition.clone(), CommittedOffset::new(1))]).await.unwrap();
     admin.delete_records([(partition.clone(), 3)]).await;
     let task = rig.spawn(0, &sink(&[]));
     eventually("three are skipped", async || detail("skipped_records") == Some(json!(3))).await;
@@ -211,9 +213,45 @@ async fn status_names_a_missing_topic_until_it_exists_and_a_recreated_one() {
     rig.produce(1, &["a", "b"]).await;
     eventually("the warning ends", async || !warns("topics.regex (missing)")).await;
     eventually("both are committed", async || rig.offsets(&config).await == json!([{ "kafka_offset": 2 }])).await;
-    assert!(!warns("in (recreated)"));
+    assert!(differences(&rig).is_empty());
     rig.admin().delete_topics(["in"]).await;
     rig.produce(1, &["c"]).await;
     assert_eq!(rig.world.has_output(3).await, ["a", "b", "c"]);
-    eventually("the recreation is reported", async || warns("in (recreated)")).await;
+    eventually("the recreation is reported", async || differences(&rig) == ["in (recreated)"]).await;
+}
+
+fn differences(rig: &Rig) -> Vec<String> {
+    Differences::of(&rig.environment.offsets, "c").all().into_keys().collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topic_that_was_recreated_under_a_stopped_sink_is_a_difference_unless_it_was_reset() {
+    let (rig, config) = (Rig::new(&[]).await, sink(&[]));
+    let ids = TopicIds::of(&rig.environment.offsets, "c");
+    for (count, resets, expected) in [(1, false, vec![]), (2, true, vec![]), (3, false, vec!["in (recreated)"])] {
+        let before = ids.all();
+        if resets {
+            offset_admin::reset(&rig.environment, "c", &config).await.unwrap();
+        }
+        rig.admin().delete_topics(["in"]).await;
+        rig.produce(1, &["a"]).await;
+        let task = rig.spawn(0, &config);
+        rig.world.has_output(count).await;
+        eventually("the id is stored", async || ids.all().get("in").is_some_and(|it| before.get("in") != Some(it)))
+            .await;
+        task.stop().await;
+        assert_eq!(differences(&rig), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_expired_before_the_sink_read_them_are_a_difference() {
+    let (rig, config) = (Rig::new(&[]).await, sink(&[]));
+    rig.produce(1, &["read", "expired", "kept"]).await;
+    let partition = TopicPartition::new("in", 0);
+    rig.admin().alter_group_offsets("connect-c", [(partition.clone(), CommittedOffset::new(1))]).await.unwrap();
+    rig.admin().delete_records([(partition, 2)]).await;
+    let _task = rig.spawn(0, &config);
+    assert_eq!(rig.world.has_output(1).await, ["kept"]);
+    eventually("the gap is stored", async || differences(&rig) == ["in (gap)"]).await;
 }
