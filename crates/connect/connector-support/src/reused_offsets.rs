@@ -18,7 +18,7 @@ pub fn overwrites(config: &Config) -> bool {
 /// `existing` is the document or object in the way. `remedy` keeps both it and the new records.
 pub fn failure(existing: impl Display, remedy: &str) -> Error {
     Error::fatal(format!(
-        "{existing} exists and is not known to have the same records, so the topic was probably recreated or its offsets \
-         have started again. To keep both, {remedy}. To replace it, set `{KEY}=overwrite`"
+        "{existing} exists and is not known to have the same records, as after the topic was recreated or the sink's \
+         offsets were reset. To keep both, {remedy}. To replace it, set `{KEY}=overwrite`"
     ))
 }

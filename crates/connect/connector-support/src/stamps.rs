@@ -32,7 +32,9 @@ fn insert(map: &mut HashMap<String, String>, key: &str, value: &str) {
 impl Stamps {
     /// Reads the metadata of a partition that the task has got. What the task has seen itself is newer.
     pub fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
-        let Some((id, target)) = committed.metadata.strip_prefix(PREFIX).and_then(|it| it.split_once(' ')) else {
+        // A tool that resets the offset may keep the metadata. At 0, the target lacks nothing.
+        let stamp = committed.metadata.strip_prefix(PREFIX).filter(|_| committed.offset > 0);
+        let Some((id, target)) = stamp.and_then(|it| it.split_once(' ')) else {
             return;
         };
         if !self.targets.contains_key(&*partition.topic) {
@@ -80,5 +82,20 @@ impl Stamps {
             }
         }
         offsets
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offset_that_was_reset_has_no_target() {
+        for (offset, expected) in [(0, None), (1, Some("index"))] {
+            let committed = CommittedOffset { metadata: format!("{PREFIX}id index"), ..CommittedOffset::new(offset) };
+            let mut stamps = Stamps::default();
+            stamps.open(&TopicPartition::new("t", 0), &committed);
+            assert_eq!(stamps.target("t"), expected);
+        }
     }
 }

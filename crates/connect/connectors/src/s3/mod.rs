@@ -11,6 +11,7 @@ mod infer;
 mod parquet;
 mod partitioner;
 mod plan;
+mod reuse;
 mod shape;
 mod store;
 mod task;
@@ -60,7 +61,7 @@ impl Connector for S3Sink {
         let budget = budget::Account::open(&context.connector.name, config.count("buffer.memory.bytes"));
         let task = task::S3Task::new(
             Settings::new(config)?,
-            Store::new(config)?,
+            reuse::Uploader::new(Store::new(config)?, config),
             budget,
             context.host,
             config.warnings().clone(),

@@ -1,14 +1,13 @@
 //! The client of the bucket.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use connect_api::{Config, ConfigError, Error, Result};
-use connector_support::reused_offsets;
 use reqwest::Url;
 use store::{ErrorKind, StoreConfig, StoreError, StoreProvider};
 use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
 
 /// The limit on one upload.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -24,41 +23,34 @@ pub(super) struct Object {
     pub records: usize,
 }
 
-/// Whether an object that has an upload's name can be from an earlier attempt of the same plan.
-#[derive(Clone, Copy, Default, PartialEq)]
-pub(super) enum Attempt {
-    #[default]
-    First,
-    /// It can, and then has the same content.
-    Repeated,
-    /// It is taken to be, although its content may differ.
-    Rebuilt,
-}
-
 /// What the bucket has under an upload's name.
-enum Existing {
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Existing {
     Nothing,
     Same,
     Other,
+    /// The sink may not read the object. Without `s3:ListBucket`, a missing object looks the same.
     Unreadable,
 }
 
 pub(super) struct Store {
     client: store::Store,
     writes_tags: bool,
-    overwrites: bool,
-    /// False once the store has rejected `If-None-Match`.
-    has_conditional_writes: AtomicBool,
+    /// The empty object with which [`Store::has_conditional_writes`] tests the store. `None` for AWS.
+    probe: Option<String>,
+    has_conditional_writes: OnceCell<bool>,
 }
 
 impl Store {
     pub(super) fn new(config: &Config) -> Result<Store, ConfigError> {
         let client = client(config, config.count("s3.part.retries"), UPLOAD_TIMEOUT)?;
+        // Hive, Spark and Athena skip a name with a leading underscore.
+        let probe = format!("{}/_vltava-write-check", config.text("topics.dir").trim_matches('/'));
         Ok(Store {
             client,
             writes_tags: config.flag("s3.object.tagging"),
-            overwrites: reused_offsets::overwrites(config),
-            has_conditional_writes: AtomicBool::new(true),
+            probe: config.get("store.url").map(|_| probe),
+            has_conditional_writes: OnceCell::new(),
         })
     }
 
@@ -85,46 +77,47 @@ impl Store {
         }
     }
 
-    /// The error is fatal only if an object with other records has the name.
-    pub(super) async fn upload(&self, object: &Object, attempt: Attempt) -> Result<()> {
-        let tags = [
+    pub(super) async fn put(&self, object: &Object) -> Result<()> {
+        self.client.put_tagged(key(&object.name), object.content.clone(), &self.tags(object)).await.map_err(failure)
+    }
+
+    /// Writes with `If-None-Match`. Returns false if an object has the name.
+    pub(super) async fn create(&self, object: &Object) -> Result<bool> {
+        match self.client.create_tagged(key(&object.name), object.content.clone(), &self.tags(object)).await {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+            outcome => outcome.map(|()| true).map_err(failure),
+        }
+    }
+
+    fn tags(&self, object: &Object) -> Vec<(&'static str, String)> {
+        if !self.writes_tags {
+            return Vec::new();
+        }
+        vec![
             ("startOffset", object.first_offset.to_string()),
             ("endOffset", object.last_offset.to_string()),
             ("recordCount", object.records.to_string()),
-        ];
-        let tags = if self.writes_tags { &tags[..] } else { &[] };
-        let name = object.name.strip_prefix('/').unwrap_or(&object.name);
-        let replace = async || self.client.put_tagged(name, object.content.clone(), tags).await.map_err(failure);
-        if self.overwrites || attempt == Attempt::Rebuilt {
-            return replace().await;
-        }
-        let mut exists = false;
-        if self.has_conditional_writes.load(Ordering::Relaxed) {
-            match self.client.create_tagged(name, object.content.clone(), tags).await {
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => exists = true,
-                // If the cause is not the condition, the unconditional write reports it.
-                Err(error) if error.kind() == ErrorKind::Misconfigured => {}
-                outcome => return outcome.map_err(failure),
-            }
-        }
-        let remedy = match self.existing(name, &object.content).await? {
-            Existing::Same => return Ok(()),
-            Existing::Other => "set another `topics.dir`",
-            Existing::Unreadable if exists && attempt == Attempt::First => {
-                "set another `topics.dir`, or grant s3:GetObject so that the sink can compare them"
-            }
-            Existing::Nothing | Existing::Unreadable => {
-                replace().await?;
-                self.has_conditional_writes.store(exists, Ordering::Relaxed);
-                return Ok(());
-            }
-        };
-        Err(reused_offsets::failure(format_args!("the object {name}"), remedy))
+        ]
     }
 
-    async fn existing(&self, name: &str, content: &[Bytes]) -> Result<Existing> {
+    /// Some stores reject `If-None-Match`, and some ignore it.
+    pub(super) async fn has_conditional_writes(&self) -> Result<bool> {
+        let Some(name) = self.probe.as_deref().map(key) else { return Ok(true) };
+        let test = async || {
+            self.client.put_tagged(name, Vec::new(), &[]).await.map_err(failure)?;
+            match self.client.create_tagged(name, Vec::new(), &[]).await {
+                Err(error) if error.kind() == ErrorKind::Unavailable && error.code() != "NotImplemented" => {
+                    Err(failure(error))
+                }
+                outcome => Ok(outcome.is_err_and(|error| error.kind() == ErrorKind::AlreadyExists)),
+            }
+        };
+        self.has_conditional_writes.get_or_try_init(test).await.copied()
+    }
+
+    pub(super) async fn existing(&self, Object { name, content, .. }: &Object) -> Result<Existing> {
         let length: usize = content.iter().map(Bytes::len).sum();
-        match self.client.get(name, length as u64).await {
+        match self.client.get(key(name), length as u64).await {
             Ok(stored) if stored.iter().eq(content.iter().flatten()) => Ok(Existing::Same),
             Ok(_) => Ok(Existing::Other),
             Err(error) => match error.kind() {
@@ -136,6 +129,10 @@ impl Store {
             },
         }
     }
+}
+
+fn key(name: &str) -> &str {
+    name.strip_prefix('/').unwrap_or(name)
 }
 
 /// The store's remedies name a node's keys, so only the problem is reported.

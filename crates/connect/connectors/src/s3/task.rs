@@ -13,7 +13,8 @@ use futures_util::future::try_join_all;
 use super::budget::{Account, Usage};
 use super::config::{Settings, Tombstones};
 use super::plan::Plan;
-use super::store::{Attempt, Object, Store};
+use super::reuse::{Attempt, Uploader};
+use super::store::Object;
 use super::window::{Encoder, Entry, Window};
 
 const MAX_CONCURRENT_UPLOADS: usize = 8;
@@ -31,7 +32,10 @@ struct Partition {
     plan: Option<Plan>,
     /// The plan's objects that are built but not yet uploaded.
     objects: Vec<Object>,
-    attempt: Attempt,
+    /// An upload of the plan may have begun.
+    is_repeated: bool,
+    /// Whether the objects need conditional writes. `None` until their names are checked.
+    is_conditional: Option<bool>,
 }
 
 impl Partition {
@@ -40,6 +44,12 @@ impl Partition {
             Some(plan) => self.next_offset >= plan.end,
             None => self.deadline_ms.is_some_and(|deadline| now_ms >= deadline),
         }
+    }
+
+    /// The offset to commit while `plan` is unfinished.
+    fn to_commit(&self, plan: &Plan) -> CommittedOffset {
+        let is_checked = self.is_repeated || self.is_conditional.is_some();
+        if is_checked { plan.to_commit() } else { CommittedOffset::new(plan.start) }
     }
 
     /// The memory that an upload would release now.
@@ -59,7 +69,7 @@ pub(super) struct S3Task {
 /// What all partitions of a task share.
 struct Writer {
     settings: Settings,
-    store: Store,
+    uploader: Uploader,
     host: Arc<dyn TaskHost>,
     warnings: Warnings,
     encoder: Encoder,
@@ -72,13 +82,13 @@ struct Writer {
 impl S3Task {
     pub(super) fn new(
         settings: Settings,
-        store: Store,
+        uploader: Uploader,
         budget: Account,
         host: Arc<dyn TaskHost>,
         warnings: Warnings,
     ) -> S3Task {
         let (encoder, directory) = Default::default();
-        let writer = Writer { settings, store, host, warnings, encoder, directory, unreported: 0 };
+        let writer = Writer { settings, uploader, host, warnings, encoder, directory, unreported: 0 };
         S3Task { partitions: BTreeMap::new(), writer, budget, is_repeating: false }
     }
 
@@ -191,37 +201,50 @@ impl Writer {
 
     /// Commits the plan, uploads the window and commits its end. After an error, the next call continues.
     async fn upload(&self, name: &TopicPartition, partition: &mut Partition) -> Result<()> {
-        let Some(plan) = partition.plan.take().or_else(|| partition.window.plan()) else { return Ok(()) };
-        let plan = partition.plan.insert(plan);
-        self.host.commit([(name.clone(), plan.to_commit())].into()).await?;
+        let Some(plan) = partition.plan.clone().or_else(|| partition.window.plan()) else { return Ok(()) };
+        partition.plan = Some(plan.clone());
         if partition.window.records > 0 {
-            // Compaction or a new configuration can change a replay's objects. But the first plan of a recreated topic
-            // finds those of the old topic, so it replaces nothing unless it has lost records.
-            let is_whole_first = plan.start == 0 && partition.window.records as i64 == plan.end;
-            if partition.attempt == Attempt::Repeated && !is_whole_first {
-                partition.attempt = Attempt::Rebuilt;
-            }
             let build = std::mem::take(&mut partition.window).finish(name, &self.settings);
             partition.objects =
                 tokio::task::spawn_blocking(build).await.map_err(Error::failed)?.map_err(Error::failed)?;
         }
-        while !partition.objects.is_empty() {
-            let rest = partition.objects.len().saturating_sub(MAX_CONCURRENT_UPLOADS);
-            let uploads = partition.objects[rest..].iter().map(|object| self.store.upload(object, partition.attempt));
-            if let Err(error) = try_join_all(uploads).await {
-                if error.kind == ErrorKind::Fatal {
-                    // A restart that found the plan would take the other object for its own.
-                    self.host.commit([(name.clone(), CommittedOffset::new(plan.start))].into()).await?;
-                } else if partition.attempt == Attempt::First {
-                    partition.attempt = Attempt::Repeated;
-                }
-                return Err(error);
+        if let Err(error) = self.upload_objects(name, partition, &plan).await {
+            if error.kind == ErrorKind::Fatal {
+                // A restart that found the plan would take the other object for its own. This commit also fails in a
+                // fenced task, which has only found the objects of its successor.
+                self.host.commit([(name.clone(), CommittedOffset::new(plan.start))].into()).await?;
             }
-            partition.objects.truncate(rest);
+            return Err(error);
         }
         self.host.commit([(name.clone(), CommittedOffset::new(plan.end))].into()).await?;
-        (partition.plan, partition.deadline_ms) = (None, None);
-        partition.attempt = Attempt::First;
+        *partition = Partition { next_offset: partition.next_offset, ..Partition::default() };
+        Ok(())
+    }
+
+    async fn upload_objects(&self, name: &TopicPartition, partition: &mut Partition, plan: &Plan) -> Result<()> {
+        let attempt = match (partition.is_repeated, plan.start) {
+            (false, _) => Attempt::First,
+            (true, 0) => Attempt::RepeatedAtStart,
+            (true, _) => Attempt::Repeated,
+        };
+        if partition.is_conditional.is_none() {
+            let mut is_conditional = false;
+            for objects in partition.objects.chunks(MAX_CONCURRENT_UPLOADS) {
+                let checks = objects.iter().map(|object| self.uploader.check(object, attempt));
+                is_conditional |= try_join_all(checks).await?.contains(&true);
+            }
+            partition.is_conditional = Some(is_conditional);
+        }
+        self.host.commit([(name.clone(), plan.to_commit())].into()).await?;
+        let is_conditional = partition.is_conditional == Some(true);
+        while !partition.objects.is_empty() {
+            let rest = partition.objects.len().saturating_sub(MAX_CONCURRENT_UPLOADS);
+            let uploads = partition.objects[rest..].iter().map(|it| self.uploader.upload(it, attempt, is_conditional));
+            let outcome = try_join_all(uploads).await;
+            partition.is_repeated |= outcome.as_ref().is_err_and(|error| error.kind != ErrorKind::Fatal);
+            outcome?;
+            partition.objects.truncate(rest);
+        }
         Ok(())
     }
 }
@@ -244,8 +267,8 @@ impl SinkTask for S3Task {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (name, committed) in partitions {
             let plan = committed.as_ref().and_then(Plan::parse);
-            let attempt = if plan.is_some() { Attempt::Repeated } else { Attempt::First };
-            self.partitions.insert(name.clone(), Partition { plan, attempt, ..Partition::default() });
+            self.partitions
+                .insert(name.clone(), Partition { is_repeated: plan.is_some(), plan, ..Partition::default() });
         }
         Ok(())
     }
@@ -277,7 +300,7 @@ impl SinkTask for S3Task {
                 (Some(plan), _) => {
                     // The plan's last records may be gone, or filtered out. The next `put` then uploads the rest.
                     partition.next_offset = partition.next_offset.max(offset.offset.min(plan.end));
-                    *offset = plan.to_commit();
+                    *offset = partition.to_commit(plan);
                 }
                 (None, Some(first)) => *offset = CommittedOffset::new(first),
                 // While the worker repeats a batch, `consumed` is the batch's start, which may be uploaded already.

@@ -1,12 +1,13 @@
 //! Sends operations in bulk requests, and handles the result of each item. The last record of a key always wins.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
-use connect_api::{Config, Error, Result, SinkOffsets, SinkRecord, TaskHost, TopicPartition};
+use connect_api::{Config, Error, Result, SinkOffsets, SinkRecord, TaskHost};
 use serde_json::Value;
 
 use super::document::{Operation, Version};
+use super::existing::Replays;
 use super::server::{Response, Server};
 
 /// The errors that concern one document. Tolerating others would empty the topic into the dead letter queue.
@@ -37,8 +38,9 @@ pub(super) struct Writer {
     pub server: Server,
     pub config: Config,
     pub host: Arc<dyn TaskHost>,
-    /// The partitions that the task has opened at a committed offset.
-    pub resumed: BTreeSet<TopicPartition>,
+    pub replays: Replays,
+    /// The server's number of requests in doubt before the present batch.
+    pub earlier_doubts: usize,
 }
 
 fn is_malformed(response: &Response) -> bool {
@@ -92,7 +94,7 @@ impl Writer {
             };
             limit = (limit * 2).min(self.config.count("batch.size"));
             let sent = lane.drain(..count).zip(items).collect();
-            let (again, cause) = self.settle(sent, &mut results).await?;
+            let (again, cause) = self.settle(sent, &mut results, start).await?;
             if again.len() < count {
                 retries = 0;
                 retrying.succeeded();
@@ -112,6 +114,7 @@ impl Writer {
         &self,
         sent: Vec<(Operation<'a>, Response)>,
         results: &mut Results<'a>,
+        start: &SinkOffsets,
     ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
         let (mut again, mut repeated, mut cause) = (Vec::new(), HashSet::new(), None);
         let mut existing = Vec::new();
@@ -161,7 +164,7 @@ impl Writer {
             again.push(operation);
         }
         if !existing.is_empty() {
-            super::existing::check(self, &existing).await?;
+            super::existing::check(self, &existing, start).await?;
         }
         Ok((again, cause))
     }

@@ -17,7 +17,7 @@ mod running;
 mod server;
 mod targets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ use futures_util::future::join_all;
 use bulk::Writer;
 use conflicts::Conflicts;
 use document::{Encoder, Operation, Version};
+use existing::Replays;
 use fence::Fences;
 use indices::Indices;
 use server::Server;
@@ -70,7 +71,13 @@ impl Connector for SearchSink {
         let server = Server::new(&context.connector).await?;
         // Without this, a task whose topics are empty would run with a wrong address or password.
         server.connect().await?;
-        let writer = Writer { server, config: config.clone(), host: context.host, resumed: BTreeSet::new() };
+        let writer = Writer {
+            server,
+            config: config.clone(),
+            host: context.host,
+            replays: Replays::default(),
+            earlier_doubts: 0,
+        };
         Ok(Task::Sink(Box::new(SearchTask {
             conflicts: Conflicts::default(),
             fences: Fences::new(&context.connector.name, config),
@@ -101,6 +108,7 @@ impl SearchTask {
             start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
         }
         let start = self.targets.stamps.stamp(self.conflicts.limit(start));
+        self.writer.earlier_doubts = self.writer.server.requests_in_doubt();
         self.guard(&mut lanes, &start).await?;
         let waits = self.writer.config.text(keys::CONFLICTS) == "fail";
         let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
@@ -146,9 +154,9 @@ impl SearchTask {
 impl SinkTask for SearchTask {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (partition, committed) in partitions {
-            let Some(committed) = committed.as_ref().filter(|it| it.offset > 0) else { continue };
+            let Some(committed) = committed else { continue };
             self.targets.stamps.open(partition, committed);
-            self.writer.resumed.insert(partition.clone());
+            self.writer.replays.open(partition, committed);
         }
         Ok(())
     }
@@ -175,7 +183,8 @@ impl SinkTask for SearchTask {
                 Err(error) => self.writer.reject(record, error, config.flag("drop.invalid.message")).await?,
             }
         }
-        self.send(lanes, records).await?;
+        self.send(lanes, records).await.inspect_err(|_| self.writer.replays.failed(records))?;
+        self.writer.replays.written(records);
         self.conflicts.check(records.is_empty(), &self.writer.config)
     }
 
@@ -186,7 +195,7 @@ impl SinkTask for SearchTask {
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         self.conflicts.close(partitions);
-        self.writer.resumed.retain(|partition| !partitions.contains(partition));
+        self.writer.replays.close(partitions);
         self.fences.expire(|partition| partitions.contains(partition));
         Ok(())
     }

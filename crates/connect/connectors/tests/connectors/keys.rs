@@ -71,13 +71,18 @@ async fn file_connectors_report_changed_values_and_a_position_inside_a_line() {
 #[cfg(feature = "s3")]
 #[tokio::test]
 async fn s3_upload_has_a_checksum_on_request() {
-    use axum::http::{HeaderMap, Method, StatusCode};
+    use axum::http::{HeaderMap, Method, StatusCode, Uri};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let locked_bucket = axum::Router::new().fallback(|method: Method, headers: HeaderMap, _: String| async move {
-        let is_valid = method == Method::GET || headers.contains_key("x-amz-checksum-sha256");
-        (if is_valid { StatusCode::OK } else { StatusCode::BAD_REQUEST }, [("etag", "1")], "<ListBucketResult/>")
-    });
+    let locked_bucket =
+        axum::Router::new().fallback(|method: Method, uri: Uri, headers: HeaderMap, _: String| async move {
+            let status = match method {
+                Method::GET if uri.query().is_none() => StatusCode::NOT_FOUND,
+                Method::PUT if !headers.contains_key("x-amz-checksum-sha256") => StatusCode::BAD_REQUEST,
+                _ => StatusCode::OK,
+            };
+            (status, [("etag", "1")], "<ListBucketResult/>")
+        });
     tokio::spawn(async { axum::serve(listener, locked_bucket).await });
     for digest in ["false", "true"] {
         let config = [

@@ -15,6 +15,7 @@ use parquet::record::reader::RowIter;
 use crate::servers::minio::{ACCESS_KEY, Bucket, SECRET_KEY};
 use crate::sinks::{self, plain, record, records, rejected, typed};
 
+const OVERWRITE: (&str, &str) = ("behavior.on.reused.offset", "overwrite");
 const NESTED: &str = r#"{"type":"struct","name":"shop.Order","fields":[
     {"field":"id","type":"int16"},
     {"field":"unit price","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}},
@@ -317,27 +318,107 @@ async fn partition_that_goes_back_fails_the_task() {
 }
 
 #[tokio::test]
-async fn recreated_topic_replaces_no_object_even_in_a_replay() {
+async fn recreated_topic_replaces_no_object_and_commits_no_plan() {
     let Some(bucket) = Bucket::create().await else { return };
     let own = [("flush.size", "2")];
     // The same records again are no conflict.
     for _ in 0..2 {
-        start(&bucket, &own).await.1.put(&numbers(2)).await.unwrap();
+        start(&bucket, &own).await.1.put(&numbers(4)[2..]).await.unwrap();
     }
-    let recreated = records("t", ["8", "9"].map(plain));
-    // The first task cannot take its plan back, so the second one finds it.
-    let (host, mut task) = start_named(&config(&bucket, &own), "reused", 1).await;
-    task.put(&recreated).await.unwrap_err();
-    let (partition, plan) = host.stored().committed.pop_first().unwrap();
-    for committed in [None, Some(plan)] {
-        let (host, mut task) = start(&bucket, &own).await;
-        task.open(&[(partition.clone(), committed)]).await.unwrap();
-        assert!(task.put(&recreated).await.unwrap_err().message.contains("behavior.on.reused.offset"));
-        assert_eq!(host.stored().committed, offsets(0));
+    let recreated = &records("t", ["6", "7", "8", "9"].map(plain))[2..];
+    // A plan would make the next task replace the object. So there is none, wherever the task crashes.
+    for failing in 0..2 {
+        let (host, mut task) = start_named(&config(&bucket, &own), "reused", failing).await;
+        let error = task.put(recreated).await.unwrap_err();
+        assert_eq!(error.message.contains("behavior.on.reused.offset"), failing > 0, "{error}");
+        assert!(host.stored().committed.values().all(|it| it.metadata.is_empty()));
+        assert_eq!(task.flush(offsets(2)).await.unwrap(), offsets(2));
     }
-    assert_eq!(bucket.objects().await.into_values().collect::<Vec<_>>(), ["0\n1\n"]);
-    start(&bucket, &[own[0], ("behavior.on.reused.offset", "overwrite")]).await.1.put(&recreated).await.unwrap();
+    assert_eq!(bucket.objects().await.into_values().collect::<Vec<_>>(), ["2\n3\n"]);
+    start(&bucket, &[own[0], OVERWRITE]).await.1.put(recreated).await.unwrap();
     assert_eq!(bucket.objects().await.into_values().collect::<Vec<_>>(), ["8\n9\n"]);
+}
+
+type Objects = Arc<std::sync::Mutex<std::collections::BTreeMap<String, bytes::Bytes>>>;
+
+/// `condition` is the status of a conditional write to an existing object. With 200, the store ignores the header.
+async fn limited_store(is_readable: bool, condition: u16) -> (String, Objects) {
+    use axum::http::{HeaderMap, Method, StatusCode, Uri};
+
+    let objects = Objects::default();
+    let stored = objects.clone();
+    let respond = async move |method: Method, uri: Uri, headers: HeaderMap, body: bytes::Bytes| {
+        let error = |status, code: &str| (status, format!("<Error><Code>{code}</Code></Error>").into());
+        let mut objects = stored.lock().unwrap();
+        let found = objects.get(uri.path()).cloned();
+        let is_conditional = headers.contains_key("if-none-match");
+        let (status, body): (u16, bytes::Bytes) = match (method == Method::PUT, found) {
+            (false, _) if !is_readable || uri.query().is_some() => error(403, "AccessDenied"),
+            (false, Some(content)) => (200, content),
+            (false, None) => error(404, "NoSuchKey"),
+            _ if is_conditional && condition == 501 => error(501, "NotImplemented"),
+            (true, Some(_)) if is_conditional && condition == 412 => error(412, "PreconditionFailed"),
+            _ => (200, objects.insert(uri.path().to_owned(), body).map(|_| bytes::Bytes::new()).unwrap_or_default()),
+        };
+        let headers = [("etag", "1"), ("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT")];
+        (StatusCode::from_u16(status).unwrap(), headers, body)
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future());
+    (url, objects)
+}
+
+fn mock_config(url: &str) -> Vec<(&str, &str)> {
+    vec![
+        ("store.url", url),
+        ("s3.bucket.name", "lake"),
+        ("aws.access.key.id", ACCESS_KEY),
+        ("aws.secret.access.key", SECRET_KEY),
+        ("format.class", "json"),
+        ("flush.size", "1"),
+        ("s3.part.retries", "0"),
+    ]
+}
+
+#[tokio::test]
+async fn no_object_is_replaced_without_reads_or_without_conditional_writes() {
+    for (is_readable, condition) in [(true, 501), (true, 200), (false, 412), (false, 501), (false, 200)] {
+        let (url, objects) = limited_store(is_readable, condition).await;
+        let put = async |value: &str, own: &[(&str, &str)]| {
+            let config = [&mock_config(&url)[..], own].concat();
+            start_named(&config, "limited", usize::MAX).await.1.put(&records("t", [plain(value)])).await
+        };
+        let content = || objects.lock().unwrap().values().find(|it| !it.is_empty()).cloned().unwrap();
+        if is_readable || condition == 412 {
+            put("1", &[]).await.unwrap();
+        } else {
+            assert!(put("1", &[]).await.unwrap_err().message.contains("does not support If-None-Match"));
+            put("1", &[OVERWRITE]).await.unwrap();
+        }
+        let error = put("2", &[]).await.unwrap_err();
+        assert!(error.message.contains("behavior.on.reused.offset=overwrite"), "{error}");
+        assert_eq!(content(), "1\n", "{is_readable} {condition}");
+        put("2", &[OVERWRITE]).await.unwrap();
+        assert_eq!(content(), "2\n");
+    }
+}
+
+#[tokio::test]
+async fn replay_without_reads_warns_and_stops_only_at_the_start_of_a_partition() {
+    let (url, _) = limited_store(false, 412).await;
+    for offset in 0..2 {
+        let batch = &numbers(2)[offset..=offset];
+        let (host, mut task) = start_named(&mock_config(&url), "unread", 1).await;
+        task.put(batch).await.unwrap_err();
+        let (partition, plan) = host.stored().committed.pop_first().unwrap();
+        let host = Arc::default();
+        let mut task = sinks::sink(sinks::start(&host, "s3-sink", &mock_config(&url)).await.unwrap());
+        task.open(&[(partition, Some(plan))]).await.unwrap();
+        assert_eq!(task.put(batch).await.is_ok(), offset > 0);
+        assert_eq!(host.warnings().messages().contains_key("s3.bucket.name (unread)"), offset > 0);
+        assert_eq!(host.stored().committed, offsets(if offset > 0 { 2 } else { 0 }));
+    }
 }
 
 #[tokio::test]
@@ -371,15 +452,7 @@ async fn canned_acl_is_a_signed_header_of_the_upload() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future());
-    let config = [
-        ("store.url", &*url),
-        ("s3.bucket.name", "lake"),
-        ("aws.access.key.id", ACCESS_KEY),
-        ("aws.secret.access.key", SECRET_KEY),
-        ("format.class", "json"),
-        ("flush.size", "1"),
-        ("s3.acl.canned", "bucket-owner-full-control"),
-    ];
+    let config = [mock_config(&url), vec![("s3.acl.canned", "bucket-owner-full-control"), OVERWRITE]].concat();
     sinks::sink(sinks::start(&Arc::default(), "s3-sink", &config).await.unwrap()).put(&numbers(1)).await.unwrap();
     let headers = received.try_recv().unwrap();
     assert_eq!(headers["x-amz-acl"], "bucket-owner-full-control");

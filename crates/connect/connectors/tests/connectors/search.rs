@@ -372,6 +372,32 @@ async fn reused_offset_replaces_no_document() {
 }
 
 #[tokio::test]
+async fn index_that_changes_its_documents_hides_no_reused_offset() {
+    let Some(server) = OpenSearch::get().await else { return };
+    // The test server has no ingest processors. This mapping removes a field as a pipeline would.
+    server.call(Method::PUT, "/piped", json!({"mappings": {"_source": {"excludes": ["raw"]}}})).await;
+    server.call(Method::PUT, "/piped/_doc/piped%2B0%2B0", json!({"n": 1, "added": 1})).await;
+    let partition = TopicPartition::new("piped", 0);
+    let put = async |committed: Option<CommittedOffset>, offset: i64, document: &str| {
+        let (host, mut task) = task(&server.url, &[("key.ignore", "true")]).await;
+        task.open(&[(partition.clone(), committed)]).await.unwrap();
+        let outcome = task.put(&[record("piped", offset, Data::NULL, plain(document))]).await;
+        let committed = host.stored().committed.remove(&partition);
+        (outcome.is_ok(), Vec::from_iter(host.warnings().messages().into_keys()), committed)
+    };
+    // A document with added fields is still the same record, as after a crash before the first commit.
+    assert_eq!(put(None, 0, r#"{"n":1}"#).await, (true, vec![], None));
+    assert_eq!(server.documents("piped").await.len(), 1);
+    assert!(put(None, 1, r#"{"raw":1}"#).await.0);
+    let (is_ok, warnings, _) = put(Some(CommittedOffset::new(1)), 1, r#"{"raw":1}"#).await;
+    assert_eq!((is_ok, warnings), (true, vec!["piped (replay)".to_owned()]));
+    // A task that has stopped at another record stops again after its restart.
+    let (is_ok, _, committed) = put(None, 1, r#"{"raw":2}"#).await;
+    assert!(!is_ok && committed.as_ref().is_some_and(|it| it.offset == 1));
+    assert!(!put(committed, 1, r#"{"raw":2}"#).await.0);
+}
+
+#[tokio::test]
 async fn rolled_over_alias_moved_key_and_replaced_index_are_reported() {
     let Some(server) = OpenSearch::get().await else { return };
     let keyed = |topic| [record(topic, 0, Data::schemaless(1), plain("{}"))];

@@ -1,0 +1,78 @@
+//! Keeps the objects of a recreated topic from replacing those of the old topic, which have the same names.
+//!
+//! A task reads each name before it commits the plan. So an object that a replay finds is from the same plan, and may
+//! be replaced, even if compaction has changed it. A task that may not read writes with `If-None-Match` instead.
+
+use connect_api::{Config, Error, Result, Warnings};
+use connector_support::reused_offsets;
+
+use super::store::{Existing, Object, Store};
+
+const GRANT: &str = "grant s3:GetObject and s3:ListBucket";
+
+/// Whether an object with a planned name may be from an earlier attempt of the same plan.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Attempt {
+    First,
+    Repeated,
+    /// The plan is repeated and starts at offset 0, where the objects of an old topic are just as likely.
+    RepeatedAtStart,
+}
+
+pub(super) struct Uploader {
+    store: Store,
+    overwrites: bool,
+    warnings: Warnings,
+}
+
+fn reused(object: &Object, remedy: &str) -> Error {
+    reused_offsets::failure(format_args!("the object {}", object.name), remedy)
+}
+
+impl Uploader {
+    pub(super) fn new(store: Store, config: &Config) -> Uploader {
+        Uploader { store, overwrites: reused_offsets::overwrites(config), warnings: config.warnings().clone() }
+    }
+
+    /// Returns whether the upload must be conditional. The error is fatal only if the upload may replace other records.
+    pub(super) async fn check(&self, object: &Object, attempt: Attempt) -> Result<bool> {
+        if self.overwrites {
+            return Ok(false);
+        }
+        match self.store.existing(object).await? {
+            Existing::Other if attempt == Attempt::First => Err(reused(object, "set another `topics.dir`")),
+            Existing::Nothing | Existing::Same | Existing::Other => Ok(false),
+            Existing::Unreadable if self.store.has_conditional_writes().await? => Ok(true),
+            Existing::Unreadable => Err(Error::fatal(format!(
+                "the sink may not read {}, and the store does not support If-None-Match, so an upload could replace \
+                 the object of a recreated topic; {GRANT}, or accept that with `behavior.on.reused.offset=overwrite`",
+                object.name
+            ))),
+        }
+    }
+
+    /// Its errors are like those of [`Uploader::check`].
+    pub(super) async fn upload(&self, object: &Object, attempt: Attempt, is_conditional: bool) -> Result<()> {
+        if !is_conditional {
+            return self.store.put(object).await;
+        }
+        if self.store.create(object).await? {
+            return Ok(());
+        }
+        match (self.store.existing(object).await?, attempt) {
+            (Existing::Same, _) => Ok(()),
+            (Existing::Other, Attempt::First) => Err(reused(object, "set another `topics.dir`")),
+            (Existing::Unreadable, Attempt::First | Attempt::RepeatedAtStart) => {
+                Err(reused(object, &format!("set another `topics.dir`, or {GRANT} so that the sink can compare them")))
+            }
+            (Existing::Unreadable, Attempt::Repeated) => {
+                let message = format!(
+                    "a repeated upload has replaced {}, which the sink takes for its own but may not read; {GRANT}",
+                    object.name
+                );
+                self.store.put(object).await.inspect(|()| self.warnings.warn("s3.bucket.name (unread)", message))
+            }
+            (Existing::Nothing | Existing::Other, _) => self.store.put(object).await,
+        }
+    }
+}
