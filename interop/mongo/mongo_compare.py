@@ -63,6 +63,8 @@ def observe_sources(side: Side, number: int) -> Observations:
 def observe_offset(side: Side, token: Any) -> Observations:
     wait_for("the offset of the last event", lambda: token["_data"] in str(offset(side.worker, "offsets")))
     seen = {"stream: offset": side.worker.call("GET", "/connectors/offsets/offsets")}
+    # Only Vltava stores what it has copied.
+    seen["stream: offset"]["offsets"][0]["offset"].pop("selection", None)
     beat = wait_for("a heartbeat", lambda: side.read(f"{side.tag}-beats"))[0]
     key = json.loads(beat.key or b"")
     return seen | {"heartbeat: record": [key["schema"], list(json.loads(key["payload"])), side.text(beat.value)]}

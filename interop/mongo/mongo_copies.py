@@ -114,6 +114,32 @@ def rotated_unique_values_converge_and_a_lasting_duplicate_changes_nothing(rig: 
     expect(rig.mongo.dump("copy", "seats") == before, "the rejected document was not restored")
 
 
+def lasting_duplicate_keeps_the_id_of_a_business_key(rig: Rig) -> None:
+    """The sink does not delete the document to make way, because the upsert would give it a new `_id`."""
+    source, copy = rig.mongo.client.shop.desks, rig.mongo.client.copy.desks
+    copy.create_index("desk", unique=True)
+    copy.insert_many([{"_id": "mine", "name": "a", "desk": 1}, {"_id": "other", "name": "b", "desk": 2}])
+    source.insert_one({"name": "a", "desk": 2})
+    rig.source("desks", "desks", COPY | {"publish.full.document.only": True})
+    with copy.watch() as changes:
+        rig.sink("desks", {
+            "document.id.strategy": f"{PACKAGE}.sink.processor.id.strategy.PartialValueStrategy",
+            "writemodel.strategy": f"{PACKAGE}.sink.writemodel.strategy.ReplaceOneBusinessKeyStrategy",
+            "value.projection.type": "AllowList", "value.projection.list": "name",
+            "document.id.strategy.overwrite.existing": True, "duplicate.key.timeout.ms": 2000,
+            "errors.tolerance": "all"})
+        rig.wait_for_status("desks-sink", "skipped_records")
+        copy.insert_one({"_id": "end", "desk": 3})
+        expect(changes.next()["documentKey"] == {"_id": "end"}, "the sink deleted the document")
+
+
+def later_copy_existing_is_reported(rig: Rig) -> None:
+    rig.mongo.client.shop.late.insert_one({"_id": "existing"})
+    rig.source("late", "late", {})
+    rig.worker.call("PATCH", "/connectors/late/config", COPY)
+    rig.wait_for_status("late", "the existing documents have no records")
+
+
 def replaced_things_are_reported(rig: Rig) -> None:
     """A collection is missing and then selected differently, its topic is recreated, and its copy is dropped."""
     events, copy = rig.mongo.client.shop.events, rig.mongo.client.copy.events
@@ -345,6 +371,7 @@ CHECKS = [*EDGES, copy_equals_the_source_under_kills, interrupted_copy_reports_d
           stream_continues_after_a_drop, bad_records_stop_the_task_or_go_to_the_queue,
           record_changes_only_its_own_document, retry_does_not_duplicate_documents,
           rotated_unique_values_converge_and_a_lasting_duplicate_changes_nothing, replaced_things_are_reported,
+          lasting_duplicate_keeps_the_id_of_a_business_key, later_copy_existing_is_reported,
           copy_through_mongos_equals_the_source,
           *([exactly_once_has_each_event_once, tls_and_passwords_are_checked, *LONG_EDGES] if IS_LONG else []),
           expired_token_stops_the_task_or_goes_to_the_queue]

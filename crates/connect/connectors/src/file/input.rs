@@ -149,7 +149,8 @@ impl Follower {
     /// The stored position is in a file that the task can no longer open.
     fn report_unread(&self) {
         let message = format_args!(
-            "the file was replaced or truncated while the task was down; lines after byte {} of the old file were not sent",
+            "the file was replaced or truncated while the task was down; if the old file had lines after byte {}, they \
+             were not sent",
             self.position
         );
         self.warnings.copy_differs(&format!("{} (replaced)", self.name), None, message);

@@ -69,6 +69,12 @@ impl Origins {
         offset
     }
 
+    /// Whether a stored offset lacks the topic's present id.
+    pub(super) fn is_outdated(&self, topic: &str, offset: &SourceOffset) -> bool {
+        let stored = offset.get(TOPIC_ID).and_then(serde_json::Value::as_str);
+        self.topic_ids.get(topic).is_some_and(|id| stored != Some(&id.to_string()))
+    }
+
     /// Fails if a topic has another id now. The restart then compares it with the stored offsets.
     pub(super) async fn check(&mut self) -> Result<()> {
         let described = self.admin.within(INTERVAL).describe_topics(self.topic_ids.keys()).await;

@@ -107,6 +107,9 @@ struct CopyTask {
     warnings: Warnings,
     consumer: Consumer,
     origins: Origins,
+    /// Stored offsets with the present ids, for the first batch. Otherwise an idle partition would keep the old ones,
+    /// and each restart would report them again.
+    renewed: Vec<(SourcePartition, Option<SourceOffset>)>,
     partitions: Vec<Copied>,
     indices: BTreeMap<TopicPartition, usize>,
     schema: Schema,
@@ -135,6 +138,7 @@ impl CopyTask {
         consumer.assign(sources.clone()).map_err(Error::failed)?;
         let origins = Origins::new(consumer.admin().clone(), sources.iter().map(|it| it.topic.to_string())).await?;
         let (mut partitions, mut resumed) = (Vec::new(), BTreeSet::new());
+        let mut renewed = Vec::new();
         for source in &sources {
             let offset_key = SourcePartition::from_iter([
                 ("cluster".to_owned(), flow.source.as_str().into()),
@@ -146,6 +150,16 @@ impl CopyTask {
             report_origin(config.warnings(), &source.topic, &origin);
             let last = stored.as_ref().and_then(last_copied);
             resumed.extend(last.filter(|last| *last >= 0).map(|_| flow.copy_name(&source.topic)));
+            let next = match origin {
+                // With -1, such a task would skip the new topic's records after a restart.
+                Origin::Recreated => (!flow.starts_at_end()).then_some(-1),
+                _ => last,
+            };
+            if let Some(next) =
+                next.filter(|_| stored.as_ref().is_some_and(|it| origins.is_outdated(&source.topic, it)))
+            {
+                renewed.push((offset_key.clone(), Some(origins.offset(&source.topic, next))));
+            }
             let moved = match last {
                 _ if origin == Origin::Recreated => consumer.seek_to_beginning(std::slice::from_ref(source)),
                 Some(offset @ 0..) => consumer.seek(source, offset + 1),
@@ -180,6 +194,7 @@ impl CopyTask {
             warnings: config.warnings().clone(),
             consumer,
             origins,
+            renewed,
             partitions,
             indices: sources.into_iter().zip(0..).collect(),
             schema: Schema::of(Type::Bytes).with_optional(true),
@@ -267,6 +282,9 @@ impl CopyTask {
 #[async_trait]
 impl SourceTask for CopyTask {
     async fn poll(&mut self) -> Result<SourceBatch> {
+        if !self.renewed.is_empty() {
+            return Ok(SourceBatch { offsets: std::mem::take(&mut self.renewed), ..SourceBatch::default() });
+        }
         if self.next_sync.is_some_and(|due| due <= Instant::now()) {
             self.write_runs().await;
         }

@@ -118,4 +118,20 @@ async fn records_are_copied_and_offsets_are_translated_exactly() {
     }
     assert_eq!(copy(&host, &servers, 1).await[0], "0");
     assert!(host.warnings().messages().contains_key("orders (recreated)"));
+
+    // An empty new topic is reported once, although no record stores its id.
+    source.delete_topics(["orders"]).await;
+    assert!(source.create_topics([NewTopic::new("orders", 2, 1)], Execution::Apply).await["orders"].is_ok());
+    host.store(&start(&host, "mirror-source", &servers).await.poll().await.unwrap());
+    host.warnings().withdraw("orders (recreated)");
+    let producer = Producer::new(ProducerConfig::new(&*servers[0])).unwrap();
+    let record = ProducerRecord::to("orders").partition(1).timestamp_ms(7).headers(&[("h", None)]).value("new");
+    producer.send(record).await.unwrap().await.unwrap();
+    assert_eq!(copy(&host, &servers, 1).await, ["new"]);
+    assert!(!host.warnings().messages().contains_key("orders (recreated)"));
+
+    assert!(!host.warnings().messages().contains_key("A.orders (deleted)"));
+    target.delete_topics(["A.orders"]).await;
+    start(&host, "mirror-source", &servers).await;
+    assert!(host.warnings().messages().contains_key("A.orders (deleted)"));
 }

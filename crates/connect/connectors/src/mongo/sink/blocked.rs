@@ -99,7 +99,8 @@ impl Queue {
     /// A replacement is an upsert, so after a crash its replay creates the document again.
     async fn make_way(&mut self, round: &mut Round<'_>, namespace: &Namespace) -> Result<()> {
         let Some((_, write)) = self.writes.front().filter(|(_, write)| write.is_whole) else { return Ok(()) };
-        let Some(query) = write.query() else { return Ok(()) };
+        // An upsert by a business key would give the document a new `_id`.
+        let Some(query) = write.query().filter(|it| it.get(ID).is_ok_and(|id| id.is_some())) else { return Ok(()) };
         let find = rawdoc! {"find": namespace.1.as_str(), "filter": query.to_owned(), "limit": 1, "singleBatch": true};
         let response = round.commands.client.command(&namespace.0, find, None).await.map_err(failure)?;
         let Some(Ok(former)) = first_document(&response).map(Document::try_from) else { return Ok(()) };

@@ -151,7 +151,9 @@ impl WriteTask {
                     self.host.skip_at(&position, unmatched as u64, "the updated document does not exist");
                 }
                 self.pending.drain(..applied);
-                self.limit = (self.limit * 2).min(MAX_STATEMENTS);
+                // In a replay, each insert is rejected. A full command for each would send the batch a thousand times.
+                let reached = if rejection.is_some() { applied + 1 } else { self.limit };
+                self.limit = (reached * 2).min(MAX_STATEMENTS);
                 Ok(rejection)
             }
         }

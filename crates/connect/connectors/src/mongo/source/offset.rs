@@ -2,8 +2,8 @@
 //!
 //! `_id` is the last event's id, which in the stream is its resume token. During the copy, the offset also has `copy`,
 //! and our own field `resume` with the token from before the first attempt. A repeated copy streams from there, so it
-//! also reports the deletes of documents that only the first attempt has copied. A source that copies also has our
-//! field `selection`, a checksum of the keys that chose the copied documents.
+//! also reports the deletes of documents that only the first attempt has copied. Our field `selection` is a checksum
+//! of the keys that chose the copied documents, or `none` if the source has started without a copy.
 
 use connect_api::{Config, Error, Result, SourceOffset, SourcePartition};
 use md5::{Digest, Md5};
@@ -17,6 +17,7 @@ use crate::mongo::{ID, encode};
 pub(super) const COPY: &str = "copy";
 const RESUME: &str = "resume";
 pub(super) const SELECTION: &str = "selection";
+pub(super) const NOTHING_COPIED: &str = "none";
 
 pub(super) fn partition(config: &Config) -> SourcePartition {
     let (scheme, rest) = config.text(URI).trim().split_once("://").unwrap_or_default();
@@ -46,7 +47,9 @@ pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result
 
 /// `None` if the source copies nothing.
 pub(super) fn selection(config: &Config) -> Option<String> {
-    let texts = ["database", "collection", "pipeline", COPY_PIPELINE, COPY_REGEX].map(|key| config.text(key));
+    // Other whitespace in a pipeline selects the same documents.
+    let compact = |text: &str| text.parse::<serde_json::Value>().map_or_else(|_| text.to_owned(), |it| it.to_string());
+    let texts = ["database", "collection", "pipeline", COPY_PIPELINE, COPY_REGEX].map(|key| compact(config.text(key)));
     keys::copies(config).then(|| connector_support::hex::hex(&Md5::digest(texts.join("\0"))[..4]))
 }
 

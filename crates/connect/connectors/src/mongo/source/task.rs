@@ -53,7 +53,7 @@ pub(super) struct ChangeTask {
     queries: Queries,
     records: Records,
     partition: SourcePartition,
-    selection: Option<String>,
+    selection: String,
     /// The status says that the configuration names no existing collection.
     is_missing: bool,
     first_offset: FirstOffset,
@@ -84,6 +84,21 @@ async fn locate(queries: &Queries, client: &Client, start: Start<'_>) -> Result<
     Ok((end_token(&response)?.to_owned(), time))
 }
 
+/// Reports documents that the configuration selects, but that were not copied. Returns the selection to store.
+fn check_selection(config: &Config, stored: Option<&connect_api::SourceOffset>) -> String {
+    let copied = stored.and_then(|it| it.get(offset::SELECTION)?.as_str());
+    let Some(selected) = offset::selection(config) else { return copied.unwrap_or(offset::NOTHING_COPIED).to_owned() };
+    let cause = match copied.filter(|copied| *copied != selected) {
+        None => return selected,
+        Some(offset::NOTHING_COPIED) => "a connector that has offsets copies nothing, so the existing documents",
+        Some(_) => "the collections or the pipelines have changed since the copy, so newly selected documents",
+    };
+    let remedy = "to copy them, stop the connector and reset its offsets";
+    let message = format_args!("{cause} have no records until they change; {remedy}");
+    config.warnings().copy_differs("startup.mode (selection)", None, message);
+    selected
+}
+
 impl ChangeTask {
     pub(super) async fn start(context: TaskContext) -> Result<ChangeTask> {
         let config = context.connector.config.clone();
@@ -106,13 +121,7 @@ impl ChangeTask {
                 inexact::report_risk(&config, "startup.mode", message)?;
             }
         }
-        let selection = offset::selection(&config);
-        let copied = stored.as_ref().filter(|_| !was_copying).and_then(|it| it.get(offset::SELECTION)?.as_str());
-        if copied.zip(selection.as_deref()).is_some_and(|(copied, selected)| copied != selected) {
-            let message = "the collections or the pipelines have changed since the copy, so newly selected documents have \
-                no records until they change; to copy them, stop the connector and reset its offsets";
-            config.warnings().copy_differs("startup.mode (selection)", None, message);
-        }
+        let selection = check_selection(&config, stored.as_ref().filter(|_| !was_copying));
         let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
         let token = match resume {
             Some(token) => token,
@@ -158,7 +167,7 @@ impl ChangeTask {
 
     fn batch(&self, records: Vec<Record>, id: &RawDocument) -> Result<SourceBatch> {
         let mut offset = offset::new(id, self.copy.as_ref().map(|_| &*self.token))?;
-        offset.extend(self.selection.as_deref().map(|it| (offset::SELECTION.to_owned(), it.into())));
+        offset.insert(offset::SELECTION.to_owned(), self.selection.as_str().into());
         Ok(SourceBatch { records, offsets: vec![(self.partition.clone(), Some(offset))], ..SourceBatch::default() })
     }
 
