@@ -136,9 +136,11 @@ def check_acls(source: Cluster, target: Cluster) -> Iterator[str]:
     yield "ACLs follow on request, without those of the cluster, and local ones stay"
 
     vltava(target, "acls add --principal User:revoked --operation read --topic orders")
+    vltava(target, "acls add --principal User:retired --operation read --group billing")
     promote = f"{VLTAVA} mirrors promote old --idle 0 --dry-run -b {target.bootstrap} 2>&1"
     notes = run(target.folder, "sh", "-c", promote)
     expect_in("User:revoked has permissions on orders here", notes)
+    expect_in("User:retired has permissions on group billing here", notes)
     expect_equal("a note on a copied ACL", "User:alice has" in notes, False)
     expect_in("not carried: ACLs on the cluster resource", notes)
     yield "a promotion names the permissions that only the target grants, and those that it lacks"

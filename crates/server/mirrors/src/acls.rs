@@ -104,8 +104,9 @@ async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
     Ok(response)
 }
 
-/// Names the principals that only this cluster allows to use these topics, which are in order. On the way back, their
-/// permissions were usually revoked on the standby. They may also be this cluster's own, so the operator decides.
+/// Names the principals that only this cluster allows to use a group, a transactional id, or these topics, which are in
+/// order. On the way back, their permissions were usually revoked on the standby. They may also be this cluster's own, so
+/// the operator decides.
 pub(super) async fn only_here(source: &mut Source, view: &View, topics: &[Str]) -> Vec<Str> {
     if !source.settings.copies_acls {
         return Vec::new();
@@ -126,15 +127,35 @@ pub(super) async fn only_here(source: &mut Source, view: &View, topics: &[Str]) 
     for it in view.image.acls().values().filter(|it| is_topic_grant(it.resource_type, it.permission_type)) {
         let mut names = covered(topics, it.pattern_type, &it.resource_name).iter();
         let extra = names.find(|name| !granted.contains(&(&it.principal, &it.host, it.operation, *name)));
-        found.extend(extra.map(|name| (&it.principal, name)));
+        found.extend(extra.map(|name| (&it.principal, name.to_string())));
     }
-    let notes = found.into_iter().take(MAX_NOTES).map(|(principal, topic)| {
+    let mut at_source = BTreeSet::new();
+    for resource in &response.resources {
+        let pattern = (resource.resource_type, resource.pattern_type, &resource.resource_name);
+        at_source.extend(
+            resource.acls.iter().map(|it| (pattern, &it.principal, &it.host, it.operation, it.permission_type)),
+        );
+    }
+    for it in view.image.acls().values().filter(|it| it.permission_type == Permission::Allow.code()) {
+        let kind = match ResourceType::from_code(it.resource_type) {
+            Some(ResourceType::Group) => "group",
+            Some(ResourceType::TransactionalId) => "transactional id",
+            _ => continue,
+        };
+        let pattern = (it.resource_type, it.pattern_type, &it.resource_name);
+        if !at_source.contains(&(pattern, &it.principal, &it.host, it.operation, it.permission_type)) {
+            found.entry(&it.principal).or_insert_with(|| format!("{kind} {}", it.resource_name));
+        }
+    }
+    let more = found.len().saturating_sub(MAX_NOTES);
+    let rest = (more > 0).then(|| format!("so do {more} more principals: compare `vltava acls list` of both clusters"));
+    let notes = found.into_iter().take(MAX_NOTES).map(|(principal, resource)| {
         format!(
-            "{principal} has permissions on {topic} here that it lacks at the source: if they were revoked there, see \
+            "{principal} has permissions on {resource} here that it lacks at the source: if they were revoked there, see \
              `vltava acls list --principal {principal}` and remove them here too"
         )
     });
-    notes.map(Str::from).collect()
+    notes.chain(rest).map(Str::from).collect()
 }
 
 /// The note for a switch to a cluster with an authorizer.

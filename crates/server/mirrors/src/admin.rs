@@ -56,6 +56,7 @@ impl Mirrors {
             }
             "create" => {
                 check_new(&view)?;
+                Box::pin(self.check_controllers(&view)).await?;
                 return Box::pin(self.configure(view, request)).await;
             }
             _ if view.version == 0 => {
@@ -173,6 +174,7 @@ impl Mirrors {
         check_read_rights(&mut source, &topics, &mut plan).await;
         let groups = source_groups::read(&mut source, &ends, false).await;
         let group_count = groups.count();
+        let flags = if view.version == 0 { super::group_state::initial_flags(&groups) } else { Vec::new() };
         response.notes.extend(groups.notes);
         response.notes.extend(topics.is_empty().then(|| "no topic that the mirror may describe matches yet".into()));
         response.notes.extend(settings::comment_warnings(&stored));
@@ -211,7 +213,7 @@ impl Mirrors {
         if !response.blockers.is_empty() {
             return Ok(response);
         }
-        let mut update = MirrorUpdate { validate_only: request.dry_run, ..of_topics(plan.updates) };
+        let mut update = MirrorUpdate { validate_only: request.dry_run, groups: flags, ..of_topics(plan.updates) };
         let names = before.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
         update.settings = names.map(|name| setting(name, stored.get(name).map(Str::as_str))).collect();
         if request.action == "resume" {

@@ -55,10 +55,13 @@ impl Mirrors {
         let origins = if plan.conflicts.is_empty() { Vec::new() } else { self.read_origins(source).await? };
         if !origins.is_empty() {
             let is_selected = |name: &&Str| !name.starts_with("__") && source.settings.selects_topic(name);
-            let only_here = view.image.topic_names().filter(is_selected).filter(|name| !topics.contains_key(*name));
-            plan.notes.extend(only_here.take(MAX_NOTES).map(|name| {
+            let mut only_here = view.image.topic_names().filter(is_selected).filter(|name| !topics.contains_key(*name));
+            plan.notes.extend(only_here.by_ref().take(MAX_NOTES).map(|name| {
                 Str::from(format!("topic {name} exists only here: if it was deleted at the source, delete it here too"))
             }));
+            let more = only_here.count();
+            let rest = format!("so do {more} more topics: compare `vltava topics list` of both clusters");
+            plan.notes.extend((more > 0).then(|| rest.into()));
         }
         let starts =
             if plan.conflicts.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };

@@ -183,6 +183,16 @@ impl Mirrors {
     }
 }
 
+/// For a new mirror, so that a failover before its first round names the share groups.
+pub(super) fn initial_flags(found: &SourceGroups) -> Vec<Group> {
+    let flag = |id: &Str| Group {
+        group_id: id.clone(),
+        changes: vec![entry(LACKS_OFFSETS, Some(Str::from_static("true")))],
+        ..Group::default()
+    };
+    found.shares.iter().filter(|it| !it.commits.is_empty()).take(MAX_GROUPS).map(|it| flag(&it.group_id)).collect()
+}
+
 fn stored(view: &View, id: &str) -> std::sync::Arc<Configs> {
     view.image.configs_of(&group_resource(&view.name, id)).cloned().unwrap_or_default()
 }

@@ -74,8 +74,8 @@ pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec
         notes.extend(stored.get(CONFIG_ERROR).map(note));
         if !is_planned && stored.contains_key(LACKS_OFFSETS) {
             notes.push(format!(
-                "not carried: the start offsets of share group {id}, which may skip its backlog: check them with `vltava \
-                 groups describe`, and set them with `vltava groups reset-offsets`"
+                "not carried: the start offsets of share group {id}, which may skip its backlog or repeat all records: \
+                 check them with `vltava groups describe`, and set them with `vltava groups reset-offsets`"
             ));
         }
     }

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use groups::{CarriedOffsets, Command, DeleteGroups, ShareCommand, ShareGroup};
+use metadata::ClusterImage;
 use replicas::peers::Address;
-use types::{ErrorCode, Offset, SHARE_GROUP_STATE, Str};
+use types::{ErrorCode, Offset, SHARE_GROUP_STATE, Str, Uuid};
 use wire::describe_share_group_offsets_response::Group as Described;
 use wire::mirror_task::{Commit, Group};
 use wire::{DescribeShareGroupOffsetsRequest, MirrorReport, MirrorTask, describe_share_group_offsets_request};
@@ -27,6 +28,41 @@ pub(super) const LIST_SHARES: &str = "list-share-groups";
 /// The task that deletes the copied start offsets in those of its topics in which the source has none.
 pub(super) const DELETE_SHARES: &str = "delete-share-offsets";
 const GROUPS_AT_ONCE: usize = 50;
+/// The metadata of a start offset that cannot be taken yet, because the copy lacks its records or dead letters.
+const WAITING: Str = Str::from_static("waiting");
+
+/// What a group's coordinator has done with the source's start offsets.
+#[derive(Default)]
+struct Outcome {
+    /// A topic in which the group keeps another offset than the source's, and whether a reset is the reason.
+    kept: Option<(Str, bool)>,
+    /// A partition still waits for its first copy.
+    is_incomplete: bool,
+}
+
+/// The command that must precede an operator's reset of these start offsets, if a topic is mirrored. Only a carried topic
+/// records the reset, and the first copy would otherwise replace it.
+pub fn prepare_share_reset(image: &ClusterImage, offsets: &BTreeMap<(Uuid, i32), Offset>) -> Option<ShareCommand> {
+    let mut carried = CarriedOffsets::new();
+    for (&(id, number), &offset) in offsets {
+        let Some(stored) = image.topic_by_id(id).and_then(|it| image.read_only_topic(&it.name)) else { continue };
+        let topic = carried.entry(id).or_default();
+        topic.generation = stored.number(REWOUND_MS);
+        topic.offsets.insert(number, offset.max(0));
+    }
+    (!carried.is_empty()).then_some(ShareCommand::CarryOffsets(carried))
+}
+
+/// Adds the start offsets that were read but not released. Without any, a group would start at the end after a failover.
+pub(super) fn add_waiting(released: &mut [Group], read: &[Group]) {
+    let read: BTreeMap<&Str, &Group> = read.iter().map(|it| (&it.group_id, it)).collect();
+    for group in released {
+        let Some(read) = read.get(&group.group_id) else { continue };
+        let present: BTreeSet<Key> = group.commits.iter().map(|it| (it.topic.clone(), it.partition)).collect();
+        let waiting = read.commits.iter().filter(|it| !present.contains(&(it.topic.clone(), it.partition)));
+        group.commits.extend(waiting.map(|it| Commit { metadata: WAITING, ..it.clone() }));
+    }
+}
 
 /// Adds the start offsets to the share groups that this broker of the source has listed.
 pub(super) async fn read(
@@ -124,8 +160,8 @@ impl Mirrors {
         let carried: Vec<_> = task.groups.iter().map(|group| self.carry(task, group)).collect();
         for (group, result) in task.groups.iter().zip(tasks::join_all(carried).await) {
             let id = &group.group_id;
-            report.group_ids.extend(result.is_ok().then(|| id.clone()));
-            match result {
+            report.group_ids.extend(result.as_ref().is_ok_and(|it| !it.is_incomplete).then(|| id.clone()));
+            match result.map(|it| it.kept) {
                 Ok(Some((topic, true))) if group.is_active => report.problems.push(super::resets::problem(id, &topic)),
                 Ok(Some((topic, _))) if task.kind == CARRY_FINAL => report.notes.push(
                     format!(
@@ -209,14 +245,13 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Returns a topic in which the group keeps another offset than the source's, and whether a reset is the reason.
-    async fn carry(&self, task: &MirrorTask, source: &Group) -> std::result::Result<Option<(Str, bool)>, ErrorCode> {
+    async fn carry(&self, task: &MirrorTask, source: &Group) -> std::result::Result<Outcome, ErrorCode> {
         let id = &source.group_id;
         let image = self.image();
         let local = self.local_share_group(id)?;
         let own_offsets = self.parts.groups.start_offsets(id, &local).await?;
         let mut taken = CarriedOffsets::new();
-        let mut kept = None;
+        let mut outcome = Outcome::default();
         for it in &source.commits {
             let Some((topic_id, stored)) = image.topic_id(&it.topic).zip(image.read_only_topic(&it.topic)) else {
                 continue;
@@ -224,25 +259,34 @@ impl Mirrors {
             let generation = stored.number(REWOUND_MS);
             let own = own_offsets.get(&(topic_id, it.partition)).copied();
             let copied = local.carried_offset(topic_id, it.partition, generation);
+            let was_reset = local.was_reset(topic_id, it.partition, generation);
+            let mut offset = it.offset;
+            if it.metadata == WAITING {
+                outcome.is_incomplete |= !was_reset && copied.unwrap_or(0) == 0 && own.unwrap_or(0) != offset;
+                if copied.is_some() || own.is_some_and(|own| (0..=offset).contains(&own)) {
+                    continue;
+                }
+                // Until its first copy, the group starts at the beginning.
+                offset = 0;
+            }
             // Members here are an obstacle only if they could skip records, or repeat them after a promotion.
             let is_due = local.members.is_empty()
-                || (copied.is_none() && own != Some(it.offset))
-                || (task.kind == CARRY_FINAL && own < Some(it.offset));
-            let was_reset = local.was_reset(topic_id, it.partition, generation);
-            if is_due && !was_reset && takes(it.offset, source.is_active, own, copied) {
+                || (copied.is_none() && own != Some(offset))
+                || (task.kind == CARRY_FINAL && own < Some(offset));
+            if is_due && !was_reset && takes(offset, source.is_active, own, copied) {
                 let topic = taken.entry(topic_id).or_default();
                 topic.generation = generation;
-                topic.offsets.insert(it.partition, it.offset);
-            } else if own != Some(it.offset) && (was_reset || kept.is_none()) {
-                kept = Some((it.topic.clone(), was_reset));
+                topic.offsets.insert(it.partition, offset);
+            } else if own != Some(offset) && (was_reset || outcome.kept.is_none()) {
+                outcome.kept = Some((it.topic.clone(), was_reset));
             }
         }
         if taken.is_empty() {
-            return Ok(kept);
+            return Ok(outcome);
         }
         // A switch may have begun during the read.
         self.check_current(task).map_err(|error| error.code)?;
-        self.change_share_group(id, ShareCommand::CarryOffsets(taken)).await.map(|()| kept)
+        self.change_share_group(id, ShareCommand::CarryOffsets(taken)).await.map(|()| outcome)
     }
 }
 

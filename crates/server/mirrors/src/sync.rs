@@ -202,7 +202,12 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         problems = mirrors.follow_source(source, &mut view, &topics, scope == Scope::All).await?;
         mirrors.store_uncopied(&mut view, &topics, &problems).await?;
     }
+    if scope == Scope::All {
+        let checked = Box::pin(mirrors.check_controllers(&view)).await;
+        problems.extend(checked.err().map(|error| Problem::new(About::Other, error)));
+    }
     let mut found = source_groups::read(source, &unlimited, false).await;
+    let all_shares = found.shares.clone();
     for group in found.groups.iter_mut().chain(&mut found.shares).filter(|it| !is_held(&view, it)) {
         limit(group, &copied);
     }
@@ -224,6 +229,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     }
     let groups = release(&mut running.sync.lock().held_groups, &view, &found.groups, &reached);
     found.shares = release(&mut running.sync.lock().held_shares, &view, &found.shares, &reached);
+    super::share_groups::add_waiting(&mut found.shares, &all_shares);
     found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], groups).await?.problems);
     found.problems.extend(Box::pin(mirrors.follow_group_state(source, &mut view, &found, scope == Scope::All)).await?);
     if found.problems.is_empty() {

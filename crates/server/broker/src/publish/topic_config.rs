@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use batch::ProduceRules;
 use config::{Settings, TimestampType, TopicOptions};
+use metadata::state::StateTopic;
 use metadata::{ClusterImage, ConfigResource};
 use object_storage::catalog_topic::{self, CATALOG_TOPIC};
 use replicas::live_config::{LiveConfig, set_for};
@@ -81,7 +82,7 @@ impl TopicConfig {
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),
-            tier: TierRules::of(&options, remote),
+            tier: tier_rules(topic, &set, &options, remote),
             allows_unclean_election: options.unclean_leader_election_enable,
             copied_retention,
             mirrored: image.mirrored_topic(topic),
@@ -97,6 +98,24 @@ impl TopicConfig {
         let number = partition.number();
         partition.set_throttled(self.throttled_as_leader.includes(number), self.throttled_as_follower.includes(number));
     }
+}
+
+/// A compacted state topic that sets a local retention of -2 keeps all its records on the disks. Its `retention.*`, which
+/// a mirror copies from the source, deletes nothing, so it must not make reads depend on the store either.
+fn tier_rules(
+    topic: &str,
+    set: &BTreeMap<String, String>,
+    options: &TopicOptions,
+    remote: config::RemoteOptions,
+) -> TierRules {
+    let mut rules = TierRules::of(options, remote);
+    let keys = ["local.retention.ms", "local.retention.bytes"];
+    let keeps_all = keys.iter().all(|key| set.get(*key).is_some_and(|it| it == "-2"));
+    if keeps_all && !options.cleanup_policy.delete && StateTopic::named(topic).is_some() {
+        rules.local_retention_ms = -1;
+        rules.local_retention_bytes = -1;
+    }
+    rules
 }
 
 /// What broker keys that change at run time say about producers; `None` for what the table of keys would not let through.

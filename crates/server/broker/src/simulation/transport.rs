@@ -69,10 +69,18 @@ impl Dialer {
     }
 }
 
+thread_local! {
+    /// New connections to controllers then look like those to Apache Kafka.
+    pub(super) static CONTROLLERS_ARE_KAFKA: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 impl Transport for Dialer {
-    fn dial<'a>(&'a self, _: Role, address: &'a Address) -> BoxFuture<'a, Result<Dialed, PeerError>> {
+    fn dial<'a>(&'a self, role: Role, address: &'a Address) -> BoxFuture<'a, Result<Dialed, PeerError>> {
         Box::pin(async move {
-            let dialed = tasks::timeout(SETUP_TIMEOUT, self.handshake(address)).await;
+            let mut dialed = tasks::timeout(SETUP_TIMEOUT, self.handshake(address)).await;
+            if let (Role::Controller, true, Some(Ok(dialed))) = (role, CONTROLLERS_ARE_KAFKA.get(), &mut dialed) {
+                dialed.api_versions.unknown_tags = Default::default();
+            }
             dialed.unwrap_or_else(|| Err(PeerError::Unreachable("the connection setup timed out".to_owned())))
         })
     }

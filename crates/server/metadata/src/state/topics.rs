@@ -93,7 +93,8 @@ impl StateTopic {
             return Vec::new();
         }
         // Neither writes nor reads wait for the store.
-        let mut added = vec![(DISKLESS, "true"), ("vltava.diskless.direct", "always"), ("local.retention.ms", "-2")];
+        let mut added = vec![(DISKLESS, "true"), ("vltava.diskless.direct", "always")];
+        added.extend(["local.retention.ms", "local.retention.bytes"].map(|key| (key, "-2")));
         if kind != StateTopic::DeadLetters && configs.get("cleanup.policy").is_some_and(|it| !it.contains("delete")) {
             added.push(("retention.ms", "-1"));
         }

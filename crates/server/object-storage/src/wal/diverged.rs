@@ -11,7 +11,7 @@ use metadata::controller::RESTORED_EPOCH_STEP;
 use records::MetadataRecord;
 use store::{Store, StoreError};
 use tiering::wal::{Key, Mark, Section, encode_marks};
-use tiering::{Lineage, MANIFEST_SUFFIX, PartitionId};
+use tiering::{Cut, Lineage, MANIFEST_SUFFIX, PartitionId};
 use types::{LeaderEpoch, NO_NODE, Offset, Uuid};
 
 use super::LostOffsets;
@@ -23,6 +23,7 @@ use super::takeover;
 /// Ends the manifest of a segment that an abandoned incarnation has written.
 pub(super) const ABANDONED_SUFFIX: &str = ".abandoned";
 const WRITTEN: &str = "written by a restored cluster";
+const TRUNCATED: &str = "a mirror of a restored cluster has deleted the segments from here on";
 const COMPACTED: &str = "compacted by a restored cluster, so the keys that it wrote are missing";
 
 /// The content of `vltava/<incarnation>/epochs`. It outlives the metadata, which the next restored cluster deletes.
@@ -41,7 +42,7 @@ pub(super) struct Diverged {
     topics: BTreeMap<Uuid, String>,
     /// For each partition, a leader epoch below which no restored cluster has led it.
     first_epochs: BTreeMap<Key, LeaderEpoch>,
-    /// Of the segments with records of their own.
+    /// Of the segments with records of their own. The records of their truncations are among them.
     manifests: Vec<String>,
     /// By partition and cause.
     offsets: BTreeMap<(Key, &'static str), Range<Offset>>,
@@ -126,6 +127,12 @@ impl Diverged {
         let directory = id.directory();
         let mut compacted = Vec::new();
         for object in retried(|| store.list(&directory)).await? {
+            // Its epoch would void all that the continuing cluster writes to WAL objects.
+            if let Some(cut) = Cut::parse(&object.name).filter(|it| it.leader_epoch >= first) {
+                self.add(id.key(), TRUNCATED, cut.offset..cut.offset.saturating_add(1));
+                self.manifests.push(object.name);
+                continue;
+            }
             let Some(path) = object.name.strip_suffix(MANIFEST_SUFFIX) else { continue };
             let Some(manifest) = if_readable(read_manifest(store, path).await)? else { continue };
             let segment = manifest.segment;

@@ -34,6 +34,10 @@ async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Re
     if !offsets.is_empty() && !ask::create_state_topic(context).await {
         return Err((ErrorCode::CoordinatorNotAvailable, Some(Str::from_static(NO_STATE_TOPIC))));
     }
+    let preparation = mirrors::prepare_share_reset(&context.node.cluster.image(), &offsets);
+    if let Some(command) = preparation {
+        ask::change(context, &request.group_id, command).await?;
+    }
     let failures = ask::change(context, &request.group_id, ShareCommand::AlterOffsets(offsets)).await?;
     for topic in &mut responses {
         for partition in &mut topic.partitions {

@@ -139,10 +139,33 @@ fn claim_finds_the_segments_of_a_first_restore_whose_metadata_a_second_one_has_d
 }
 
 #[test]
+fn truncation_by_a_mistaken_restore_does_not_void_the_records_of_the_cluster_that_continues() {
+    let mut world = diskless(DISKLESS);
+    world.run_for(12_000);
+    let mut second = world.restored_on_one_node("second");
+    second.await_leadership(1);
+    let replica = second.replica(1).unwrap();
+    let cut = tiering::Cut { leader_epoch: replica.leader_epoch(), offset: 1 };
+    let name = cut.name(&replicas::partition::Tiered::of(&replica).id());
+    drop(replica);
+    let store = second.bucket.store();
+    second.complete(async move { store.put(&name, Default::default()).await.unwrap() });
+    world.take_bucket_of(&second);
+    assert!(matches!(world.claim(0, false), Err(ClaimError::Diverged(_))));
+    world.claim(0, true).unwrap();
+    world.run_for(12_000);
+    world.write_to_leader("continued");
+    world.run_for(12_000);
+    assert_eq!(world.restored_on_one_node("third").values(), ["first", "continued"]);
+}
+
+#[test]
 fn tiered_partition_gets_a_leader_without_the_store_only_if_it_is_known_to_be_empty() {
-    for is_known in [true, false] {
+    let tiered = &[("remote.storage.enable", "true")][..];
+    let like_a_changelog = &[("diskless.enable", "true"), ("vltava.diskless.direct", "always")][..];
+    for (configs, is_known) in [(tiered, true), (tiered, false), (like_a_changelog, true)] {
         let shape = with_store(shape(1));
-        let mut world = cluster(&shape, &[A], &[("remote.storage.enable", "true")]);
+        let mut world = cluster(&shape, &[A], configs);
         world.run_for(6_000);
         world.bucket.set_available(false);
         let directory = world.machine(A).node().unwrap().directories.at(world.replica(A).unwrap().directory()).cloned();
@@ -242,7 +265,9 @@ fn restore_names_the_topics_that_get_fewer_replicas() {
 #[test]
 fn cluster_continues_with_its_disks_after_the_loss_of_the_bucket() {
     let mut world = diskless(&[("diskless.enable", "true"), ("local.retention.ms", "0")]);
-    world.wait_for("the segment stays", WAIT_MS, |it| it.replica(A).unwrap().local_start() == 1);
+    // On all replicas, because the leader can change and the next one would keep the record.
+    let is_deleted = |world: &World| [A, B, C].iter().all(|it| world.replica(*it).unwrap().local_start() == 1);
+    world.wait_for("the segment stays", WAIT_MS, is_deleted);
     world.alter_topic(TOPIC, &[("local.retention.ms", "-2")]);
     world.run_for(500);
     world.write(A, "tiered and local");

@@ -3,12 +3,14 @@
 //! After a restart, an empty log looks like a lost one, and only the bucket tells them apart. So the file `vltava-empty`
 //! in each log directory lists the replicas that were empty while they were in the ISR. Such a replica leads without
 //! the store if `__remote_log_metadata` has no segment for it either. A diskless one waits, because its records
-//! reach the bucket before any fsync.
+//! reach the bucket before any fsync. In mode `always` it leads too, because only the ISR has acknowledged them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::DirectMode;
+use replicas::partition::Tiered;
 use tiering::wal::Key;
 
 use super::{Elected, decode_keys, encode_keys};
@@ -77,8 +79,9 @@ impl Wal {
         for elected in pending {
             let partition = &elected.partition;
             let key = partition.key();
+            let is_direct = Tiered::of(partition).state().rules.lock().remote.direct == DirectMode::Always;
             if !listed.get(partition.directory()).is_some_and(|it| it.contains(&key))
-                || is_diskless(&self.logs.cluster.announced().1, key)
+                || (is_diskless(&self.logs.cluster.announced().1, key) && !is_direct)
             {
                 continue;
             }

@@ -33,6 +33,21 @@ fn restart_of_the_source_raises_nothing_and_its_silence_is_reported_until_it_end
 }
 
 #[test]
+fn controller_of_apache_kafka_prevents_a_mirror_and_is_reported_when_it_comes_later() {
+    use crate::simulation::transport::CONTROLLERS_ARE_KAFKA;
+    let pair = pair_of(&single(), &shape(1), &[]);
+    let request = pair.source().creation(FORTH, &[]);
+    CONTROLLERS_ARE_KAFKA.set(true);
+    pair.target().until(&request, |it| it.error_message.contains("controller 1 runs Apache Kafka"));
+    CONTROLLERS_ARE_KAFKA.set(false);
+    let pair = pair.copy(&[]);
+    CONTROLLERS_ARE_KAFKA.set(true);
+    pair.target().until_conditions(WAIT_MS, &["mirror-sync"]);
+    CONTROLLERS_ARE_KAFKA.set(false);
+    pair.target().until_conditions(WAIT_MS, &[]);
+}
+
+#[test]
 fn resume_repeats_a_truncation_whose_copy_did_not_fit() {
     let pair = pair_of(&single(), &single(), &[]).copy(&[]);
     let request = pair.turn_back(&[]);

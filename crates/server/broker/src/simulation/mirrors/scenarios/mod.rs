@@ -5,6 +5,7 @@ mod conditions;
 mod holes;
 mod losses;
 mod operators;
+mod queues;
 mod rehearsals;
 mod store;
 mod streams;
