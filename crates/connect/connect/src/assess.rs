@@ -72,7 +72,11 @@ impl Catalog {
         keys.extend(stages(properties).into_iter().map(|(_, kind, prefix)| (format!("{prefix}.type"), vec![kind])));
         let missing = keys.into_iter().filter_map(|(key, kinds)| {
             let class = properties.get(&key).map(|class| class.trim()).filter(|class| !class.is_empty())?;
-            self.plugins.lacks(&kinds, class).then(|| ConfigError::new(key, format!("this build has no `{class}`")))
+            // A name with quotes or a comment is invalid in Apache's worker too.
+            let is_java_name = class.chars().all(|it| it.is_alphanumeric() || "._$".contains(it));
+            let may_be_class = (is_java_name && !class.ends_with('.')) || ::config::has_variable(class);
+            (may_be_class && self.plugins.lacks(&kinds, class))
+                .then(|| ConfigError::new(key, format!("this build has no `{class}`")))
         });
         missing.collect()
     }

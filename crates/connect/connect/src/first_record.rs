@@ -2,12 +2,19 @@
 //!
 //! Only validation calls this. A stored configuration still starts, because such a setting may never apply to a record.
 
+use std::time::Duration;
+
 use config::{Scope, units};
 use connect_api::{ConfigError, ConnectorType, DatePattern, Pattern, Properties};
 use jiff::tz::TimeZone;
 
 use crate::catalog::stages;
 use crate::plugins::{PluginType, Plugins};
+use crate::stores::log::partition_count;
+use crate::tasks::TaskSettings;
+
+/// How long each request to the brokers may delay a validation.
+const BROKERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Properties) -> Vec<ConfigError> {
     let transforms = stages(properties).into_iter().filter(|(_, kind, _)| *kind == PluginType::Transformation);
@@ -23,6 +30,43 @@ pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Pr
     if direction == ConnectorType::Source {
         errors.extend(last_route.and_then(|(key, text)| check_topic_text(key, &text)));
         errors.extend(properties.iter().filter_map(|(key, value)| check_topic_config(key, value)));
+    }
+    errors
+}
+
+/// Finds replication factors with which no topic can be created. Brokers that are down count. A factor that the
+/// `stored` configuration has already is accepted, because its topics may exist.
+pub(crate) async fn check_replicas(
+    settings: &TaskSettings,
+    direction: ConnectorType,
+    properties: &Properties,
+    stored: &Properties,
+) -> Vec<ConfigError> {
+    let creates_topics = direction == ConnectorType::Source && settings.topic_creation;
+    let mut errors = Vec::new();
+    for (key, value) in properties.iter().filter(|(key, value)| stored.get(*key) != Some(*value)) {
+        let topic = match key.strip_suffix(".replication.factor") {
+            Some("errors.deadletterqueue.topic") => match properties.get("errors.deadletterqueue.topic.name") {
+                Some(name) if !name.trim().is_empty() => Some(name),
+                _ => continue,
+            },
+            Some(group) if creates_topics && group.starts_with("topic.creation.") => properties.get("topic"),
+            _ => continue,
+        };
+        let Some(factor) = value.trim().parse::<usize>().ok().filter(|factor| *factor > 1) else { continue };
+        // Without a response there is no verdict, and the task reports what fails.
+        let Ok(admin) = settings.admin(properties).map(|admin| admin.within(BROKERS_TIMEOUT)) else { break };
+        let Ok(cluster) = admin.describe_cluster(true).await else { break };
+        let brokers = cluster.nodes.len();
+        let is_missing = match topic {
+            Some(topic) => matches!(partition_count(&admin, topic.trim()).await, Ok(None)),
+            None => true,
+        };
+        if factor > brokers && is_missing {
+            let remedy = "lower it, or set it to -1 for the brokers' default";
+            let problem = format!("{factor} replicas need {factor} brokers, and the cluster has {brokers}; {remedy}");
+            errors.push(ConfigError::new(key, problem));
+        }
     }
     errors
 }

@@ -46,7 +46,8 @@ pub async fn try_connector(
     wait: Duration,
 ) -> Result<Vec<Vec<TrialStep>>> {
     crate::converters::registry::register(&mut plugins, true);
-    let catalog = Catalog::new(worker, plugins).await.map_err(Error::fatal)?;
+    // The trial of a source needs no cluster.
+    let catalog = Catalog { checks_brokers: false, ..Catalog::new(worker, plugins).await.map_err(Error::fatal)? };
     let mut properties = properties.clone();
     let name = properties.entry("name".to_owned()).or_insert_with(|| "trial".to_owned()).clone();
     let report = catalog.validate(&mut properties, &Properties::new()).await.map_err(Error::fatal)?;

@@ -57,7 +57,14 @@ impl Catalog {
         let mut errors = masker.unmask(config, stored);
         let mut secrets = masker.secrets(config);
         match self.providers.resolve(config, &mut secrets).await {
-            Ok(resolved) if errors.is_empty() => errors = self.check(&*connector, &resolved).await,
+            Ok(resolved) if errors.is_empty() => {
+                errors = self.check(&*connector, &resolved).await;
+                // The client's overrides are used only after they have passed the check.
+                if errors.is_empty() && self.checks_brokers {
+                    let direction = connector.connector_type();
+                    errors = first_record::check_replicas(&self.settings, direction, &resolved, stored).await;
+                }
+            }
             Ok(_) => {}
             Err(unresolved) => errors.extend(unresolved),
         }

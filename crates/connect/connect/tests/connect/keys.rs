@@ -1,4 +1,4 @@
-//! Warnings about keys that are unknown or have no effect.
+//! Keys that are unknown, have no effect, or do not fit the cluster.
 
 use serde_json::json;
 
@@ -44,4 +44,27 @@ async fn validation_creation_and_status_report_each_key_without_effect() {
     api.until("/connectors/c/status", |status| status["connector"]["details"]["warnings"] == warnings).await;
     api.expect(200, "PUT /connectors/c/config", counter(json!({}))).await;
     api.until("/connectors/c/status", |status| status["connector"]["details"].is_null()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn validation_rejects_more_replicas_than_brokers_unless_the_topic_exists() {
+    let broker = broker().await;
+    let api = Api::joined(broker.address(), &[]).await;
+    let (own, queue) = ("topic.creation.default.replication.factor", "errors.deadletterqueue.topic.replication.factor");
+    let config = |key: &str, factor: i32| {
+        let mut config = counter(json!({
+            "topic.creation.default.partitions": 1, own: 1, "errors.deadletterqueue.topic.name": "bad", "count": 1,
+        }));
+        config[key] = factor.into();
+        config
+    };
+    for key in [own, queue] {
+        let rejection = api.expect(400, "PUT /connectors/c/config", config(key, 3)).await.to_string();
+        assert!(rejection.contains(key) && rejection.contains("the cluster has 1"), "{rejection}");
+    }
+    api.expect(201, "PUT /connectors/c/config", config(own, 1)).await;
+    api.until_offsets(1, 1).await;
+    for key in [own, queue] {
+        api.expect(200, "PUT /connectors/c/config", config(key, 3)).await;
+    }
 }

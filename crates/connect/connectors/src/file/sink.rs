@@ -28,7 +28,9 @@ impl Connector for FileSink {
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
-        super::validate(context).await
+        let mut errors = super::validate(context).await;
+        errors.extend(missing_directory(context).await);
+        errors
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
@@ -49,6 +51,15 @@ impl Connector for FileSink {
         }
         Ok(Task::Sink(Box::new(sink)))
     }
+}
+
+/// The sink creates its file, but no directory.
+async fn missing_directory(context: &ConnectorContext) -> Option<ConfigError> {
+    let file = context.config.get(FILE)?;
+    let path = context.files.resolve(FILE, file).ok()?;
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty())?;
+    let exists = tokio::fs::metadata(directory).await.is_ok_and(|it| it.is_dir());
+    (!exists).then(|| ConfigError::new(FILE, format!("the directory of {file} does not exist; create it first")))
 }
 
 #[allow(clippy::disallowed_methods, reason = "tasks that share a file need one append per batch, which tokio splits")]
