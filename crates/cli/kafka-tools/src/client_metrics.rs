@@ -1,6 +1,7 @@
 //! `kafka-client-metrics`: lists, describes, alters and deletes client metrics subscriptions.
 
 use clap::{ArgAction, Parser};
+use config::units::plain;
 use terminal::exit::Failure;
 use types::Uuid;
 use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, ConfigResourceKind, DescribeConfigs, Execution};
@@ -73,7 +74,8 @@ impl ClientMetrics {
             Err("--alter needs either --name or --generate-name.")
         } else if self.delete && self.name.is_none() {
             Err("--delete needs --name.")
-        } else if self.interval.as_ref().is_some_and(|it| !it.is_empty() && it.parse::<i32>().is_err()) {
+        } else if self.interval.as_ref().is_some_and(|it| !it.is_empty() && plain(KEYS[0], it).parse::<i32>().is_err())
+        {
             Err("--interval must be a number of milliseconds, or empty for the default.")
         } else {
             Ok(())
@@ -85,7 +87,7 @@ impl ClientMetrics {
         let named = KEYS.into_iter().zip(values).filter(|(_, values)| self.delete || !values.is_empty());
         let changes = named.map(|(key, values)| match values.join(",") {
             value if value.is_empty() => ConfigChange::delete(key),
-            value => ConfigChange::set(key, value),
+            value => ConfigChange::set(key, plain(key, &value)),
         });
         changes.collect()
     }

@@ -45,7 +45,7 @@ pub(crate) struct ConsoleConsumer {
     #[arg(long, value_name = "RECORDS")]
     max_messages: Option<u64>,
     /// Exit if no record arrives for this many milliseconds.
-    #[arg(long, value_name = "MS", allow_hyphen_values = true)]
+    #[arg(long, value_name = "MS", allow_hyphen_values = true, value_parser = parse::millis::<i64>)]
     timeout_ms: Option<i64>,
     /// read_uncommitted or read_committed.
     #[arg(long, value_name = "LEVEL")]

@@ -33,7 +33,7 @@ pub(crate) struct ConsoleShareConsumer {
     #[arg(long, value_name = "RECORDS", allow_hyphen_values = true)]
     max_messages: Option<i64>,
     /// Exit if no record arrives for this many milliseconds.
-    #[arg(long, value_name = "MS", allow_hyphen_values = true)]
+    #[arg(long, value_name = "MS", allow_hyphen_values = true, value_parser = parse::millis::<i64>)]
     timeout_ms: Option<i64>,
     /// Reject each record instead of accepting it.
     #[arg(long, conflicts_with = "release")]

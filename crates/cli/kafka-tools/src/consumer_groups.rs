@@ -70,7 +70,7 @@ pub(crate) struct ConsumerGroups {
     #[arg(long, value_name = "REGEX")]
     validate_regex: Option<String>,
     /// Timeout for requests to the cluster, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = parse::millis::<u64>)]
     timeout: u64,
     #[command(flatten)]
     target: ResetTarget,

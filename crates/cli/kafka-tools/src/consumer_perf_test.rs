@@ -55,10 +55,11 @@ pub(crate) struct ConsumerPerfTest {
     #[arg(long)]
     show_detailed_stats: bool,
     /// Interval between progress reports, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
+    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = parse::millis::<u64>)]
     reporting_interval: u64,
     /// Exit if no record arrives for this many milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000, num_args = 0..=1, default_missing_value = "10000")]
+    #[arg(value_parser = parse::millis::<u64>)]
     timeout: u64,
     /// The format of times, as a Java SimpleDateFormat pattern.
     #[arg(long, value_name = "FORMAT", default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_parser = DateFormat::parse)]

@@ -42,12 +42,15 @@ pub(crate) struct DelegationTokens {
     renewer_principal: Vec<String>,
     /// Maximum lifetime in milliseconds; -1 uses the cluster's maximum.
     #[arg(long, value_name = "MS", allow_negative_numbers = true, required_if_eq("create", "true"))]
+    #[arg(value_parser = terminal::parse::millis::<i64>)]
     max_life_time_period: Option<i64>,
     /// Renewal period in milliseconds; -1 uses the longest that the cluster allows.
     #[arg(long, value_name = "MS", allow_negative_numbers = true, required_if_eq("renew", "true"))]
+    #[arg(value_parser = terminal::parse::millis::<i64>)]
     renew_time_period: Option<i64>,
     /// Milliseconds until the token expires; -1 expires it immediately.
     #[arg(long, value_name = "MS", allow_negative_numbers = true, required_if_eq("expire", "true"))]
+    #[arg(value_parser = terminal::parse::millis::<i64>)]
     expiry_time_period: Option<i64>,
     /// The token's secret, in Base64.
     #[arg(long, value_name = "HMAC", required_if_eq_any([("renew", "true"), ("expire", "true")]))]

@@ -56,13 +56,13 @@ pub(crate) struct ProducerPerfTest {
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
     /// Commit each transaction after this many milliseconds. This flag also enables transactions.
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = parse::millis::<u64>)]
     transaction_duration_ms: Option<u64>,
     /// Number of warm-up records to send before measuring.
     #[arg(long, value_name = "RECORDS", default_value_t = 0)]
     warmup_records: u64,
     /// Interval between progress reports, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
+    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = parse::millis::<u64>)]
     reporting_interval: u64,
     /// How keys are chosen.
     #[arg(long, value_enum, default_value = "none")]

@@ -61,7 +61,7 @@ pub(crate) struct ReassignPartitions {
     #[arg(long, value_name = "BYTES", default_value_t = -1, allow_hyphen_values = true)]
     replica_alter_log_dirs_throttle: i64,
     /// How long to wait for log directory moves to start, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = parse::millis::<u64>)]
     timeout: u64,
     /// Execute even if other reassignments are in progress.
     #[arg(long)]

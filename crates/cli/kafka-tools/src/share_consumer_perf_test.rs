@@ -1,5 +1,6 @@
 //! `kafka-share-consumer-perf-test`: how fast the members of a share group read and accept records.
 
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -61,10 +62,11 @@ pub(crate) struct ShareConsumerPerfTest {
     #[arg(long)]
     show_detailed_stats: bool,
     /// Interval between progress reports, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = value_parser!(i64).range(1..))]
-    reporting_interval: i64,
+    #[arg(long, value_name = "MS", default_value = "5000", value_parser = parse::millis::<NonZeroU64>)]
+    reporting_interval: NonZeroU64,
     /// Exit if no record arrives for this many milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000, num_args = 0..=1, default_missing_value = "10000")]
+    #[arg(value_parser = parse::millis::<u64>)]
     timeout: u64,
     /// The format of times, as a Java SimpleDateFormat pattern.
     #[arg(long, value_name = "FORMAT", default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_parser = DateFormat::parse)]
@@ -147,7 +149,7 @@ impl ShareConsumerPerfTest {
                 record.accept();
             }
             now.at_ms = clock.now_ms();
-            if self.show_detailed_stats && now.at_ms - reported.at_ms >= self.reporting_interval {
+            if self.show_detailed_stats && now.at_ms.abs_diff(reported.at_ms) >= self.reporting_interval.get() {
                 terminal::print(&format!("{} for share consumer {number}\n", self.line(reported, now)))?;
                 reported = now;
             }

@@ -71,7 +71,7 @@ pub(crate) struct StreamsGroups {
     #[arg(long)]
     verbose: bool,
     /// Timeout for requests to the cluster, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = terminal::parse::millis::<u64>)]
     timeout: u64,
     #[command(flatten)]
     target: ResetTarget,

@@ -25,7 +25,7 @@ enum Verb {
     /// List transactions.
     List {
         /// Only transactions that have been open for longer than this many milliseconds.
-        #[arg(long, value_name = "MS", allow_hyphen_values = true)]
+        #[arg(long, value_name = "MS", allow_hyphen_values = true, value_parser = terminal::parse::millis::<i64>)]
         duration_filter: Option<i64>,
         /// Only ids that match this regular expression.
         #[arg(long, value_name = "REGEX")]
@@ -90,7 +90,7 @@ struct FindHanging {
     #[arg(long, value_name = "ID")]
     broker_id: Option<i32>,
     /// The maximum transaction timeout, in minutes.
-    #[arg(long, value_name = "MINUTES", default_value_t = 15)]
+    #[arg(long, value_name = "MINUTES", default_value_t = 15, value_parser = terminal::parse::minutes::<i64>)]
     max_transaction_timeout: i64,
     /// Only this topic.
     #[arg(long)]

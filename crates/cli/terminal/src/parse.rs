@@ -43,6 +43,11 @@ pub fn seconds<T: FromStr>(text: &str) -> Result<T, String> {
     count_of(text, 1000).ok_or_else(|| "expected seconds, or whole seconds with a unit, such as 90s or 10m".to_owned())
 }
 
+/// A number of minutes, or a duration with a unit.
+pub fn minutes<T: FromStr>(text: &str) -> Result<T, String> {
+    count_of(text, 60_000).ok_or_else(|| "expected minutes, or whole minutes with a unit, such as 2h".to_owned())
+}
+
 /// A number of days above zero, or a duration with a unit.
 pub fn days(text: &str) -> Result<u16, String> {
     let days = count_of(text, 86_400_000).map(NonZeroU16::get);

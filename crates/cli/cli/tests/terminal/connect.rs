@@ -167,6 +167,8 @@ async fn check_tells_native_configurations_from_those_that_need_java() {
         ("driver.properties", format!("{jdbc}jdbc:sqlserver://db;password=hunter22"), "apache"),
         ("postgres.properties", format!("{jdbc}jdbc:postgresql://${{env:HOST}}/shop"), "native"),
         ("typo.properties", format!("{SINK}errors.tolerance=some"), "invalid"),
+        ("quoted.properties", format!("{SINK}value.converter=\"StringConverter\""), "invalid"),
+        ("comment.properties", "connector.class=FileStreamSink # a file".to_owned(), "invalid"),
     ];
     files.iter().for_each(|(name, text, _)| user.write(name, text));
     let checked = user.run_bare(&format!("connect check --json {}", files.each_ref().map(|it| it.0).join(" ")));
@@ -178,6 +180,7 @@ async fn check_tells_native_configurations_from_those_that_need_java() {
     user.run_bare("connect check source.json absent.json").failed_with("absent.json");
     user.run("connect try class.properties").failed_with("docs/how-to/apache-worker.md");
     user.run("connect try source.json --set transforms= --set topic=a/b").failed_with("`topic`");
+    user.run("connect try sink.properties --set tasks.max=1 --set file=absent/out").failed_with("directory of absent");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -195,6 +198,12 @@ async fn commands_find_a_connector_among_several_clusters() {
     let listed: Value = serde_json::from_str(&run("ls --json").succeeded().out).unwrap();
     assert!(listed["connectors"][1]["name"] == "copy" && listed["connectors"][1]["cluster"] == "b", "{listed}");
     run("pause lines copy").succeeded();
+
+    user.write("password", "secret");
+    let refused = run("list --user alice --password-file password");
+    assert!(refused.code == 2 && refused.err.contains("may get the password"), "{refused:?}");
+    let [one, both] = ["a", "a,b"].map(|it| run(&format!("list --user alice --password-file password --cluster {it}")));
+    assert!(!one.succeeded().out.contains("copy") && both.succeeded().out.contains("copy"));
 
     run("create sink.properties --cluster a").succeeded();
     run("delete copy").failed_with("a, b have a connector copy");

@@ -60,3 +60,17 @@ fn own_flags_come_before_those_of_the_connection() {
         assert!(own.contains("Arguments:") && own.contains(flag), "{text}");
     }
 }
+
+#[test]
+fn the_time_flags_of_kafkas_tools_take_units() {
+    let (top, mut flags) = (help(&[]), 0);
+    let tools = top.split([' ', ',', '.', '\n']).filter(|word| word.starts_with("kafka-"));
+    for tool in tools.filter(|tool| !tool.starts_with("kafka-server-")) {
+        for line in help(&[tool]).lines().filter(|line| line.contains("<MS>") && line.trim_start().starts_with("--")) {
+            // A value is parsed before the flag behind it prints the help.
+            help(&[tool, line.split_whitespace().next().unwrap(), "1s"]);
+            flags += 1;
+        }
+    }
+    assert!(flags > 10, "{flags}");
+}

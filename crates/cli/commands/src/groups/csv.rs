@@ -3,7 +3,7 @@
 //! The reader also accepts what spreadsheets save: a header, semicolons or tabs, empty rows and empty last columns.
 
 use config::text::{decode, excerpt};
-use config::units::without_separators;
+use config::units::{has_comment, without_separators};
 use types::{TopicPartition, validate_topic_name};
 
 /// A spreadsheet evaluates a cell that starts with one of these characters.
@@ -13,6 +13,7 @@ const COLUMNS: [&str; 4] = ["group", "topic", "partition", "offset"];
 
 /// The probable cause of a row with too many fields.
 pub(crate) const SPLIT_OFFSET: &str = "a thousands separator splits the offset into several fields; remove it";
+const NO_COMMENTS: &str = "a CSV file has no comments, so remove the text from #";
 
 /// A row of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +37,12 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
         let text = start.split(['\n', '\r']).next().unwrap_or_default();
         let may_be_split = has_split_offset(text);
         let wrong = |reason: &str| {
-            format!("line {line}: '{}': {}", excerpt(text), if may_be_split { SPLIT_OFFSET } else { reason })
+            let reason = match () {
+                () if may_be_split => SPLIT_OFFSET,
+                () if has_comment(text) || text.starts_with('#') => &format!("{reason}; {NO_COMMENTS}"),
+                () => reason,
+            };
+            format!("line {line}: '{}': {reason}", excerpt(text))
         };
         let mut fields = reader.record().map_err(wrong)?;
         while fields.pop_if(|field| field.is_empty()).is_some() {}
@@ -240,6 +246,14 @@ mod tests {
             let error = offsets(format!("\"a\nb\",orders,0,1\n{row}").as_bytes()).expect_err(cause);
             assert!(error.starts_with("line 3: ") && error.contains(cause) && error.len() < 300, "{error}");
         }
+    }
+
+    #[test]
+    fn a_comment_is_named() {
+        for text in ["orders,0,5 # five", "# exported today\norders,0,5"] {
+            assert!(offsets(text.as_bytes()).unwrap_err().ends_with(NO_COMMENTS), "{text}");
+        }
+        assert_eq!(read("#1,orders,0,5"), [(Some("#1".to_owned()), "orders-0".to_owned(), 5)]);
     }
 
     #[test]

@@ -31,9 +31,10 @@ pub(super) struct Endpoint {
     /// [default: $VLTAVA_CONNECT_URL, or http://localhost:8083].
     #[arg(long)]
     url: Option<String>,
-    /// Use only this one of several Connect clusters [default: the one that has the connector].
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
+    /// Use only these of several Connect clusters, separated by commas. Only they get the password of --user
+    /// [default: the one that has the connector].
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    cluster: Vec<String>,
     /// Authenticate as this user.
     #[arg(long, value_name = "NAME", requires = "password")]
     user: Option<String>,
@@ -72,12 +73,15 @@ impl Endpoint {
         let variable = || std::env::var_os(URL_VARIABLE)?.into_string().ok().filter(|url| !url.is_empty());
         let url = self.url.clone().or_else(variable).unwrap_or_else(|| DEFAULT_URL.to_owned());
         let mut clusters = Cluster::parse_all(&url)?;
-        if let Some(name) = &self.cluster {
-            let unknown = format!("--url has no cluster {name}; it has {}", names(&clusters));
-            clusters.retain(|cluster| cluster.name == *name);
-            if clusters.is_empty() {
-                return Err(Failure::usage(unknown));
-            }
+        if let Some(name) = self.cluster.iter().find(|name| clusters.iter().all(|it| it.name != **name)) {
+            return Err(Failure::usage(format!("--url has no cluster {name}; it has {}", names(&clusters))));
+        }
+        if !self.cluster.is_empty() {
+            clusters.retain(|cluster| self.cluster.contains(&cluster.name));
+        } else if clusters.len() > 1 && self.user.is_some() {
+            // The list may come from the environment, and its clusters may have different operators.
+            let all = names(&clusters);
+            return Err(Failure::usage(format!("name the clusters that may get the password with --cluster: {all}")));
         }
         let login = match &self.user {
             Some(user) => Some((user.clone(), self.password()?)),

@@ -20,7 +20,7 @@ pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
         } else if argument.contains(['*', '|', '[']) {
             "a pattern is a regular expression that starts with ^, such as '^orders-.*'".to_owned()
         } else {
-            error.to_string()
+            return Err(Failure::new(terminal::visible(&error.to_string())));
         };
         return Err(Failure::new(format!("'{}' is not a topic name: {advice}", terminal::visible(argument))));
     }
