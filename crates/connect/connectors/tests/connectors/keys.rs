@@ -76,12 +76,14 @@ async fn s3_upload_has_a_checksum_on_request() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let locked_bucket =
         axum::Router::new().fallback(|method: Method, uri: Uri, headers: HeaderMap, _: String| async move {
-            let status = match method {
-                Method::GET if uri.query().is_none() => StatusCode::NOT_FOUND,
-                Method::PUT if !headers.contains_key("x-amz-checksum-sha256") => StatusCode::BAD_REQUEST,
-                _ => StatusCode::OK,
+            let (status, body) = match method {
+                Method::GET if uri.query().is_none() => {
+                    (StatusCode::NOT_FOUND, "<Error><Code>NoSuchKey</Code></Error>")
+                }
+                Method::PUT if !headers.contains_key("x-amz-checksum-sha256") => (StatusCode::BAD_REQUEST, ""),
+                _ => (StatusCode::OK, "<ListBucketResult/>"),
             };
-            (status, [("etag", "1")], "<ListBucketResult/>")
+            (status, [("etag", "1")], body)
         });
     tokio::spawn(async { axum::serve(listener, locked_bucket).await });
     for digest in ["false", "true"] {
