@@ -6,6 +6,15 @@ use connector_support::hex::hex;
 
 const MAX_MASK_CHARS: usize = 1 << 20;
 
+/// Whether pt-online-schema-change, gh-ost, Spirit or LHM gives a table this name. Applications use a leading `_` too.
+fn is_shadow(table: &str) -> bool {
+    let mut words = table.split('_');
+    match words.next() {
+        Some("") => words.skip(1).any(|word| ["new", "old", "gho", "del"].contains(&word)),
+        first => matches!(first, Some("lhmn" | "lhma")),
+    }
+}
+
 /// Patterns that match whole names and ignore case.
 pub(crate) struct Patterns(pub Vec<(String, Pattern)>);
 
@@ -155,7 +164,7 @@ impl Selection {
             let name = format!("{schema}.{}.{column}", original.join("_"));
             if !is_hidden(&name)? {
                 continue;
-            } else if ["_", "lhmn_", "lhma_"].iter().any(|prefix| table.starts_with(prefix)) {
+            } else if is_shadow(table) {
                 return Ok(name);
             }
             let message = format_args!(

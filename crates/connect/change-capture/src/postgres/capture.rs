@@ -14,7 +14,7 @@ use super::offset::{self, Lsn, Offset, Progress};
 use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
-use super::{drift, guard, publication, signals, slot};
+use super::{drift, guard, incarnation, publication, signals, slot};
 use crate::debezium::coverage::{self, Names, Unmatched};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
 use crate::debezium::topics::Topics;
@@ -24,7 +24,7 @@ use crate::incremental::{self, Queue};
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
 /// The key of the source offset for the OID of the publication.
-const PUBLICATION_KEY: &str = "vltava_publication";
+pub(super) const PUBLICATION_KEY: &str = "vltava_publication";
 /// From this version on, the stream continues without an error while the publication does not exist.
 const SILENT_PUBLICATION_VERSION: i32 = 180_000;
 
@@ -56,6 +56,8 @@ pub(super) struct Capture {
     pub previous: Option<SourceOffset>,
     /// The keys of each offset that do not change while the task runs.
     pub details: SourceOffset,
+    /// See [`incarnation::COMMIT_KEY`].
+    pub last_commit: Option<Lsn>,
     unmatched: Unmatched,
     queue: Queue,
     queue_text: Option<String>,
@@ -84,6 +86,7 @@ impl Capture {
             signals: None,
             previous: None,
             details: SourceOffset::new(),
+            last_commit: None,
             unmatched: Unmatched::default(),
             queue: Queue::default(),
             queue_text: None,
@@ -154,6 +157,7 @@ impl Capture {
             let message = "the publication was replaced, and the stream lacks any changes from before it existed; take a snapshot";
             self.settings.copy_differs("publication", "gap", None, message);
         }
+        self.last_commit.take_if(|_| stored.is_none_or(|stored| *stored != oid));
         self.details.insert(PUBLICATION_KEY.to_owned(), oid.into());
         Ok(())
     }
@@ -285,6 +289,7 @@ impl Capture {
         }
         let mut written = offset.write();
         written.extend(self.details.clone());
+        written.extend(self.last_commit.map(|commit| (incarnation::COMMIT_KEY.to_owned(), commit.0.into())));
         written.extend(self.queue_text.as_deref().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
         if let Some(fingerprint) = &mut self.fingerprint {
             written.insert(drift::OFFSET_KEY.to_owned(), fingerprint.borrow_and_update().as_str().into());

@@ -4,14 +4,18 @@
 use connect_api::{Error, Result, SourceOffset};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::Catalog;
+use super::capture::PUBLICATION_KEY;
+use super::catalog::{Catalog, get};
 use super::config::Settings;
 use super::connection::identifier;
 use super::offset::{Lsn, Offset};
+use super::replication::MESSAGES_VERSION;
 use super::wire::{Purpose, Wire, literal};
 
 /// The key of the source offset for an [`Incarnation`] as JSON text.
 pub(super) const OFFSET_KEY: &str = "vltava_server";
+/// The key of the source offset for where the commit record of the last streamed transaction starts.
+pub(super) const COMMIT_KEY: &str = "vltava_last_commit";
 /// The microseconds from 1970 to 2000, from which pgoutput counts.
 const EPOCH_US: i64 = 946_684_800_000_000;
 
@@ -20,6 +24,9 @@ pub(super) struct Incarnation {
     system: String,
     timeline: u32,
     started_us: i64,
+    /// A standby changes its timeline while the stream continues, so the offset can be on a later one.
+    #[serde(default)]
+    is_standby: bool,
 }
 
 impl Incarnation {
@@ -32,6 +39,7 @@ impl Incarnation {
             system: system.clone(),
             timeline: timeline.parse().map_err(Error::failed)?,
             started_us: catalog.value("SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::int8").await?,
+            is_standby: catalog.value("SELECT pg_is_in_recovery()").await?,
         })
     }
 
@@ -54,23 +62,53 @@ impl Incarnation {
             let end = self.end_of(old.timeline, settings).await?;
             let diverged =
                 format!("is on the timeline {}, which left the offset's timeline before the offset", self.timeline);
-            return Ok(end.is_none_or(|end| end < resume).then_some(diverged));
+            return Ok(old.is_left_before(end, resume).then_some(diverged));
         } else if self.started_us <= old.started_us.max(time_us) {
             return Ok(None);
         }
-        // Every commit before the offset must be older than a start of the server after it. A BEGIN message has the
-        // commit's position and time. If the slot cannot be read, the stream reports that.
+        // The server has started again. If the slot cannot be read, the stream reports that.
+        Ok(self.find_restore(stored, resume, settings, catalog).await.unwrap_or(None).map(str::to_owned))
+    }
+
+    /// Decodes the WAL from the slot to `resume` again. Its commits must be older than the server's start, and must include
+    /// the last one that was streamed, unless the slot has passed that.
+    async fn find_restore(
+        &self,
+        stored: &SourceOffset,
+        resume: Lsn,
+        settings: &Settings,
+        catalog: &Catalog,
+    ) -> Result<Option<&'static str>> {
+        let number = |key| stored.get(key).and_then(serde_json::Value::as_u64).unwrap_or(0);
+        let (commit, slot, publication) = (Lsn(number(COMMIT_KEY)), literal(settings.slot()), settings.publication());
+        // A BEGIN message has the commit's position and time. Another publication would select other transactions.
         let sql = format!(
-            "SELECT EXISTS (SELECT FROM pg_logical_slot_peek_binary_changes({}, '{resume}', NULL, 'proto_version', '1',
-                'publication_names', {}) WHERE get_byte(data, 0) = 66
-                AND substr(data, 2, 8) < int8send({}::int8) AND substr(data, 10, 8) > int8send({}::int8))",
-            literal(settings.slot()),
-            literal(&identifier(settings.publication())),
-            resume.0,
-            self.started_us - EPOCH_US,
+            "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_publication p WHERE slot_name = {slot}
+                    AND confirmed_flush_lsn <= '{commit}' AND pubname = {name} AND p.oid::int8 = {oid})
+                AND count(*) FILTER (WHERE substr(data, 2, 8) = int8send({commit_number}::int8)) = 0,
+                count(*) FILTER (WHERE substr(data, 2, 8) < int8send({resume_number}::int8)
+                    AND substr(data, 10, 8) > int8send({started}::int8)) > 0
+            FROM pg_logical_slot_peek_binary_changes({slot}, '{resume}', NULL, 'proto_version', '1',
+                'publication_names', {names}{messages}) WHERE get_byte(data, 0) = 66",
+            name = literal(publication),
+            oid = number(PUBLICATION_KEY),
+            commit_number = commit.0,
+            resume_number = resume.0,
+            started = self.started_us - EPOCH_US,
+            names = literal(&identifier(publication)),
+            messages = if catalog.version >= MESSAGES_VERSION as i32 { ", 'messages', 'true'" } else { "" },
         );
-        let is_restored = catalog.value(&sql).await.unwrap_or(false);
-        Ok(is_restored.then(|| "has new changes before the stored offset, so the database was restored".to_owned()))
+        let rows = catalog.query(&sql, &[]).await?;
+        let Some(row) = rows.first() else { return Ok(None) };
+        if commit < resume && get::<bool>(row, 0)? {
+            return Ok(Some("lacks the last transaction that was captured, so the database was restored"));
+        }
+        Ok(get::<bool>(row, 1)?.then_some("has new changes before the stored offset, so the database was restored"))
+    }
+
+    /// Whether a history that has left this timeline at `end` lacks WAL that was streamed before `resume`.
+    fn is_left_before(&self, end: Option<Lsn>, resume: Lsn) -> bool {
+        end.is_none_or(|end| end < resume && !self.is_standby)
     }
 
     /// Where this server's history has left an earlier timeline.
@@ -82,5 +120,19 @@ impl Incarnation {
         let history = wire.query(&format!("TIMELINE_HISTORY {}", self.timeline)).await?.pop().unwrap_or_default();
         let rest = history.lines().find_map(|line| line.strip_prefix(&format!("{timeline}\t")));
         rest.and_then(|rest| rest.split('\t').next()).map(str::parse).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offset_after_the_promotion_of_the_streamed_standby_has_not_diverged() {
+        for is_standby in [false, true] {
+            let old = Incarnation { system: String::new(), timeline: 1, started_us: 0, is_standby };
+            let found = [None, Some(Lsn(4)), Some(Lsn(5))].map(|end| old.is_left_before(end, Lsn(5)));
+            assert_eq!(found, [true, !is_standby, false]);
+        }
     }
 }

@@ -43,6 +43,8 @@ pub(super) struct Stream<'a> {
     backfill: Backfill,
     source: Source,
     last_commit: Option<Lsn>,
+    /// Where the commit record of the open transaction starts.
+    commit: Lsn,
     /// The last event of the open transaction.
     current: Option<Partial>,
     /// The last event that an earlier run has processed.
@@ -68,6 +70,7 @@ impl<'a> Stream<'a> {
             tables: HashMap::new(),
             source: Source::new("false"),
             last_commit,
+            commit: Lsn::default(),
             current: None,
             next_heartbeat: Instant::now(),
         })
@@ -144,8 +147,12 @@ impl<'a> Stream<'a> {
 
     async fn event(&mut self, event: Event, lsn: Lsn) -> Result<()> {
         match event {
-            Event::Begin { time_us, xid, .. } => self.begin(time_us, xid, lsn),
+            Event::Begin { commit, time_us, xid } => {
+                self.commit = commit;
+                self.begin(time_us, xid, lsn);
+            }
             Event::Commit { end } => {
+                self.capture.last_commit = Some(self.commit);
                 self.complete(end);
                 self.capture.events.end(&self.source);
             }

@@ -60,7 +60,9 @@ impl PostgresTask {
                 *capture.queue_mut() = Queue::read(&previous)?;
             }
             // The capture may add tables to the publication, so this comes first.
-            if capture.previous.is_some() && matches!(start, Start::Continue(_)) {
+            if let (Some(previous), Start::Continue(_)) = (&capture.previous, &start) {
+                capture.last_commit =
+                    previous.get(incarnation::COMMIT_KEY).and_then(serde_json::Value::as_u64).map(Lsn);
                 drift.check_published(&catalog.tables().await?).await?;
             }
             if let Some(position) = topic::start(&context.connector, capture.queue().topic.clone()) {

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use connect_api::{Result, Value, async_trait};
+use connect_api::{ErrorKind, Result, Value, async_trait};
 use tokio::sync::mpsc;
 
 use super::limit::Limit;
@@ -111,6 +111,26 @@ pub(super) trait Database: Send {
 
 pub(super) fn row_channel() -> (mpsc::Sender<Row>, mpsc::Receiver<Row>) {
     mpsc::channel(MAX_QUEUED_ROWS)
+}
+
+/// Like [`all_rows`], but without rows if the server lacks a function, or the user a privilege.
+pub(super) async fn available_rows(database: &mut dyn Database, sql: &str) -> Result<Vec<Row>> {
+    match all_rows(database, sql).await {
+        Err(error) if error.kind != ErrorKind::Retriable => Ok(Vec::new()),
+        outcome => outcome,
+    }
+}
+
+/// A string literal of PostgreSQL, whatever `standard_conforming_strings` is.
+pub(super) fn postgres_literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
+}
+
+/// The OID of a PostgreSQL table. A view has none here, because migrations replace views without a change of their rows.
+pub(super) async fn table_oid(database: &mut dyn Database, quoted_name: &str) -> Result<Option<i64>> {
+    let name = postgres_literal(quoted_name);
+    let sql = format!("SELECT oid FROM pg_catalog.pg_class WHERE oid = to_regclass({name}) AND relkind IN ('r', 'p')");
+    Ok(available_rows(database, &sql).await?.iter().flatten().find_map(|cell| cell.to_string().parse().ok()))
 }
 
 /// All rows of a query with a small result.

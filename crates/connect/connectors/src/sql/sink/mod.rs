@@ -10,6 +10,7 @@ pub(crate) mod change;
 mod config;
 mod conflicts;
 mod convert;
+mod identity;
 mod literals;
 mod moves;
 mod reuse;

@@ -10,11 +10,13 @@ use tokio::time::Instant;
 use super::change::is_truncate;
 use super::config::{Action, Deletes, Settings};
 use super::conflicts::Conflicts;
+use super::identity::Identities;
 use super::moves;
 use super::reuse::Reuse;
 use super::session::{Rejected, Session, Topics};
 use super::statement::Operation;
 use super::truncates::{SKIP_REMEDY, Step, Truncates};
+use crate::sql::dialect::{Dialect, Violation};
 
 /// How long the delete of a key update waits for its create while no records arrive.
 const IDLE_MOVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +47,7 @@ pub(super) struct SqlSinkTask {
     in_doubt: Vec<TopicPartition>,
     truncates: Truncates,
     reuse: Reuse,
+    identities: Identities,
     last_batch: Instant,
     next_check: Instant,
     stall: Retrying,
@@ -59,6 +62,7 @@ impl SinkTask for SqlSinkTask {
                 self.warn_of_replay(partition, committed);
             }
             self.truncates.open(partition, committed);
+            self.identities.open(partition, committed);
             self.topics.written.extend((committed.offset > 0).then(|| partition.topic.clone()));
         }
         Ok(())
@@ -142,6 +146,7 @@ impl SqlSinkTask {
             in_doubt: Vec::new(),
             truncates: Truncates::default(),
             reuse: Reuse::default(),
+            identities: Identities::default(),
             last_batch: Instant::now(),
             next_check: Instant::now(),
         }
@@ -156,12 +161,15 @@ impl SqlSinkTask {
     fn limit(&self, offsets: SinkOffsets) -> SinkOffsets {
         let mut offsets = self.limit_by_conflicts(offsets);
         self.truncates.limit(&mut offsets);
+        self.identities.stamp(&mut offsets);
         offsets
     }
 
     /// The records that a truncate has released can be among the applied ones, so they do not limit these.
     fn limit_applied(&self) -> SinkOffsets {
-        self.limit_by_conflicts(self.applied.clone())
+        let mut offsets = self.limit_by_conflicts(self.applied.clone());
+        self.identities.stamp(&mut offsets);
+        offsets
     }
 
     fn limit_by_conflicts(&self, mut offsets: SinkOffsets) -> SinkOffsets {
@@ -223,6 +231,15 @@ impl SqlSinkTask {
         if self.settings.checks_reuse {
             self.reuse.check(&mut *session.database, &operations, &records, self.settings.dialect).await?;
         }
+        let topic = |operation: &Operation| &records[operation.index].origin.partition.topic;
+        let firsts =
+            Vec::from_iter(operations.chunk_by(|first, second| topic(first) == topic(second)).map(|it| &it[0]));
+        if self.settings.dialect == Dialect::Postgres {
+            for first in &firsts {
+                let database = &mut *session.database;
+                self.identities.check(topic(first), &first.table, database, &self.settings.warnings).await?;
+            }
+        }
         let (mut rest, mut start) = (&operations[..], 0);
         while start < records.len() {
             let (current, later) = rest.split_at(moves::transaction_length(rest));
@@ -261,10 +278,7 @@ impl SqlSinkTask {
             }
             (rest, start) = (later, end);
         }
-        let topic = |operation: &Operation| &records[operation.index].origin.partition.topic;
-        for group in operations.chunk_by(|first, second| topic(first) == topic(second)) {
-            self.topics.written.insert(topic(&group[0]).clone());
-        }
+        self.topics.written.extend(firsts.iter().map(|first| topic(first).clone()));
         self.session = Some(session);
         self.waiting = moves.waiting.iter().map(|index| (records[*index].clone(), arrival(*index))).collect();
         self.applied.clear();
@@ -292,7 +306,7 @@ impl SqlSinkTask {
         }
         while self.advance_truncates().await? {}
         let conflicts = self.conflicts.iter().map(|it| (it.since, &it.record, Some(&it.error)));
-        let truncates = self.truncates.held.values().map(|it| (it.since, &it.records[0], None));
+        let truncates = self.truncates.held.values().map(|it| (it.since, &it.records[0], it.error.as_ref()));
         let oldest = conflicts.chain(truncates).min_by_key(|it| (it.2.is_none(), it.0));
         let waited = oldest.map_or(Duration::ZERO, |it| it.0.elapsed());
         match oldest.filter(|_| waited >= ROUTINE_WAIT) {
@@ -371,7 +385,14 @@ impl SqlSinkTask {
                                 message,
                             );
                         }
-                        self.write(&[&truncate], &[], MOVE_TIMEOUT).await?;
+                        match self.write(&[&truncate], &[], MOVE_TIMEOUT).await {
+                            // The truncate of the referencing table may be the next one in this loop.
+                            Err(error) if Violation::of(&error) == Some(Violation::ForeignKey) => {
+                                self.truncates.held.entry(partition.clone()).and_modify(|it| it.error = Some(error));
+                                continue;
+                            }
+                            outcome => outcome?,
+                        }
                     }
                     Step::Announce | Step::Continue => {}
                 }

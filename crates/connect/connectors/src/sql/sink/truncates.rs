@@ -29,6 +29,8 @@ pub(super) struct Held {
     pub records: Vec<SinkRecord>,
     pub since: Instant,
     pub count: usize,
+    /// The foreign key that has kept the rows from being deleted.
+    pub error: Option<Error>,
     id: i64,
 }
 
@@ -108,7 +110,7 @@ impl Truncates {
     pub(super) fn hold(&mut self, records: &[&SinkRecord]) {
         for record in records {
             let (id, count) = copies(&record.record).unwrap_or_default();
-            let new = || Held { records: Vec::new(), since: Instant::now(), count, id };
+            let new = || Held { records: Vec::new(), since: Instant::now(), count, error: None, id };
             self.held.entry(record.origin.partition.clone()).or_insert_with(new).records.push((*record).clone());
         }
     }

@@ -113,10 +113,10 @@ impl Query {
         format!("SELECT {} FROM {} WHERE {condition} {order} {}", selected.join(", "), self.from, settings.suffix)
     }
 
-    /// The SQL for the end of the incrementing column, if the mode follows only that.
-    pub(super) fn largest_number(&self, settings: &Settings) -> Option<String> {
+    /// The incrementing column and the SQL for its end, if the mode follows only that.
+    pub(super) fn largest_number(&self, settings: &Settings) -> Option<(&Column, String)> {
         let column = &self.columns[self.number.filter(|_| self.time.is_none())?];
-        Some(format!("SELECT MAX({}) FROM {}", settings.dialect.quote(&column.name), self.from))
+        Some((column, format!("SELECT MAX({}) FROM {}", settings.dialect.quote(&column.name), self.from)))
     }
 
     /// The position of a row. It removes the cell that only serves for that.

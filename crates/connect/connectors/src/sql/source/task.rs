@@ -19,7 +19,7 @@ use types::Backoff;
 
 use super::config::Settings;
 use super::decode::{self, Decoder};
-use super::identity::Identity;
+use super::identity::{Identity, last_generated};
 use super::query::{self, Position, Query};
 use super::watch::Watch;
 use crate::sql::connect;
@@ -248,11 +248,15 @@ impl Stream {
     async fn check_end(&mut self, database: &mut dyn Database, query: &Query, settings: &Settings) -> Result<()> {
         self.next_end_check = Some(Instant::now() + END_CHECK_INTERVAL);
         let last = self.position.number.filter(|_| self.position != self.initial);
-        let (Some(table), Some(last), Some(sql)) = (&self.table, last, query.largest_number(settings)) else {
+        let (Some(table), Some(last), Some((column, sql))) = (&self.table, last, query.largest_number(settings)) else {
             return Ok(());
         };
         let rows = all_rows(database, &sql).await?;
-        if let Some(largest) = rows.iter().flatten().find_map(decode::integer).filter(|largest| *largest < last) {
+        let largest = rows.iter().flatten().find_map(decode::integer).filter(|largest| *largest < last);
+        // Deleting the newest rows is harmless while the database does not generate their numbers again.
+        if let Some(largest) = largest
+            && last_generated(table, column, database, settings.dialect).await?.is_none_or(|number| number < last)
+        {
             let message = format_args!(
                 "the incrementing column ends at {largest}, below the offset {last}. Either the newest rows were deleted, \
                  or the table was recreated or restored, and its new rows up to {last} are not read. To read them, stop \

@@ -58,6 +58,16 @@ async fn shadow_table_has_the_exclusions_of_its_original() {
 }
 
 #[tokio::test]
+async fn table_that_only_begins_like_a_shadow_table_keeps_its_columns() {
+    let sql = format!("{TABLES}; CREATE TABLE _a_versions AS TABLE a");
+    let own = [("column.exclude.list", "public.a.ssn"), ("snapshot.mode", "initial_only")];
+    let Some(mut fixture) = Fixture::new(&sql, &own).await else { return };
+    fixture.start().await.unwrap();
+    assert!(fixture.take(3).await.iter().any(|record| at(record, "after").contains("secret")));
+    assert_eq!(warnings(&fixture), ["public._a_versions.ssn (exposed)"]);
+}
+
+#[tokio::test]
 async fn slot_of_another_server_is_not_continued() {
     let Some(mut fixture) = Fixture::new("CREATE TABLE t (id int PRIMARY KEY)", &[]).await else { return };
     fixture.stream().await;
@@ -74,7 +84,7 @@ async fn slot_of_another_server_is_not_continued() {
     let server: serde_json::Value = serde_json::from_str(offset["vltava_server"].as_str().unwrap()).unwrap();
     offset["ts_usec"] = 1.into();
     for (key, value, reason) in
-        [("system", "\"1\"", "database system"), ("timeline", "2", "timeline"), ("started_us", "1", "restored")]
+        [("system", "\"1\"", "database system"), ("timeline", "2", "timeline"), ("started_us", "1", "has new changes")]
     {
         let mut other = server.clone();
         other[key] = serde_json::from_str(value).unwrap();
@@ -83,6 +93,11 @@ async fn slot_of_another_server_is_not_continued() {
         let error = fixture.start().await.unwrap_err();
         assert!(error.kind == ErrorKind::Fatal && error.message.contains(reason), "{error}");
     }
+    let commit = &mut batch.offsets[0].1.as_mut().unwrap()["vltava_last_commit"];
+    *commit = (commit.as_u64().unwrap() + 1).into();
+    fixture.host.store(&batch);
+    let error = fixture.start().await.unwrap_err();
+    assert!(error.message.contains("lacks the last transaction"), "{error}");
     fixture.set(&[("offset.mismatch.strategy", "trust_slot")]);
     fixture.start().await.unwrap();
     assert_eq!(

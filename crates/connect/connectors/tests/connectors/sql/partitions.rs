@@ -205,6 +205,24 @@ async fn values_that_one_statement_has_exchanged_arrive() {
 }
 
 #[tokio::test]
+async fn truncate_waits_for_the_truncate_of_a_referencing_table() {
+    let Some(mut database) = Database::postgres().await else { return };
+    let child = "CREATE TABLE child (id INT REFERENCES t); INSERT INTO child VALUES (1)";
+    database.execute(&format!("{TABLE}; INSERT INTO t VALUES (1, 1, 'old'); {child}")).await;
+    let (group, mut topic) = (Arc::default(), Topic::default());
+    topic.truncate(PARTITIONS);
+    topic.set(1, 2, Some("new".to_owned()));
+    let mut member = Member::start(&group, &database, &[0, 1, 2]).await;
+    for expected in ["old", "new"] {
+        for round in 0..2 * PARTITIONS {
+            member.step(&group, &topic, round % PARTITIONS, 2).await;
+        }
+        assert_eq!(database.rows("SELECT big FROM t").await, [expected]);
+        database.execute("DELETE FROM child").await;
+    }
+}
+
+#[tokio::test]
 async fn truncate_in_only_one_partition_stops_the_task() {
     let mut database = Database::sqlite();
     database.execute(&format!("{TABLE}; INSERT INTO t VALUES (1, 1, 'newer')")).await;

@@ -293,3 +293,27 @@ async fn recreated_table_that_has_passed_the_offset_is_reported() {
         assert_eq!(host.warnings().messages().contains_key("public.t (recreated)"), is_reported);
     }
 }
+
+#[tokio::test]
+async fn deleted_newest_row_and_recreated_view_are_not_reported() {
+    for mut database in Database::each().await {
+        let key = match database {
+            Database::Postgres(_) => "SERIAL PRIMARY KEY",
+            Database::MariaDb(_) => "INT PRIMARY KEY AUTO_INCREMENT",
+            Database::Sqlite(..) => "INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT",
+        };
+        let view = "DROP VIEW IF EXISTS v; CREATE VIEW v AS SELECT * FROM z";
+        let rows = "INSERT INTO t (n) VALUES (0), (0); INSERT INTO z VALUES (1)";
+        database.execute(&format!("CREATE TABLE t (id {key}, n INT); CREATE TABLE z (id INT); {view}; {rows}")).await;
+        let host = Arc::default();
+        let own = [("mode", "incrementing"), ("table.types", "TABLE,VIEW"), ("validate.non.null", "false")];
+        let own = [&own[..], &[("incrementing.column.name", "id"), ("table.whitelist", "t,v")]].concat();
+        let mut source = Source::start(&database, &host, &own).await;
+        assert_eq!([source.ids().await, source.ids().await], [vec![1, 2], vec![1]]);
+        drop(source);
+        database.execute(&format!("DELETE FROM t WHERE id = 2; {view}; INSERT INTO z VALUES (2)")).await;
+        // The view is read after the check of the table's end.
+        assert_eq!(Source::start(&database, &host, &own).await.ids().await, [2]);
+        assert!(host.warnings().messages().is_empty(), "{:?}", host.warnings().messages());
+    }
+}

@@ -54,6 +54,23 @@ async fn table_that_is_created_again_and_a_skipped_truncate_are_reported() {
 }
 
 #[tokio::test]
+async fn table_that_someone_has_replaced_is_reported_after_a_restart() {
+    const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT)";
+    let Some(mut database) = Database::postgres().await else { return };
+    let (partition, mut committed) = (TopicPartition::new("t", 0), None);
+    for (sql, is_reported) in
+        [(TABLE, false), ("VACUUM FULL t", false), (TABLE, true), ("ALTER TABLE t ADD n INT", false)]
+    {
+        database.execute(sql).await;
+        let (host, mut task) = start(&database, &[]).await;
+        task.open(&[(partition.clone(), committed)]).await.unwrap();
+        task.put(&records("t", [plain(r#"{"id":1}"#)])).await.unwrap();
+        committed = task.flush([(partition.clone(), CommittedOffset::new(1))].into()).await.unwrap().remove(&partition);
+        assert_eq!(host.warnings().messages().contains_key("t (replaced)"), is_reported, "{sql}");
+    }
+}
+
+#[tokio::test]
 async fn offsets_that_start_again_replace_no_rows() {
     for mut database in Database::each().await {
         let own = [
