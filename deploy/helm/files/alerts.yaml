@@ -576,7 +576,7 @@ groups:
         labels: {condition: state-not-backed-up, severity: warning}
         annotations:
           summary: 'The cluster has a backup, but a topic with a service''s or an application''s state is not in it.'
-          description: 'Run `vltava configs alter --topic TOPIC --set diskless.enable=true --set vltava.diskless.direct=DIRECT`, or accept the loss by setting diskless.enable=false.'
+          description: 'Run `vltava configs alter --topic TOPIC --set diskless.enable=true --set vltava.diskless.direct=always`, or accept the loss by setting diskless.enable=false.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStateNotMirrored
         expr: 'vltava_condition{job!="",name="state-not-mirrored"} > 0'

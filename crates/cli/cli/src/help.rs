@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("This shell", &["profile", "completion"]),
 ];
 
-/// Lets the singular of each noun stand for it, and `ls` for `list`.
+/// Lets the singular of each noun stand for it, `ls` for `list`, and `rm` for `delete`.
 pub(crate) fn with_aliases(command: Command) -> Command {
     const SINGULARS: [&str; 14] = [
         "acl",
@@ -34,7 +34,11 @@ pub(crate) fn with_aliases(command: Command) -> Command {
     ];
     command.mut_subcommands(|noun| {
         let singular = SINGULARS.into_iter().find(|it| noun.get_name().strip_suffix('s') == Some(*it));
-        noun.aliases(singular).mut_subcommands(|verb| if verb.get_name() == "list" { verb.alias("ls") } else { verb })
+        noun.aliases(singular).mut_subcommands(|verb| match verb.get_name() {
+            "list" => verb.alias("ls"),
+            "delete" => verb.alias("rm"),
+            _ => verb,
+        })
     })
 }
 

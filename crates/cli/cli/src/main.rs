@@ -122,7 +122,7 @@ fn command_line() -> clap::Command {
     let tools: Vec<&str> = kafka_tools::names().collect();
     help::grouped(help::with_aliases(Arguments::command())).after_help(format!(
         "Apache Kafka's tools, with the same flags and output: vltava {}. A link to vltava with one of these names \
-         also runs the tool.\n\nExit codes: 0 success, 1 failure, 2 usage error.",
+         also runs the tool.\n\nExit codes: 0 success, 1 failure, 2 usage error, 3 a check has failed.",
         tools.join(", ")
     ))
 }

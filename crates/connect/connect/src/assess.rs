@@ -15,6 +15,8 @@ pub struct Assessment {
     pub unsupported: Vec<ConfigError>,
     /// The keys that are missing or have a value that this worker rejects.
     pub invalid: Vec<ConfigError>,
+    /// A message for each key that is unknown or has no effect.
+    pub warnings: Properties,
 }
 
 /// Assesses each configuration for a worker with these settings and plug-ins.
@@ -30,16 +32,19 @@ pub async fn assess_connectors(
 
 impl Catalog {
     fn assess(&self, properties: &Properties) -> Assessment {
-        let mut found = Assessment { unsupported: self.missing_classes(properties), invalid: Vec::new() };
+        let mut found = Assessment { unsupported: self.missing_classes(properties), ..Assessment::default() };
         match self.connector(properties) {
             Ok(connector) => self.assess_keys(&*connector, properties, &mut found),
             Err(error) => found.invalid.push(error),
         }
         // A config provider fills in a placeholder later, so its value cannot be judged.
         let is_resolved_later = |key: &str| properties.get(key).is_some_and(|value| ::config::has_variable(value));
-        let Assessment { unsupported, invalid } = &mut found;
+        let Assessment { unsupported, invalid, warnings } = &mut found;
         invalid.retain(|error| !is_resolved_later(&error.key) && unsupported.iter().all(|it| it.key != error.key));
         let secrets = self.masker(properties).secrets(properties);
+        if unsupported.is_empty() {
+            *warnings = self.key_warnings_of(properties, &|message| secrets.scrub(message));
+        }
         unsupported.iter_mut().chain(invalid).for_each(|error| error.message = secrets.scrub(&error.message));
         found
     }

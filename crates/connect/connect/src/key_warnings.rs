@@ -30,12 +30,17 @@ impl Catalog {
     pub(crate) async fn key_warnings(&self, given: &Properties) -> Properties {
         let mut secrets = self.masker(given).secrets(given);
         let given = &self.resolve(given, &mut secrets).await.unwrap_or_else(|_| given.clone());
+        self.key_warnings_of(given, &|message| secrets.scrub(message))
+    }
+
+    /// The same without resolving placeholders. `scrub` removes the secrets from a message.
+    pub(crate) fn key_warnings_of(&self, given: &Properties, scrub: &dyn Fn(&str) -> String) -> Properties {
         let Ok(connector) = self.connector(given) else { return Properties::new() };
         let (mut rules, description) = (self.stage_rules(given), connector.description());
         self.add_common_rules(&mut rules, &*connector, &Config::parse(&[], given).unwrap_or_default());
         let keys = [description.keys, common_keys(connector.connector_type())].concat();
         let own = Config::parse(&keys, given).map(|config| connector.ineffective_keys(&config)).unwrap_or_default();
-        rules.ineffective.extend(own.into_iter().map(|it| (it.key, secrets.scrub(&it.message))));
+        rules.ineffective.extend(own.into_iter().map(|it| (it.key, scrub(&it.message))));
         rules.defined.extend(keys);
         rules.read.extend(description.other_keys);
         rules.check(given)

@@ -7,7 +7,7 @@ const CHECK: &str =
     "remove the cause, and the broker continues by itself; `vltava store check {file}` on that node tests the store";
 
 kinds! {
-    /// A broker cannot use the [object store](../how-to/object-storage.md#failures). A second condition often names the remedy.
+    /// A broker cannot use the [object store](../explanation/object-storage.md#failures). A second condition often names the remedy.
     STORE_FAILING = Kind::error("store-failing")
         .problem("{reporter} cannot use the object store")
         .remedy(
@@ -17,7 +17,7 @@ kinds! {
         .private_cause()
         .after_seconds(3);
 
-    /// A broker's `vltava.store.url` is not the one that [the cluster remembers](../how-to/object-storage.md#the-owner-of-a-store).
+    /// A broker's `vltava.store.url` is not the one that [the cluster remembers](../explanation/object-storage.md#the-owner-of-a-store).
     STORE_WRONG_URL = Kind::error("store-wrong-url")
         .problem("{reporter} is not configured with the cluster's object store, so it does not use any")
         .remedy(
@@ -36,7 +36,7 @@ kinds! {
         )
         .private_cause();
 
-    /// A restore has [taken the store](../how-to/object-storage.md#the-owner-of-a-store) from this cluster.
+    /// A restore has [taken the store](../explanation/object-storage.md#the-owner-of-a-store) from this cluster.
     STORE_TAKEN = Kind::error("store-taken")
         .problem("{reporter} has lost the object store to another owner")
         .remedy(
@@ -45,7 +45,7 @@ kinds! {
         )
         .private_cause();
 
-    /// The store [is empty](../how-to/object-storage.md#after-the-loss-of-the-bucket), although the cluster has used it.
+    /// The store [is empty](../how-to/restore.md#after-the-loss-of-the-bucket), although the cluster has used it.
     STORE_LOST = Kind::error("store-lost")
         .problem("the object store of {reporter} lacks the cluster's objects")
         .remedy(
@@ -64,7 +64,7 @@ kinds! {
         )
         .private_cause();
 
-    /// A restore or a rebuild has [lost records](../how-to/object-storage.md#restoring-a-cluster). The WAL objects after them are kept.
+    /// A restore or a rebuild has [lost records](../how-to/restore.md#restoring-a-cluster). The WAL objects after them are kept.
     STORE_RECORDS_LOST = Kind::warning("store-records-lost")
         .problem("partitions were rebuilt from an incomplete bucket")
         .cause("objects were missing or corrupt, and the later WAL objects stay in the bucket")

@@ -62,6 +62,9 @@ impl Check {
             for error in assessment.unsupported.iter().chain(&assessment.invalid) {
                 report.line(format_args!("{file}: {error}"));
             }
+            for (key, message) in &assessment.warnings {
+                terminal::warn(&format!("{file}: `{key}`: {message}"));
+            }
         }
         if assessments.iter().any(|it| !it.unsupported.is_empty()) {
             report.line("Apache Kafka's worker runs Java plug-ins against Vltava: see docs/how-to/apache-worker.md");
@@ -91,5 +94,8 @@ fn result(assessment: &Assessment) -> &'static str {
 fn document(file: &str, class: Option<&String>, assessment: &Assessment) -> Value {
     let [unsupported, invalid] = [&assessment.unsupported, &assessment.invalid]
         .map(|errors| errors.iter().map(|it| json!({ "key": it.key, "message": it.message })).collect::<Vec<_>>());
-    json!({ "file": file, "class": class, "result": result(assessment), "unsupported": unsupported, "invalid": invalid })
+    json!({
+        "file": file, "class": class, "result": result(assessment), "unsupported": unsupported, "invalid": invalid,
+        "warnings": assessment.warnings,
+    })
 }
