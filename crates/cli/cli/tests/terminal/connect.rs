@@ -177,7 +177,7 @@ async fn check_tells_native_configurations_from_those_that_need_java() {
     let results: Vec<&Value> = document["connectors"].as_array().unwrap().iter().map(|it| &it["result"]).collect();
     assert_eq!(results, files.map(|it| it.2), "{document}");
     user.run_bare("connect check source.json sink.properties").succeeded();
-    user.write("key.properties", &format!("{SINK}tasks.mx=1"));
+    user.write("key.properties", format!("{SINK}tasks.mx=1"));
     let misspelt = user.run_bare("connect check key.properties");
     assert!(misspelt.code == 0 && misspelt.err.contains("did you mean `tasks.max`?"), "{misspelt:?}");
     user.run_bare("connect check source.json absent.json").failed_with("absent.json");
