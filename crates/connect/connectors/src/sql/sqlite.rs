@@ -39,7 +39,7 @@ fn open(path: &Path, access: Access) -> rusqlite::Result<Connection> {
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
     connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
-        AuthAction::Pragma { pragma_name: "table_xinfo", .. } => Authorization::Allow,
+        AuthAction::Pragma { pragma_name: "table_xinfo" | "foreign_key_list", .. } => Authorization::Allow,
         AuthAction::Attach { .. } | AuthAction::Pragma { .. } => Authorization::Deny,
         _ => Authorization::Allow,
     }))?;

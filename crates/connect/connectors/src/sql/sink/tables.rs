@@ -1,16 +1,19 @@
 //! Finds the columns for a change's fields, and creates missing tables and columns.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use connect_api::{Error, ErrorKind, Result, Text};
+use connector_support::hex::hex;
 
 use super::change::{Change, Field, is_uniform, shared_table};
-use super::config::{Action, Settings};
+use super::config::{Action, Deletes, Settings};
 use super::convert::{Converter, column_kind};
 use super::statement::{OldRow, Operation, Table};
-use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column};
+use crate::sql::database::{
+    Column, Database, Kind, TableName, all_rows, available_rows, find_column, postgres_literal,
+};
 use crate::sql::dialect::Dialect;
 
 const MAX_CACHED_TABLES: usize = 10_000;
@@ -55,6 +58,8 @@ pub(super) struct Tables {
     known: HashMap<TableName, Arc<Table>>,
     /// See [`MAX_MISFITS`].
     misfits: HashMap<TableName, usize>,
+    /// The tables that [`check_cascades`] has seen. Its query is too slow to repeat after [`Tables::forget`].
+    checked: HashSet<TableName>,
     /// Set when [`Tables::prepare`] has created a table.
     pub has_created: bool,
 }
@@ -79,7 +84,7 @@ impl Tables {
         let table = match self.known.get(&change.table).filter(is_complete) {
             Some(table) => table.clone(),
             None => {
-                if self.known.len() + self.misfits.len() >= MAX_CACHED_TABLES {
+                if self.known.len().max(self.checked.len()) + self.misfits.len() >= MAX_CACHED_TABLES {
                     *self = Tables::default();
                 }
                 let loaded = load(database, change, settings, &mut self.has_created).await;
@@ -87,6 +92,11 @@ impl Tables {
                     return Ok(None);
                 };
                 check_time_zone(database, &columns, change, settings).await?;
+                let deletes_rows = matches!(settings.deletes, Deletes::Apply) || settings.truncates;
+                if deletes_rows && !self.has_created && !self.checked.contains(&change.table) {
+                    check_cascades(database, &change.table, settings).await?;
+                    self.checked.insert(change.table.clone());
+                }
                 let table = Arc::new(Table::new(&change.table, columns, settings.dialect));
                 self.known.insert(change.table.clone(), table.clone());
                 table
@@ -111,6 +121,35 @@ impl Tables {
         // A restart would forget the count, and skip further records.
         if *misfits >= MAX_MISFITS { Error::fatal(error) } else { error }
     }
+}
+
+/// Warns if a foreign key passes this table's deletes on to other rows.
+async fn check_cascades(database: &mut dyn Database, table: &TableName, settings: &Settings) -> Result<()> {
+    let bytes = |name: &str| format!("x'{}'", hex(name.as_bytes()));
+    let name = bytes(&table.name);
+    let sql = match settings.dialect {
+        Dialect::Postgres => format!(
+            "SELECT 1 FROM pg_catalog.pg_constraint WHERE confrelid = to_regclass({}) AND confdeltype IN ('c', 'n', 'd')",
+            postgres_literal(&settings.dialect.table(table))
+        ),
+        // Without the schema, MariaDB would open all tables of the server.
+        Dialect::MySql => format!(
+            "SELECT 1 FROM information_schema.referential_constraints WHERE constraint_schema = {} \
+             AND referenced_table_name = _utf8mb4 {name} AND delete_rule NOT IN ('RESTRICT', 'NO ACTION')",
+            table.schema.as_ref().map_or("DATABASE()".to_owned(), |schema| format!("_utf8mb4 {}", bytes(schema)))
+        ),
+        Dialect::Sqlite => format!(
+            "SELECT 1 FROM sqlite_master t, pragma_foreign_key_list(t.name) k WHERE t.type = 'table' \
+             AND lower(k.\"table\") = lower(CAST({name} AS TEXT)) AND k.on_delete NOT IN ('RESTRICT', 'NO ACTION')"
+        ),
+    };
+    if !available_rows(database, &sql).await?.is_empty() {
+        let message = "a foreign key with ON DELETE CASCADE, SET NULL or SET DEFAULT refers to this table. Topics have \
+            no order among them, so a late delete can remove or change newer rows that use the same key again. Remove \
+            that action, unless keys are never used again or the source does not capture its cascades";
+        settings.warnings.warn(&format!("{table} (cascade)"), message);
+    }
+    Ok(())
 }
 
 /// Warns if times with a zone go to a DATETIME in another zone than the one in which MySQL shows a TIMESTAMP.

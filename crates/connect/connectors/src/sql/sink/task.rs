@@ -316,8 +316,9 @@ impl SqlSinkTask {
                 origin.partition, origin.offset
             )),
             Some((_, SinkRecord { origin, .. }, None)) => self.stall.failed(format_args!(
-                "the truncate in {} at offset {} waits until each partition has reached it; check the other tasks. A \
-                 partition whose offset was moved past it never does. {SKIP_REMEDY}",
+                "the truncate in {} at offset {} waits until each partition has reached it; check the other tasks. If \
+                 partitions were added, it continues when the sink finds them, within `metadata.max.age.ms` or at a \
+                 restart of its tasks. A partition whose offset was moved past it never reaches it. {SKIP_REMEDY}",
                 origin.partition, origin.offset
             )),
             None => self.stall.succeeded(),

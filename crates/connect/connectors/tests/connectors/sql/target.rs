@@ -21,6 +21,20 @@ async fn table_that_does_not_fit_the_records_stops_the_task() {
 }
 
 #[tokio::test]
+async fn foreign_key_that_cascades_deletes_is_reported() {
+    for mut database in Database::each().await {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY)").await;
+        for (child, action, is_reported) in [("a", "RESTRICT", false), ("b", "CASCADE", true)] {
+            let key = format!("FOREIGN KEY (id) REFERENCES t (id) ON DELETE {action}");
+            database.execute(&format!("CREATE TABLE {child} (id INT, {key})")).await;
+            let (host, mut task) = start(&database, &UPSERT).await;
+            task.put(&keyed(&[("1", &event("c", r#"{"id":1}"#))])).await.unwrap();
+            assert_eq!(host.warnings().messages().contains_key("t (cascade)"), is_reported, "{action}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn missing_partition_stops_the_task() {
     let Some(mut database) = Database::postgres().await else { return };
     database.execute("CREATE TABLE t (id INT) PARTITION BY LIST (id)").await;
