@@ -265,7 +265,8 @@ def merged_keys(it: Pipeline) -> None:
 
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged,
                                            mysql_edges.swapped, truncated, mysql_history.history,
-                                           mysql_pipelines.copied, mysql_pipelines.coverage]
+                                           mysql_pipelines.copied, mysql_pipelines.coverage,
+                                           mysql_failures.reset_while_running]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
        *mysql_ddl.SCENARIOS, *mysql_history.SCENARIOS, *mysql_pipelines.SCENARIOS, types_without_names,
        *mysql_failures.SCENARIOS]

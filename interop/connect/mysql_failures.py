@@ -265,5 +265,34 @@ def reset(it: Pipeline) -> None:
     it.fails("was reset")
 
 
+def reset_while_running(it: Pipeline) -> None:
+    """A running task notices a reset of the binlog, and the gap stays reported after a reset of the offsets."""
+    statement = "RESET MASTER" if it.server.is_mariadb else "RESET BINARY LOGS AND GTIDS"
+    it.sql(f"{TABLE}; {statement}; INSERT INTO t SELECT n, 0, REPEAT('x', 500) FROM {numbers(1, 9)}")
+    it.stream()
+    it.sql(f"DO SLEEP(1); {statement}; DELETE FROM t WHERE id = 1")
+    it.shows("reset the connector's offsets")
+    it.stop()
+    it.worker.call("DELETE", f"/connectors/{it.name}/offsets")
+    it.stream({"snapshot.mode": "when_needed"})
+    it.shows("binlog (gap)")
+    it.sql(f"DO SLEEP(1); {statement}; UPDATE t SET n = 1 WHERE id = 2")
+    wait_for("the new snapshot", lambda: it.copy()[1]["n"])
+
+
+def dropped_helper(it: Pipeline) -> None:
+    """No snapshot is offered for the tables that a swap has removed."""
+    def offered() -> list[str]:
+        conditions = it.worker.call("GET", f"/connectors/{it.name}/status")["connector"].get("conditions", [])
+        return sorted(condition["name"] for condition in conditions)
+
+    it.sql(TABLE)
+    it.stream()
+    it.sql("CREATE TABLE fresh LIKE t; RENAME TABLE t TO old, fresh TO t")
+    it.shows(".old (DDL)")
+    it.sql("DROP TABLE old")
+    wait_for("one snapshot to be offered", lambda: offered() == ["copy-differs", "copy-unverified", "copy-unverified"])
+
+
 SCENARIOS: list[Callable[[Pipeline], None]] = [
-    kills, kills_once, incremental, invisible, waiting, positions, split, failover, reset]
+    kills, kills_once, incremental, invisible, waiting, positions, split, failover, reset, dropped_helper]

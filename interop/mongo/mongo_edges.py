@@ -35,6 +35,7 @@ def new_oplog_is_a_gap(rig: Rig) -> None:
                 stop(rig.worker, "restored")
                 rig.worker.call("PUT", "/connectors/restored/resume")
                 rig.wait_for_status("restored", "initiated after the token")
+        rig.wait_for_status("restored", "oplog (gap)")
         rig.worker.call("PATCH", "/connectors/restored/config", TOLERANT)
         expect(b"next" in rig.values("restored", 1)[0], "the stream did not continue")
         Rig(rig.node, mongo, rig.worker).source("early", "restored", {

@@ -126,15 +126,13 @@ impl Capture {
         {
             if gap.kind != ErrorKind::Fatal {
                 return Err(gap);
-            } else if !matches!(mode, "when_needed" | "always") {
+            }
+            // A reset of the offsets removes all other evidence of the gap.
+            let message = format_args!("{gap}. A new snapshot lacks the rows deleted in between");
+            settings.copy_differs("binlog", "gap", None, message);
+            if !matches!(mode, "when_needed" | "always") {
                 return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });
             }
-            settings.copy_differs(
-                "binlog",
-                "gap",
-                None,
-                format_args!("{gap}. The new snapshot lacks the rows deleted in between"),
-            );
             stored = None;
         }
         let previous = previous.filter(|_| stored.is_some());

@@ -314,8 +314,9 @@ impl<'a> Changes<'a> {
         }
         // The status keeps only the first warning of a table.
         tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
-        // A name without a table stands for a whole database.
-        let table = (!name.table.is_empty()).then(|| name.to_string());
+        // A name without a table stands for a whole database. No snapshot can read that, or a table that is gone.
+        let exists = !name.table.is_empty() && Box::pin(self.capture.catalog.describe(name)).await?.is_some();
+        let table = exists.then(|| name.to_string());
         settings.copy_differs(name, kind, table.as_deref(), format_args!("{problem} (first at {position})"));
         Ok(())
     }

@@ -248,6 +248,11 @@ impl<'a> Stream<'a> {
         }
         capture.host.set_detail("binlog", json!({"position": position.to_string(), "end": end.to_string()}));
         capture.flush().await?;
+        // MariaDB does not end the stream at a reset. The end was read after the position, so only a reset puts it
+        // first. The restart then handles the gap as `snapshot.mode` says.
+        if end.order() < position.order() {
+            return Err(Error::failed(format!("the binlog was reset: it ends at {end}, but {position} was read")));
+        }
         self.next_tick = Instant::now() + TICK_INTERVAL;
         Ok(())
     }

@@ -114,11 +114,13 @@ pub(super) fn continuation(
         None if slot.is_none() => ("does not exist".to_owned(), wal_end),
         None => ("was invalidated, for example by `max_slot_wal_keep_size`".to_owned(), wal_end),
         Some(_) if stored.resume > wal_end => {
-            return Err(Error::fatal(format!(
+            let problem = format!(
                 "the stored offset {} is beyond the end of the WAL at {wal_end}, so the database was restored or \
-                 replaced; reset the connector's offsets to take a new snapshot",
+                 replaced",
                 stored.resume
-            )));
+            );
+            report_gap(&problem, settings);
+            return Err(Error::fatal(format!("{problem}; reset the connector's offsets to take a new snapshot")));
         }
         Some(_) if let Some(problem) = divergence => (problem, wal_end),
         Some(confirmed) if confirmed <= stored.resume => return Ok(Some(stored)),
@@ -139,13 +141,18 @@ pub(super) fn continuation(
         );
         return Ok(Some(Offset { resume, partial: None, ..stored }));
     }
+    report_gap(&missed, settings);
     if matches!(settings.snapshot_mode(), "when_needed" | "always") {
-        let message = format_args!("{missed}; taking a new snapshot, which does not report the rows that were deleted");
-        settings.copy_differs("slot", "gap", None, message);
         return Ok(None);
     }
     let accept = if confirmed.is_some() { ", or set `offset.mismatch.strategy=trust_slot` to skip them" } else { "" };
     Err(Error::fatal(format!("{missed}. Reset the connector's offsets to take a new snapshot{accept}")))
+}
+
+/// A task that fails reports the gap too, because a reset of the offsets removes all other evidence of it.
+fn report_gap(problem: &str, settings: &Settings) {
+    let message = format_args!("{problem}; a new snapshot does not report the rows that were deleted");
+    settings.copy_differs("slot", "gap", None, message);
 }
 
 /// A snapshot of the database that other connections can import while this value lives.

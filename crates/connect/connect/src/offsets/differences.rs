@@ -49,8 +49,11 @@ pub(crate) fn add(all: &mut BTreeMap<String, Difference>, mut key: String, mut n
         };
     }
     let last_ms = new.last_ms;
+    let is_repairable = new.table.is_some();
     let known = all.entry(key).or_insert(new);
     known.last_ms = known.last_ms.max(last_ms);
+    // For example, the table has been dropped since the first event.
+    known.table.take_if(|_| !is_repairable);
 }
 
 /// The differences of one connector.

@@ -293,6 +293,9 @@ impl ChangeTask {
 
     async fn handle_gap(&mut self, error: Error) -> Result<SourceBatch> {
         if !tolerates_errors(&self.config) {
+            // A reset of the offsets removes all other evidence of the gap.
+            let message = "the resume token has left the oplog, and a new copy lacks the deletes in between";
+            self.config.warnings().copy_differs("oplog (gap)", None, message);
             return Err(Error::fatal(error.context(
                 "the resume token has left the oplog, so changes are lost. Reset the offsets and use \
                  `startup.mode=copy_existing`, or accept the gap with `mongo.errors.tolerance=all`",

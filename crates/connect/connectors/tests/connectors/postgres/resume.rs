@@ -199,6 +199,7 @@ async fn slot_that_is_ahead_or_gone_is_fatal() {
     fixture.slot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())").await;
     let error = fixture.start().await.unwrap_err();
     assert!(error.kind == ErrorKind::Fatal && error.message.contains("ahead of the stored offset"), "{error}");
+    assert!(fixture.host.warnings().messages().contains_key("slot (gap)"));
     fixture.slot("pg_drop_replication_slot(slot_name)").await;
     let error = fixture.start().await.unwrap_err();
     assert!(error.kind == ErrorKind::Fatal && error.message.contains("were missed"), "{error}");
