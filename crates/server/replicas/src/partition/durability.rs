@@ -147,7 +147,7 @@ fn schedule(directory: usize, mut partitions: Vec<Arc<Partition>>) {
         sync_alone(partition, directory);
     }
     let Some(context) = partitions.first().map(|partition| partition.context.clone()) else { return };
-    match context.sync_turns.schedule(directory, partitions) {
+    match context.sync_turns.schedule(directory, partitions, |partition| partition.log.prefers_journal()) {
         Next::Alone(partitions) => partitions.into_iter().for_each(|partition| sync_alone(partition, directory)),
         Next::Round(round) => tasks::spawn_blocking(move || sync_in_rounds(&context, round, directory)),
         Next::Wait => {}
@@ -176,6 +176,8 @@ fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
 
 /// Runs rounds of a directory's journal for as long as many logs wait.
 fn sync_in_rounds(context: &PartitionContext, mut round: Vec<Arc<Partition>>, directory: usize) {
+    // The requests of one read from a socket arrive while this thread wakes up.
+    round.extend(context.sync_turns.arrivals(directory));
     loop {
         let logs: Vec<_> = round.iter().map(|partition| partition.log.clone()).collect();
         let result = storage::sync_through_journal(&logs);
@@ -191,7 +193,7 @@ fn sync_in_rounds(context: &PartitionContext, mut round: Vec<Arc<Partition>>, di
                 again.push(partition);
             }
         }
-        match context.sync_turns.end_round(directory, again) {
+        match context.sync_turns.end_round(directory, again, |partition| partition.log.prefers_journal()) {
             Next::Round(next) => round = next,
             Next::Alone(rest) => return rest.into_iter().for_each(|partition| sync_alone(partition, directory)),
             Next::Wait => return,

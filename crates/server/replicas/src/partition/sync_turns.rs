@@ -1,7 +1,8 @@
 //! `SyncTurns`: which logs of a directory are fsynced alone, and which share a round of its journal.
 //!
 //! A few logs are fsynced alone and at once, so they wait for nobody and are written once. With more, one thread takes
-//! all that are waiting into a round, and those that arrive meanwhile into the next.
+//! all that are waiting into a round, and those that arrive meanwhile into the next. A log that has joined the journal
+//! in this way may prefer rounds from then on.
 //!
 //! The logs that a round leaves out are fsynced alone too. A device fsyncs several files in little more time than one,
 //! but hundreds gain nothing more and take a thread each, so the others wait for a turn, in their order.
@@ -39,8 +40,8 @@ pub(super) enum Next<L> {
 }
 
 impl<L> Turns<L> {
-    fn start(&mut self, logs: Vec<L>) -> Next<L> {
-        let is_round = !logs.is_empty() && self.taken + logs.len() > FEW;
+    fn start(&mut self, logs: Vec<L>, prefers_round: fn(&L) -> bool) -> Next<L> {
+        let is_round = !logs.is_empty() && (self.taken + logs.len() > FEW || logs.iter().any(prefers_round));
         self.round = is_round.then(Vec::new);
         if is_round { Next::Round(logs) } else { Next::Alone(logs) }
     }
@@ -53,20 +54,26 @@ impl<L> SyncTurns<L> {
     }
 
     /// These logs of a directory need an fsync.
-    pub(super) fn schedule(&self, directory: usize, mut logs: Vec<L>) -> Next<L> {
+    pub(super) fn schedule(&self, directory: usize, mut logs: Vec<L>, prefers_round: fn(&L) -> bool) -> Next<L> {
         let Some(turns) = self.0.get(directory) else { return Next::Alone(logs) };
         let mut turns = turns.lock();
-        let Some(round) = &mut turns.round else { return turns.start(logs) };
+        let Some(round) = &mut turns.round else { return turns.start(logs, prefers_round) };
         round.append(&mut logs);
         Next::Wait
     }
 
+    /// A thread starts its first round. Returns the logs that have arrived since it was scheduled.
+    pub(super) fn arrivals(&self, directory: usize) -> Vec<L> {
+        let turns = self.0.get(directory).map(Mutex::lock);
+        turns.and_then(|mut turns| turns.round.as_mut().map(std::mem::take)).unwrap_or_default()
+    }
+
     /// A round ends, and these of its logs need another fsync. The result also has those that arrived meanwhile.
-    pub(super) fn end_round(&self, directory: usize, mut again: Vec<L>) -> Next<L> {
+    pub(super) fn end_round(&self, directory: usize, mut again: Vec<L>, prefers_round: fn(&L) -> bool) -> Next<L> {
         let Some(turns) = self.0.get(directory) else { return Next::Alone(again) };
         let mut turns = turns.lock();
         again.extend(turns.round.take().into_iter().flatten());
-        turns.start(again)
+        turns.start(again, prefers_round)
     }
 
     /// Should a log that has a turn give it up, and be scheduled anew?
@@ -104,15 +111,22 @@ mod tests {
     #[test]
     fn few_logs_go_alone_and_many_share_rounds() {
         let turns = SyncTurns::new(2);
-        assert_eq!(turns.schedule(0, vec![1, 2]), Next::Alone(vec![1, 2]));
+        let prefers = |log: &i32| *log == 7;
+        assert_eq!(turns.schedule(0, vec![1, 2], prefers), Next::Alone(vec![1, 2]));
         assert!(turns.take(0, || 1) && turns.take(0, || 2) && !turns.is_crowded(0));
-        assert_eq!(turns.schedule(0, vec![3]), Next::Round(vec![3]));
+        assert_eq!(turns.schedule(0, vec![3], prefers), Next::Round(vec![3]));
         assert!(turns.is_crowded(0) && !turns.is_crowded(1));
-        assert_eq!((turns.schedule(0, vec![4]), turns.schedule(0, vec![5])), (Next::Wait, Next::Wait));
+        assert_eq!(
+            (turns.schedule(0, vec![4], prefers), turns.schedule(0, vec![5], prefers)),
+            (Next::Wait, Next::Wait)
+        );
         assert_eq!((turns.end(0, None), turns.end(0, None)), (None, None));
-        assert_eq!(turns.end_round(0, vec![3]), Next::Round(vec![3, 4, 5]));
-        assert_eq!(turns.end_round(0, vec![4]), Next::Alone(vec![4]));
-        assert_eq!(turns.schedule(0, vec![6]), Next::Alone(vec![6]), "the rounds have ended");
+        assert_eq!(turns.end_round(0, vec![3], prefers), Next::Round(vec![3, 4, 5]));
+        assert_eq!(turns.end_round(0, vec![4], prefers), Next::Alone(vec![4]));
+        assert_eq!(turns.schedule(0, vec![6], prefers), Next::Alone(vec![6]), "the rounds have ended");
+        assert_eq!(turns.schedule(0, vec![7], prefers), Next::Round(vec![7]));
+        assert_eq!((turns.schedule(0, vec![8], prefers), turns.arrivals(0)), (Next::Wait, vec![8]));
+        assert_eq!(turns.end_round(0, Vec::new(), prefers), Next::Alone(Vec::new()));
     }
 
     #[test]

@@ -210,7 +210,7 @@ impl Files {
                 return Ok(());
             }
             let began = self.clock.monotonic();
-            self.current.write(&self.disk, health, frame)?;
+            self.current.write(&self.disk, health, frame, self.max_length)?;
             health.synced_within(self.clock.monotonic().saturating_sub(began));
             for (index, part) in included {
                 self.current.add_dependent(&logs[*index], part);

@@ -1,6 +1,7 @@
 //! One file of the journal, and the logs that depend on it.
 //!
-//! The file grows with its first pass and is overwritten by the next ones, whose fsyncs then write no metadata.
+//! An fsync takes half the time if the file has not grown, because it then writes no metadata. So the file grows in steps
+//! of zeros, and later passes overwrite it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -12,8 +13,14 @@ use types::Offset;
 
 use crate::error::StorageError;
 use crate::format::journal::{ALIGNMENT, Frame};
+use crate::format::padding;
 use crate::log::{Log, Unsynced};
 use crate::segment::Health;
+
+/// The file grows in steps of this size.
+const STEP_BYTES: u64 = 256 * 1024;
+/// A larger frame gets no zeros behind it, because few more frames would fit into them.
+const MAX_PADDED_FRAME: u64 = STEP_BYTES / 4;
 
 #[derive(Clone, Debug)]
 pub(super) struct Pass {
@@ -56,7 +63,13 @@ impl Pass {
     }
 
     /// Appends a frame durably. After a write to a full disk, the next frame takes the same place.
-    pub(super) fn write(&mut self, disk: &Disk, health: &Health, frame: Frame) -> Result<(), StorageError> {
+    pub(super) fn write(
+        &mut self,
+        disk: &Disk,
+        health: &Health,
+        frame: Frame,
+        max_length: u64,
+    ) -> Result<(), StorageError> {
         health.check()?;
         let file = self.open(disk, health)?;
         if self.position == 0 {
@@ -64,8 +77,12 @@ impl Pass {
         }
         let bytes = frame.finish(self.number);
         let end = self.position + bytes.len() as u64;
-        self.length = self.length.max(end);
-        let written = file.write_all_at(&[IoSlice::new(&bytes)], self.position);
+        let is_padded = end > self.length && bytes.len() as u64 <= MAX_PADDED_FRAME;
+        let padded_end = if is_padded { end.next_multiple_of(STEP_BYTES).min(max_length).max(end) } else { end };
+        self.length = self.length.max(padded_end);
+        let mut pieces = vec![IoSlice::new(&bytes)];
+        pieces.extend(padding::zeros(padded_end - end));
+        let written = file.write_all_at(&pieces, self.position);
         written.map_err(|error| self.failed(health, "write", error))?;
         self.sync(health, file.sync_data())?;
         self.position = end;

@@ -75,6 +75,12 @@ impl Log {
         self.home.health()
     }
 
+    /// Is a round faster than a direct fsync even for this log alone? It is if the segment has grown, and the journal
+    /// has not. A busy log has padding, so its segment does not grow either.
+    pub fn prefers_journal(&self) -> bool {
+        !self.is_padded.load(Ordering::Acquire) && matches!(*self.journaled.membership.lock(), Membership::In { .. })
+    }
+
     /// Is it known that a round would leave this log out, because it has rolled or has much new data?
     pub fn bypasses_journal(&self) -> bool {
         let Membership::In { durable, .. } = *self.journaled.membership.lock() else { return false };
