@@ -104,7 +104,7 @@ class Selection(unittest.TestCase):
     def test_area_selects_its_steps_and_packages(self):
         options = Options(areas=("protocol",))
         names = [step.name for step in STEPS if step.is_selected(options)]
-        self.assertEqual(names, ["tools", "format", "build", "unit", "lint", "dependencies"])
+        self.assertEqual(names, ["tools", "format", "manual", "build", "unit", "lint", "dependencies"])
         self.assertTrue(options.includes(ROOT / "crates/protocol/wire"))
         self.assertFalse(options.includes(ROOT / "crates/server/broker"))
 

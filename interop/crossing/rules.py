@@ -153,11 +153,18 @@ def is_compaction_of_jobs(rig: Rig, condition: Condition) -> bool:
     return condition.name == "share-records-deleted" and any(f'"topic": "{it}"' in condition.text for it in compacted)
 
 
+def is_deletion_under_sink(rig: Rig, condition: Condition) -> bool:
+    """A sink reports a recreated topic, and records that were deleted before it had committed their offsets."""
+    keys = [f"{it.name} (recreated)" for it in rig.topics if it.was_recreated]
+    keys += [f"{it.name} (gap)" for it in rig.topics if any(entry.is_deleted for entry in it.ledger.entries)]
+    return condition.name == "copy-unverified" and any(f'"key": "{it}"' in condition.text for it in keys)
+
+
 def leftovers(rig: Rig) -> Iterator[str]:
     servers = rig.servers
     for condition in conditions(rig):
-        # Rule 2 has shown that the queue got every job that compaction had to keep.
-        if is_compaction_of_jobs(rig, condition):
+        # Rule 2 has shown that the queue and the sink got every record that they had to.
+        if is_compaction_of_jobs(rig, condition) or is_deletion_under_sink(rig, condition):
             servers.note(f"  {condition.name}: {condition.text}")
             servers.shell(condition.command)
         yield f"{condition.name}: {condition.text}"

@@ -46,6 +46,7 @@ class Topic:
         self.partitions = PARTITIONS
         # The number of ledger entries that all readers had processed at the end of the last round.
         self.processed = 0
+        self.was_recreated = False
         # The log start offsets that a mirror has yet to copy.
         self.awaited_starts: dict[int, int] = {}
 
@@ -66,6 +67,7 @@ class Topic:
     def recreate(self) -> None:
         self.servers.change(f"topics delete {self.name}", self.origin, done_if="does not exist")
         self.ledger.delete_all()
+        self.was_recreated = True
         self.create()
 
     def start_producer(self, chance: random.Random) -> None:

@@ -81,7 +81,10 @@ impl Contents {
     }
 
     fn check(&self, replica: &Partition) {
-        let (plan, committed) = (self.plan(replica), replica.high_watermark());
+        let plan = self.plan(replica);
+        // A dead letter topic replicates directly, so it commits records before they are in the bucket.
+        let is_direct = Diskless::of(replica).mode() == Some(config::DirectMode::Always);
+        let committed = replica.high_watermark().min(if is_direct { plan.offsets.end } else { i64::MAX });
         // A late PUT or a new leader can put back an older log start offset.
         let has_gap = plan.gaps.iter().any(|it| it.end > plan.offsets.start || replica.topic_name() != "scrap");
         assert!(plan.offsets.end >= committed && !has_gap, "W1: {replica} has committed {committed}: {plan:?}");
