@@ -205,7 +205,8 @@ impl<'a> Parsed<'a> {
         // Clauses name the columns as they were before the statement, except after AFTER.
         let mut kept = Vec::from_iter(old.columns.iter().cloned().map(Some));
         let (mut placed, mut keeps_key, mut converts) = (Vec::new(), old.has_primary, false);
-        (shape.key, shape.has_primary) = (Vec::new(), false);
+        shape.key = Vec::new();
+        shape.has_primary = false;
         for mut clause in clauses {
             if clause.eat("ADD") {
                 if !clause.eat("COLUMN") && clause.peek("PARTITION") {
@@ -325,7 +326,8 @@ impl<'a> Parsed<'a> {
         };
         shape.has_unique |= is_serial || attributes.has("UNIQUE");
         if attributes.has("PRIMARY") || (attributes.has("KEY") && !attributes.has("UNIQUE")) {
-            (shape.key, shape.has_primary) = (vec![column.name.clone()], true);
+            shape.key = vec![column.name.clone()];
+            shape.has_primary = true;
         }
         Some((column, placement))
     }

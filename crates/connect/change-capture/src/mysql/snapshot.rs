@@ -215,7 +215,8 @@ async fn read(
         }
         source.marker = if rows == 0 { source.marker } else { "true" };
         capture.events.row("r", &table, &cells, &source)?;
-        (rows, capture.batch_bytes) = (rows + 1, capture.batch_bytes + row.len());
+        rows += 1;
+        capture.batch_bytes += row.len();
         if capture.is_full() {
             cursor.last = order.literals(&cells);
             capture.offset.snapshot = Some(cursor.clone());

@@ -76,7 +76,7 @@ impl<L> SyncTurns<L> {
         turns.start(again, prefers_round)
     }
 
-    /// Should a log that has a turn give it up, and be scheduled anew?
+    /// Should a log that has a turn give it up, and be rescheduled?
     pub(super) fn is_crowded(&self, directory: usize) -> bool {
         self.0.get(directory).map(Mutex::lock).is_some_and(|turns| turns.round.is_some() || turns.taken > FEW)
     }
