@@ -128,8 +128,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_shell_reads_any_value_back(value in "[ -~é\n]{1,12}") {
-            let line = command("`printf %s {value}`", &|_| Some(value.clone()));
+        fn a_shell_reads_any_value_back(value in "-?[ -~é\n]{1,12}") {
+            // A value that looks like a flag follows `--`, so the last argument is printed.
+            let line = command("`last {value}`", &|_| Some(value.clone()));
+            let line = format!(r#"last() {{ for word; do :; done; printf %s "$word"; }}; {line}"#);
             let output = std::process::Command::new("sh").args(["-c", &line]).output().unwrap();
             prop_assert_eq!(String::from_utf8(output.stdout).unwrap(), value);
         }

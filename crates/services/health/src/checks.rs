@@ -13,6 +13,8 @@ use crate::{ReadError, Style};
 /// A disk with less free space than this, in percent, is a warning or an error.
 const LOW_DISK_PERCENT: u64 = 10;
 const FULL_DISK_PERCENT: u64 = 2;
+/// The default `segment.bytes`. A large disk with more room than that still takes writes.
+const FULL_DISK_BYTES: u64 = 1 << 30;
 
 /// Reads the whole cluster and runs all checks. Returns also what was read.
 pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snapshot), ReadError> {
@@ -103,8 +105,8 @@ fn disk(id: NodeId, path: &str, directory: Result<&LogDir, &AdminError>, style: 
     };
     let (free, total) = (directory.usable_bytes?, directory.total_bytes?);
     let (severity, check, state) = match free.checked_div(total / 100)? {
-        ..FULL_DISK_PERCENT => (Severity::Error, "disk-full", "full"),
-        FULL_DISK_PERCENT..LOW_DISK_PERCENT => (Severity::Warning, "disk-low", "nearly full"),
+        ..FULL_DISK_PERCENT if free < FULL_DISK_BYTES => (Severity::Error, "disk-full", "full"),
+        ..LOW_DISK_PERCENT => (Severity::Warning, "disk-low", "nearly full"),
         _ => return None,
     };
     let finding = Finding::new(severity, check, format!("log directory {path} of broker {id} is {state}"))
@@ -287,10 +289,12 @@ mod tests {
     #[test]
     fn failed_and_full_disks_are_reported() {
         let mut snapshot = Snapshot::example(1, &[]);
-        [("/a", 1), ("/b", 9), ("/c", 10)].into_iter().for_each(|(path, free)| snapshot.add_disk(1, path, free));
+        for (path, free) in [("/a", 0), ("/a-with-room", 1), ("/b", 9), ("/c", 10)] {
+            snapshot.add_disk(1, path, free);
+        }
         let failed = AdminError::Refused { code: ErrorCode::KafkaStorageError, message: None };
         snapshot.brokers.get_mut(&1).unwrap().directories.insert("/d".to_owned(), Err(failed));
-        assert_eq!(checks(&snapshot), ["disk-full", "disk-low", "disk-failed"]);
+        assert_eq!(checks(&snapshot), ["disk-full", "disk-low", "disk-low", "disk-failed"]);
     }
 
     #[test]

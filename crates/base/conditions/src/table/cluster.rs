@@ -46,7 +46,7 @@ kinds! {
         .source(Cluster(Some("kafka_log_logmanager_offlinelogdirectorycount{} > 0")))
         .remedy("repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`");
 
-    /// A log directory has less than 2% free.
+    /// A log directory has less than 2% and less than 1 GiB free.
     DISK_FULL = Kind::error("disk-full")
         .source(Cluster(None))
         .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
