@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from options import TARGET, Options, is_root
+from options import TARGET, Options, is_ci, is_root
 from processes import Terminal
 from results import Result
 from tools import DEBIAN, Method, Tool, missing_tools
@@ -39,6 +39,9 @@ def set_up(options: Options, result: Result) -> None:
         # Two tools may share an environment.
         if method is Method.CONDA and not tool.is_installed():
             create_environment(tool, tool.prefix(options.install), terminal)
+    if is_ci() and Method.CONDA in plan.values():
+        # micromamba keeps each package both unpacked and as an archive, and needs only the former.
+        terminal.run(["micromamba", "clean", "--quiet", "--tarballs"])
     for tool in missing_tools(options):
         if plan.get(tool):
             result.fail(f"the installation of {tool.name} failed")

@@ -20,7 +20,7 @@ from pathlib import Path
 from options import AREAS, ROOT, TARGET, Options
 from processes import Background
 from results import Result, summarize
-from steps import STEPS, Run, Step, downloads, linters
+from steps import STEPS, SUITE_PROGRAMS, Run, Step, downloads, linters
 from tools import search_path
 
 
@@ -70,6 +70,13 @@ def run_step(step: Step, run: Run) -> Result:
     return result
 
 
+def needs_cargo(step: Step, run: Run) -> bool:
+    """Whether a step that usually compiles nothing must do so in this run."""
+    if step.name == "interop":
+        return run.options.long or len(run.suite_programs) < len(SUITE_PROGRAMS)
+    return step.name == "python" and not run.python_library
+
+
 def run_steps(steps: Sequence[Step], run: Run) -> list[Result]:
     """Runs the steps in order. Downloads run beside `build` and `unit`, and the linters beside `unit` and the steps
     that follow it and compile nothing."""
@@ -85,7 +92,7 @@ def run_steps(steps: Sequence[Step], run: Run) -> list[Result]:
         for step in steps:
             if step.name not in ("examples", "unit"):
                 wait_for("downloads")
-            if not step.overlaps_linters or (step.name == "python" and not run.python_library):
+            if not step.overlaps_linters or needs_cargo(step, run):
                 wait_for("linters")
             if step.name in ("build", "unit") and not jobs and shutil.which("cargo"):
                 jobs = {"downloads": Background(downloads(run)), "linters": Background(linters(run))}

@@ -70,7 +70,8 @@ def form(options: Options) -> dict[str, str]:
     if options.long:
         defaults = {"VLTAVA_SIMULATION_MINUTES": "120"}
     elif os.environ.get("VLTAVA_SHORT", "true") == "true":
-        defaults = {"VLTAVA_SHORT": "true", "PROPTEST_CASES": "48"}
+        # As in the simulation, only the other forms try new seeds, so a rare input cannot fail an unrelated change.
+        defaults = {"VLTAVA_SHORT": "true", "PROPTEST_CASES": "48", "PROPTEST_RNG_SEED": "1"}
     else:
         defaults = {}
     return {name: os.environ.get(name, value) for name, value in defaults.items()}

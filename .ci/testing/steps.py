@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -17,6 +18,8 @@ from results import Result
 from rust import WORKSPACE, Artifact
 
 BINARY = "target/debug/vltava"
+# The variables that name compiled targets to the interop suites, which would otherwise wait for cargo's lock.
+SUITE_PROGRAMS = {"interop": "STREAMS_PROGRAM", "cli": "HISTORIES_BINARY"}
 # The exit code of a script in deploy/checks that cannot run here. It also prints a line for each check that it skips.
 SKIPPED = 77
 CHECK_DEFAULT = ["cargo", "check", "--locked"]
@@ -35,6 +38,7 @@ class Run:
     selected: list[str] = field(default_factory=list)
     has_failed_build: bool = False
     python_library: Path | None = None
+    suite_programs: dict[str, str] = field(default_factory=dict)
     # Lets the linters start, which lock the build directory.
     on_compiled: Callable[[], None] = lambda: None
 
@@ -76,8 +80,10 @@ def formatting(run: Run, result: Result) -> None:
 def build(run: Run, result: Result) -> None:
     # The tests' binary has all connectors. One command for all tests keeps the cores busy.
     targets = [] if "unit" in run.selected else ["--test", "cli"]
-    if rust.compile_targets(["test", *WORKSPACE, "--no-run", *targets], run.scratch, result) is None:
+    tests = rust.compile_targets(["test", *WORKSPACE, "--no-run", *targets], run.scratch, result)
+    if tests is None:
         return
+    run.suite_programs = {SUITE_PROGRAMS[it.name]: str(it.file) for it in tests if it.name in SUITE_PROGRAMS}
     if "python" in run.selected:
         # With a test among the targets, cargo selects the same features as above.
         artifacts = rust.compile_targets(["build", *WORKSPACE, "--lib", "--test", "cli"], run.scratch, result)
@@ -164,7 +170,8 @@ def suite_areas(options: Options) -> list[str]:
 def suites(run: Run, result: Result, *arguments: str) -> None:
     reports = run.scratch / result.name
     reports.mkdir()
-    code = result.terminal.run(["interop/run", "--binary", BINARY, "--junit", reports, *arguments])
+    env = {name: os.environ.get(name, file) for name, file in run.suite_programs.items()}
+    code = result.terminal.run(["interop/run", "--binary", BINARY, "--junit", reports, *arguments], env=env)
     result.read_reports(code, sorted(reports.glob("*.xml")), lambda file: f"interop::{file.stem}")
 
 
@@ -233,11 +240,12 @@ STEPS = (
          needs_build=True, overlaps_linters=True),
     Step("cluster", "third-party clients against three nodes", cluster, SERVER, needs_build=True, is_slow=True,
          overlaps_linters=True),
+    Step("upgrade", "a rolling upgrade from an earlier commit", deployment, SERVER, When.LONG, needs_build=True),
+    Step("interop", "third-party clients and servers", interop, SUITE_AREAS, needs_build=True, is_slow=True,
+         overlaps_linters=True),
     Step("lint", "cargo clippy, warnings are errors", lambda run, result: result.check(clippy(run.options))),
     Step("features", "the builds with the default features and with none", features, ("cli",)),
     Step("scripts", "ruff, mypy, shellcheck and the tests of ./test", scripts, SUITE_AREAS),
-    Step("upgrade", "a rolling upgrade from an earlier commit", deployment, SERVER, When.LONG, needs_build=True),
-    Step("interop", "third-party clients and servers", interop, SUITE_AREAS, needs_build=True, is_slow=True),
     Step("peer", "Vltava's client against Apache Kafka", peer, ("client",), needs_build=True, is_slow=True),
     Step("threads", "the server tests with 32 worker threads", threads, SERVER, When.LONG, needs_build=True),
     Step("release", "cargo build --release", release, ("cli",), When.LONG),
@@ -265,10 +273,11 @@ def downloads(run: Run) -> list[Command]:
 def linters(run: Run) -> list[Command]:
     """Does the work of later steps, in the time that the tests spend waiting."""
     commands: list[Command] = []
-    if "lint" in run.selected:
-        commands.append(clippy(run.options))
-    if "features" in run.selected:
-        commands += [CHECK_DEFAULT, CHECK_PLAIN]
     if "scripts" in run.selected:
         commands.append([".ci/lint/run"])
+    if "features" in run.selected:
+        commands += [CHECK_DEFAULT, CHECK_PLAIN]
+    # It comes last, because only its many test targets can use all cores after the tests have ended.
+    if "lint" in run.selected:
+        commands.append(clippy(run.options))
     return commands

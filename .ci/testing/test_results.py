@@ -8,10 +8,10 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from main import run_steps
+from main import needs_cargo, run_steps
 from options import AREAS, ROOT, Options
 from results import summarize
-from steps import STEPS, Run, Step, command
+from steps import STEPS, SUITE_PROGRAMS, Run, Step, command
 from tools import TOOLS, Method
 
 PASSED = '<testcase classname="suite" name="good"/>'
@@ -107,6 +107,13 @@ class Selection(unittest.TestCase):
         self.assertEqual(names, ["tools", "format", "manual", "build", "unit", "lint", "dependencies"])
         self.assertTrue(options.includes(ROOT / "crates/protocol/wire"))
         self.assertFalse(options.includes(ROOT / "crates/server/broker"))
+
+    def test_interop_runs_beside_the_linters_only_if_it_needs_no_cargo(self):
+        step = next(step for step in STEPS if step.name == "interop")
+        programs = dict.fromkeys(SUITE_PROGRAMS.values(), "program")
+        self.assertFalse(needs_cargo(step, Run(Options(), ROOT, suite_programs=programs)))
+        self.assertTrue(needs_cargo(step, Run(Options(long=True), ROOT, suite_programs=programs)))
+        self.assertTrue(needs_cargo(step, Run(Options(), ROOT)))
 
     def test_nothing_is_installed_outside_target_without_the_flag(self):
         with mock.patch("os.geteuid", return_value=0), mock.patch("shutil.which", return_value="/bin/program"):
