@@ -1,5 +1,6 @@
 """The fixtures and options of all Python suites. pytest puts this file's directory on the import path."""
 
+import shutil
 import signal
 import tempfile
 from pathlib import Path
@@ -8,6 +9,8 @@ import pytest
 
 from harness.checks import PROPERTY, Checks
 from harness.kafka_tools import KafkaTools
+
+SHARED_MEMORY = Path("/dev/shm")
 
 
 def pytest_addoption(parser):
@@ -24,15 +27,30 @@ def pytest_collection_modifyitems(config, items):
     items[:] = items[number - 1::count]
 
 
-def temporary_folder(request):
+def temporary_folder(request, parent=None):
     """An empty directory that is always removed. pytest's own `tmp_path` keeps those of the last runs."""
-    with tempfile.TemporaryDirectory(prefix=f"{request.path.parent.name}-", ignore_cleanup_errors=True) as name:
+    prefix = f"{request.path.parent.name}-"
+    with tempfile.TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True) as name:
         yield Path(name)
 
 
 @pytest.fixture
 def folder(request):
     yield from temporary_folder(request)
+
+
+def has_space_for_plans(path):
+    """`cluster rebalance` and `cluster drain` leave 5% of each disk free. The rest is for this test and the others."""
+    usage = shutil.disk_usage(path)
+    return usage.free > usage.total // 20 + (2 << 30)
+
+
+@pytest.fixture
+def rebalance_folder(request):
+    """For nodes that a plan must move replicas to. It is in memory if the machine's disk is too full for that."""
+    is_needed = not has_space_for_plans(tempfile.gettempdir())
+    is_usable = SHARED_MEMORY.is_dir() and has_space_for_plans(SHARED_MEMORY)
+    yield from temporary_folder(request, SHARED_MEMORY if is_needed and is_usable else None)
 
 
 @pytest.fixture(scope="module")

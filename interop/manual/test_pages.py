@@ -17,11 +17,11 @@ MAINTENANCE = ["repair-the-quorum.md", "resize-and-restart.md#add-a-broker", "re
                "resize-and-restart.md#changing-the-voters", "size-and-tune.md", "run-connect.md"]
 
 
-def test_operator(folder, checks):
-    with Minio(folder) as minio:
+def test_operator(rebalance_folder, checks):
+    with Minio(rebalance_folder) as minio:
         store = {"my-bucket": BUCKET, "MY_KEY_ID": ACCESS_KEY,
                  "MY_SECRET_KEY": f"{SECRET_KEY}\nvltava.store.endpoint=http://{minio.address}"}
-        with closing(Machines(folder, store)) as machines:
+        with closing(Machines(rebalance_folder, store)) as machines:
             for page in TO_PRODUCTION:
                 with checks.step(page):
                     machines.follow(f"how-to/{page}")

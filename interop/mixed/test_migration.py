@@ -18,7 +18,8 @@ NAMES = [*VARIANTS, BLOCKERS]
 
 
 @pytest.mark.parametrize("name", chosen("MIGRATION", NAMES, long_only=NAMES[1:]))
-def test_migration(name, folder, kafka_tools, checks):
+def test_migration(name, request, kafka_tools, checks):
+    folder = request.getfixturevalue("rebalance_folder" if name in VARIANTS and VARIANTS[name].resizes else "folder")
     # Builds the clients before any node runs.
     load.test_binary()
     clients = ExitStack()
