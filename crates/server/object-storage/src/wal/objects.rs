@@ -4,7 +4,7 @@
 //!  <incarnation>/wal/<broker>/<broker epoch>-<sequence>   a WAL object
 //!  <incarnation>/metadata/<offset>                        a KRaft snapshot; 0 is the one that a restore has made
 //!  <incarnation>/offsets/<partition>/<leader epoch>       a record batch with the offsets of one group coordinator
-//!  <incarnation>/challenge                                empty; a running owner deletes it within a second
+//!  <incarnation>/challenge                                empty; an idle owner deletes it within a second
 //!  <incarnation>/epochs                                   marks with the leader epochs at which a restore started
 //!  marks/<incarnation>-<broker>                           log start and tiered offsets
 //!  receipts/<incarnation>-<broker>                        what the broker has written; broker -1 is the restore

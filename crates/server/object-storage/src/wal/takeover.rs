@@ -7,7 +7,9 @@ use metadata::ClusterImage;
 use metadata::image::Endpoint;
 use replicas::checkpoint::Checkpoint;
 use store::{ErrorKind, Store, StoreError};
+use tiering::wal::ObjectId;
 use tiering::{Lineage, Owner};
+use tokio::time::Instant;
 use types::TimestampMs;
 
 use super::OWNER_LEASE;
@@ -17,7 +19,7 @@ use crate::remote::incarnations;
 
 /// After this time, a cluster that has lost the bucket acknowledges no more records of mode `never`.
 pub(super) const TAKEOVER_WAIT: Duration = OWNER_LEASE.saturating_add(Duration::from_secs(2));
-/// How often each broker looks for a challenge.
+/// Each broker looks for a challenge this long after its last look, or after the last upload that it knows of.
 pub(super) const CHALLENGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the owner has to respond before the takeover begins.
 pub(super) const CHALLENGE_WAIT: Duration = Duration::from_millis(2_500);
@@ -93,28 +95,50 @@ async fn last_upload_ms(
 }
 
 /// Tests whether a broker of this incarnation runs. It needs no clock, and an idle cluster writes nothing for it.
+///
+/// An idle cluster deletes the challenge. A busy one, also of release 0.1.0, shows itself by new WAL objects.
 pub(super) async fn is_running(store: &Store, incarnation: u64, wait: Duration) -> Result<bool, StoreError> {
+    let list = || objects::list_wal(store, vec![objects::wal(incarnation)]);
+    let before = list().await?;
+    let has_new = |listed: &[(ObjectId, u64)], known: &[(ObjectId, u64)]| {
+        listed.iter().any(|it| known.binary_search(it).is_err())
+    };
     let name = objects::challenge(incarnation);
     match retried(|| store.create(&name, Default::default())).await {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let began = tasks::now();
-    let list = || objects::list_wal(store, vec![objects::wal(incarnation)]);
-    let mut before = None;
-    while tasks::now() < began + wait {
-        tasks::sleep(POLL_INTERVAL).await;
-        if has_responded(store, incarnation).await? {
+    let mut deadline = tasks::now() + wait;
+    if responds_by(store, incarnation, tasks::now() + CHALLENGE_INTERVAL).await? {
+        return Ok(true);
+    }
+    // These may be the last PUTs of a cluster that has just died. A running one has postponed its response for them.
+    let known = list().await?;
+    if has_new(&known, &before) {
+        deadline = tasks::now() + wait;
+    }
+    loop {
+        if responds_by(store, incarnation, deadline.min(tasks::now() + CHALLENGE_INTERVAL)).await? {
             return Ok(true);
         }
-        // Not at once, because the last PUTs of a cluster that has just died may still arrive.
-        if before.is_none() && tasks::now() >= began + CHALLENGE_INTERVAL {
-            before = Some(list().await?);
+        let is_last = tasks::now() >= deadline;
+        let is_busy = has_new(&list().await?, &known);
+        if is_busy || is_last {
+            return Ok(is_busy);
         }
     }
-    // Earlier releases do not respond, but their uploads show.
-    let Some(before) = before else { return Ok(false) };
-    Ok(list().await?.iter().any(|it| before.binary_search(it).is_err()))
+}
+
+/// Polls the challenge at least once, and until the deadline.
+async fn responds_by(store: &Store, incarnation: u64, deadline: Instant) -> Result<bool, StoreError> {
+    loop {
+        tasks::sleep_until(deadline.min(tasks::now() + POLL_INTERVAL)).await;
+        let is_last = tasks::now() >= deadline;
+        let is_deleted = has_responded(store, incarnation).await?;
+        if is_deleted || is_last {
+            return Ok(is_deleted);
+        }
+    }
 }
 
 /// Has a broker deleted the challenge of [`is_running`]?

@@ -236,6 +236,7 @@ impl Uploader {
     async fn upload(&self, object: ObjectId, parts: &[Part]) {
         let (wal, name) = (&self.wal, object.to_string());
         wal.counts.started.add(1);
+        let began = tasks::now();
         let sections = parts.iter().map(|it| it.section).collect();
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
         let content: Vec<Bytes> = parts.iter().map(|it| it.records.clone()).chain([directory.encode()]).collect();
@@ -290,6 +291,7 @@ impl Uploader {
             stored.await;
             self.late_uploads.fetch_sub(1, Ordering::Relaxed);
         }
+        wal.downloads.note_upload(began);
         wal.counts.objects.add(1);
         wal.counts.bytes.add(bytes as u64);
     }

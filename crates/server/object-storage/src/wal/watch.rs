@@ -10,6 +10,7 @@ use conditions::table::store::{BACKUP_BEHIND, DISKLESS_BACKLOG, STORE_RECORDS_LO
 use config::DirectMode;
 use parking_lot::Mutex;
 use replicas::partition::{Diskless, Partition};
+use store::StoreError;
 use tokio::sync::Notify;
 
 use super::takeover::CHALLENGE_INTERVAL;
@@ -49,23 +50,33 @@ impl Wal {
     }
 
     /// It also responds after a takeover, so that a restore which gave up too early returns the bucket.
+    ///
+    /// New WAL objects also show a restore that the cluster runs, so each one postpones the next GET.
     async fn respond_to_challenges(self: Arc<Self>) {
         let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
-        let mut pause = CHALLENGE_INTERVAL;
         loop {
-            tasks::sleep(pause).await;
-            let Some(owner) = self.remote.last_owner() else { continue };
-            let name = objects::challenge(owner.incarnation);
-            let result = match self.store.get(&name, 0).await {
-                Err(error) if error.is_not_found() => Ok(()),
-                Err(error) => Err(error),
-                Ok(_) => self.store.delete(&name).await,
-            };
-            // The store reports its own failures.
-            pause = if result.is_ok() { CHALLENGE_INTERVAL } else { retry.expected() };
-            if result.is_ok() {
-                retry.succeeded();
+            tasks::sleep(CHALLENGE_INTERVAL).await;
+            while let Some(due) = self.downloads.last_upload().map(|at| at + CHALLENGE_INTERVAL)
+                && due > tasks::now()
+            {
+                tasks::sleep_until(due).await;
             }
+            // A restore may have missed the uploads during an outage, so they postpone no retry. The store reports
+            // its own failures.
+            while self.delete_challenge().await.is_err() {
+                tasks::sleep(retry.expected()).await;
+            }
+            retry.succeeded();
+        }
+    }
+
+    async fn delete_challenge(&self) -> Result<(), StoreError> {
+        let Some(owner) = self.remote.last_owner() else { return Ok(()) };
+        let name = objects::challenge(owner.incarnation);
+        match self.store.get(&name, 0).await {
+            Err(error) if error.is_not_found() => Ok(()),
+            Err(error) => Err(error),
+            Ok(_) => self.store.delete(&name).await,
         }
     }
 

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use observe::Counter;
+use parking_lot::Mutex;
 use runtime::{Budget, Permit};
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::{Reference, Referral, batches_in, checksum};
+use tokio::time::Instant;
 use types::Offset;
 use wire::tags::REFERRAL_TAG;
 use wire::{FetchResponse, Records, fetch_response};
@@ -31,6 +33,7 @@ pub struct Downloads {
     pub budget: Budget,
     pub bytes: Counter,
     pub failures: Counter,
+    last_upload: Mutex<Option<Instant>>,
 }
 
 /// What the leader has added to a diskless partition.
@@ -42,7 +45,24 @@ pub(super) fn referral(fetched: &fetch_response::Partition) -> Option<Referral> 
 impl Downloads {
     pub fn new(store: Store, memory_bytes: usize) -> Downloads {
         let budget = Budget::new(memory_bytes);
-        Downloads { store, budget, bytes: Counter::default(), failures: Counter::default() }
+        Downloads {
+            store,
+            budget,
+            bytes: Counter::default(),
+            failures: Counter::default(),
+            last_upload: Mutex::default(),
+        }
+    }
+
+    /// The latest time after which this broker, or a leader that it follows, has uploaded a WAL object.
+    pub fn last_upload(&self) -> Option<Instant> {
+        *self.last_upload.lock()
+    }
+
+    /// Records that a WAL object has reached the bucket after this time.
+    pub fn note_upload(&self, after: Instant) {
+        let mut last = self.last_upload.lock();
+        *last = Some(after).max(*last);
     }
 
     /// The bytes that one download should have at most.
@@ -88,10 +108,12 @@ impl Downloads {
     }
 
     /// Replaces the references in a response with their records from each log's end on. Returns the memory that those
-    /// take, and whether all arrived.
+    /// take, and whether all arrived. `caught_up_at` is the time of this leader's previous response, if that left out
+    /// no section.
     pub(super) async fn resolve(
         &self,
         response: &mut FetchResponse,
+        caught_up_at: &mut Option<Instant>,
         log_end: impl Fn(Key) -> Option<Offset>,
     ) -> (Option<Permit>, bool) {
         let (mut all, mut targets) = (Vec::new(), Vec::new());
@@ -104,7 +126,13 @@ impl Downloads {
                 }
             }
         }
+        let bytes: u64 = all.iter().map(|it| u64::from(it.length)).sum();
+        let previous = std::mem::replace(caught_up_at, (bytes < u64::from(self.max_bytes())).then(tasks::now));
         let Some((_, before_last)) = all.split_last() else { return (None, true) };
+        // The objects of a backlog can have any age.
+        if let Some(at) = previous {
+            self.note_upload(at);
+        }
         let fits = before_last.iter().map(|it| u64::from(it.length)).sum::<u64>() <= 2 * MAX_RESPONSE_BYTES as u64;
         let downloaded = if fits { tasks::timeout(TIMEOUT, self.sections(&all)).await } else { None };
         let is_complete = downloaded.as_ref().is_some_and(|(sections, _)| sections.iter().all(Result::is_ok));

@@ -12,6 +12,7 @@ use conditions::table::logs::{LEADER_UNREACHABLE, REPLICA_STUCK};
 use conditions::{Raiser, Retry};
 use foldhash::HashMap;
 use replication::{FetchSession, SessionFetch};
+use tokio::time::Instant;
 use types::{Backoff, ErrorCode, NodeId};
 use wire::tags::REFERRAL_TAG;
 use wire::{Api, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
@@ -45,6 +46,8 @@ pub(super) struct Fetcher {
     throttled_until: Duration,
     /// A download has failed, so the leader is asked for the records themselves until then.
     direct_until: Duration,
+    /// When the last response arrived, if it referred to all WAL sections that this follower lacked.
+    caught_up_at: Option<Instant>,
     connection: Option<Connection>,
     allowance: Allowance,
     max_silence: Duration,
@@ -81,6 +84,7 @@ impl Fetcher {
             throttled: BTreeSet::new(),
             throttled_until: Duration::ZERO,
             direct_until: Duration::ZERO,
+            caught_up_at: None,
             connection: None,
             alarm: Arc::default(),
         }
@@ -241,11 +245,14 @@ impl Fetcher {
         let mut _memory = None;
         if let Some(downloads) = parts.downloads.as_ref().filter(|_| self.mailbox.is_diskless) {
             let partitions = &self.partitions;
+            let log_end = |key: Key| partitions.get(&key).map(|it| it.0.log_end());
             let is_complete;
-            (_memory, is_complete) =
-                Box::pin(downloads.resolve(&mut response, |key| partitions.get(&key).map(|it| it.0.log_end()))).await;
+            (_memory, is_complete) = Box::pin(downloads.resolve(&mut response, &mut self.caught_up_at, log_end)).await;
             if !is_complete {
                 self.direct_until = parts.clock.monotonic() + download::DIRECT_AFTER_FAILURE;
+            }
+            if parts.clock.monotonic() < self.direct_until {
+                self.caught_up_at = None;
             }
         }
         self.apply(response).await

@@ -1,6 +1,7 @@
 //! Who owns the bucket: restores beside a running cluster, claims, wrong URLs, and the loss of the bucket.
 
 use object_storage::wal::{Claim, ClaimError, Claimed, Restore, RestoreError, orphans, reported_losses};
+use store::Faults;
 use tiering::{Lineage, Owner};
 use types::ErrorCode;
 
@@ -38,6 +39,14 @@ impl World {
     fn write_to_leader(&mut self, value: &str) {
         self.write(self.registration().leader, value);
     }
+
+    /// Sends a record every 100 ms.
+    fn produce_for(&mut self, ms: u64) {
+        for _ in 0..ms / 100 {
+            self.begin(self.send(A, "steady"));
+            self.run_for(100);
+        }
+    }
 }
 
 #[test]
@@ -61,6 +70,52 @@ fn restore_takes_the_bucket_of_a_running_cluster_only_with_a_flag_and_a_claim_gi
     let mut restored = world.restored_on_one_node("third");
     assert_eq!(restored.values(), ["first", "kept", "returned"]);
     assert_eq!(restored.offset_of("group"), 1);
+}
+
+#[test]
+fn busy_cluster_sends_few_gets_besides_its_downloads() {
+    let mut shape = with_store(shape(2));
+    // No sweep falls into the test.
+    shape.settings.retain(|it| it.0 != "vltava.backup.offsets.interval.ms");
+    let mut world = cluster(&shape, &[A, B, C], DISKLESS);
+    world.bucket.set_faults(Faults::latency());
+    world.produce_for(2_000);
+    let (gets, objects) = (world.bucket.stats().gets, world.wal_objects().len());
+    world.produce_for(12_000);
+    let downloads = 2 * (world.wal_objects().len() - objects) as u64;
+    let others = (world.bucket.stats().gets - gets).saturating_sub(downloads);
+    // The leader reads the owner every 2 s, and each follower every 4 s. Looking for challenges would add 36.
+    assert!(downloads >= 90 && others <= 16, "{downloads} downloads and {others} other GETs");
+}
+
+#[test]
+fn restore_finds_an_owner_whenever_its_uploads_end_and_never_changes_the_owner_object() {
+    let mut world = diskless(DISKLESS);
+    let owner = world.bucket.objects()[Owner::NAME].clone();
+    world.bucket.deny_writes(|client, name, _| client == -1 && name == Owner::NAME);
+    for busy_ms in [0, 400, 800, 1_000, 1_200, 1_400, 1_800, 2_400, 6_000] {
+        world.produce_for(1_500);
+        let mut restore = restore_as("second");
+        restore.take_over = false;
+        let (store, now_ms) = (world.bucket.store(), world.clock.now_ms());
+        let result = world.begin(async move { restore.prepare(&store, now_ms).await.map(drop) });
+        world.produce_for(busy_ms);
+        assert!(busy_ms < 6_000 || result.lock().is_some(), "the restore waits for the end of the uploads");
+        let result = world.finish(&result);
+        assert!(matches!(result, Err(RestoreError::Running(_))), "after {busy_ms} ms: {result:?}");
+    }
+    assert_eq!(world.bucket.objects()[Owner::NAME], owner);
+}
+
+#[test]
+fn restore_finds_the_followers_of_a_leader_that_has_just_lost_the_store() {
+    let mut world = diskless(DISKLESS);
+    world.bucket.deny_writes(|client, name, _| client == -1 && name == Owner::NAME);
+    world.produce_for(3_000);
+    world.bucket.set_reachable(A, false);
+    let mut restore = restore_as("second");
+    restore.take_over = false;
+    assert!(matches!(world.prepare_restore(restore), Err(RestoreError::Running(_))));
 }
 
 #[test]
