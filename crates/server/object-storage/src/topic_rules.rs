@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use config::{Settings, TopicOptions};
+use metadata::image::Partition;
 use metadata::{ClusterImage, ConfigResource};
 use replicas::live_config::{LiveConfig, set_for};
-use types::{ErrorCode, NO_NODE, NodeId, Offset, Str, TimestampMs};
+use types::{ErrorCode, NodeId, Offset, Str, TimestampMs};
 use wire::list_offsets_request;
 
 use crate::remote::Remote;
@@ -17,6 +18,8 @@ const LOCAL_RETENTION: &str = "local.retention.ms";
 const IMPLIED: &str = "TRUE";
 const EARLIEST: TimestampMs = -2;
 const EARLIEST_LOCAL: TimestampMs = -4;
+/// With this replica id, a follower also responds to ListOffsets.
+const DEBUGGING_REPLICA_ID: NodeId = -2;
 
 type Overrides = BTreeMap<String, String>;
 
@@ -70,16 +73,13 @@ pub fn ends_compacted_tiering(
 }
 
 impl Remote {
-    /// Fails if some keys of a compacted topic are only in the store.
+    /// Fails if a replica that can be elected has some keys of a compacted topic only in the store. Other replicas must
+    /// fetch those before they join the ISR.
     pub async fn check_all_keys_local(&self, name: &Str) -> Result<(), String> {
         let image = self.logs.cluster.announced().1;
         let Some(topic) = image.topic(name) else { return Ok(()) };
         for (&number, partition) in topic.partitions.iter() {
-            let problem = match self.has_remote_only_records(name, number, partition.leader).await {
-                Ok(false) => continue,
-                Ok(true) => "has keys that are only in the object store".to_owned(),
-                Err(code) => format!("may have keys that are only in the object store ({code})"),
-            };
+            let Err(problem) = self.check_replicas(name, number, partition).await else { continue };
             return Err(format!(
                 "partition {number} of the compacted topic {name} {problem}; run `vltava configs alter --topic {name} \
                  --set retention.ms=-1 --set retention.bytes=-1 --set local.retention.ms=-1 --set \
@@ -90,24 +90,34 @@ impl Remote {
         Ok(())
     }
 
-    async fn has_remote_only_records(&self, topic: &Str, number: i32, leader: NodeId) -> Result<bool, ErrorCode> {
-        if leader == self.logs.node {
-            let partition = self.logs.partitions.topic(topic).and_then(|it| it.partition(number));
-            let partition = partition.filter(|it| it.is_leader()).ok_or(ErrorCode::NotLeaderOrFollower)?;
-            return Ok(partition.log().has_remote_only_records());
+    async fn check_replicas(&self, topic: &Str, number: i32, partition: &Partition) -> Result<(), String> {
+        let followers = partition.isr.iter().chain(&partition.eligible_leader_replicas).copied();
+        for broker in [partition.leader].into_iter().chain(followers.filter(|it| *it != partition.leader)) {
+            let unknown = |code| format!("may have keys that are only in the object store (broker {broker}: {code})");
+            if self.has_remote_only_records(topic, number, broker).await.map_err(unknown)? {
+                return Err(format!("has keys that are only in the object store, and not on broker {broker}"));
+            }
         }
-        let local_start = self.offset_at(leader, topic, number, EARLIEST_LOCAL).await?;
-        Ok(self.offset_at(leader, topic, number, EARLIEST).await? < local_start)
+        Ok(())
+    }
+
+    async fn has_remote_only_records(&self, topic: &Str, number: i32, broker: NodeId) -> Result<bool, ErrorCode> {
+        if broker == self.logs.node {
+            let partition = self.logs.partitions.topic(topic).and_then(|it| it.partition(number));
+            return Ok(partition.ok_or(ErrorCode::NotLeaderOrFollower)?.log().has_remote_only_records());
+        }
+        let local_start = self.offset_at(broker, topic, number, EARLIEST_LOCAL).await?;
+        Ok(self.offset_at(broker, topic, number, EARLIEST).await? < local_start)
     }
 
     async fn offset_at(
         &self,
-        leader: NodeId,
+        broker: NodeId,
         topic: &str,
         number: i32,
         timestamp: TimestampMs,
     ) -> Result<Offset, ErrorCode> {
         let wanted = list_offsets_request::Partition { partition_index: number, timestamp, ..Default::default() };
-        Ok(self.list_offset(leader, NO_NODE, topic, wanted).await?.offset)
+        Ok(self.list_offset(broker, DEBUGGING_REPLICA_ID, topic, wanted).await?.offset)
     }
 }

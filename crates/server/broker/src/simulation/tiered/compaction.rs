@@ -198,3 +198,28 @@ fn compacted_topic_becomes_classic_only_after_its_keys_are_downloaded() {
     check_keys(&mut world);
     assert_eq!(crate::simulation::integrity::strays(&world, B), []);
 }
+
+#[test]
+fn compacted_topic_stays_tiered_while_a_follower_in_the_isr_lacks_keys() {
+    let mut world = start(&[A, B], COMPACTED);
+    configure(&mut world, Some(TOPIC), TIERED);
+    write_keys(&mut world, 1);
+    drain(&mut world);
+    let local_start = |world: &World, id| world.replica(id).unwrap().local_start();
+    world.wait_for("the follower keeps its segments", WAIT_MS, |it| local_start(it, B) > 0);
+    world.bucket.set_reachable(B, false);
+    configure(&mut world, Some(TOPIC), UNLIMITED);
+    world.wait_for("no download", WAIT_MS, |it| local_start(it, A) == 0);
+    // Each attempt may reach another broker.
+    for _ in 0..4 {
+        let mut client = world.client("admin");
+        assert!(!world.complete(async move { operator::configure(&mut client, Some(TOPIC), CLASSIC).await }));
+    }
+    assert_eq!(world.registration().isr.len(), 2);
+
+    world.bucket.set_reachable(B, true);
+    configure(&mut world, Some(TOPIC), CLASSIC);
+    world.kill(A);
+    world.wait_for("remote segments stay", WAIT_MS, |world| segment_objects(world).is_empty());
+    check_keys(&mut world);
+}
