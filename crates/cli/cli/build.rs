@@ -26,6 +26,17 @@ fn main() {
     }
     let version = env!("CARGO_PKG_VERSION");
     println!("cargo::rustc-env=VLTAVA_LONG_VERSION={version} (commit {commit}; features: {})", features.join(", "));
+    link_debug_build_at_fixed_address();
+}
+
+/// A position-independent debug binary has 700,000 relocations, which cost over 10 ms at each start. The tests start it
+/// thousands of times. Release builds stay position-independent.
+fn link_debug_build_at_fixed_address() {
+    let is = |name: &str, value: &str| env::var(name).is_ok_and(|it| it == value);
+    let is_static = env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|it| it.contains("crt-static"));
+    if is("PROFILE", "debug") && is("CARGO_CFG_TARGET_OS", "linux") && is("CARGO_CFG_TARGET_ENV", "gnu") && !is_static {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
 }
 
 /// The commit of the checkout, with `-modified` if the sources differ from it.

@@ -20,6 +20,8 @@ pub(super) struct Content {
     durable: Vec<u8>,
     /// The way from `durable` to `now`, in order.
     pending: Vec<Change>,
+    /// Without a write, the file has only zeros.
+    is_written: bool,
 }
 
 impl Content {
@@ -28,12 +30,13 @@ impl Content {
     }
 
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
+        self.is_written = true;
         put(&mut self.now, offset, bytes);
         self.pending.push(Change::Write { offset, bytes: bytes.to_vec() });
     }
 
     pub(super) fn set_len(&mut self, length: u64) {
-        self.now.resize(length as usize, 0);
+        resize(&mut self.now, length as usize);
         self.pending.push(Change::Length(length));
     }
 
@@ -41,7 +44,7 @@ impl Content {
         for change in self.pending.drain(..) {
             match change {
                 Change::Write { offset, bytes } => put(&mut self.durable, offset, &bytes),
-                Change::Length(length) => self.durable.resize(length as usize, 0),
+                Change::Length(length) => resize(&mut self.durable, length as usize),
             }
         }
     }
@@ -57,9 +60,13 @@ impl Content {
         self.settle(chance, loss);
         // The file system may know of the new length and not have the bytes: they read as zeros.
         if self.durable.len() < length && loss == Loss::Some && chance.one_in(4) {
-            self.durable.resize(length, 0);
+            resize(&mut self.durable, length);
         }
-        self.now.clone_from(&self.durable);
+        if self.is_written {
+            self.now.clone_from(&self.durable);
+        } else {
+            resize(&mut self.now, self.durable.len());
+        }
     }
 
     /// Some of the pending changes happen, sector by sector, and the rest is forgotten.
@@ -85,11 +92,20 @@ impl Content {
                 }
                 Change::Length(length) => {
                     if loss.keeps(chance) {
-                        self.durable.resize(length as usize, 0);
+                        resize(&mut self.durable, length as usize);
                     }
                 }
             }
         }
+    }
+}
+
+/// A new zeroed allocation touches no page, so the large reserve file of each node costs neither time nor memory.
+fn resize(content: &mut Vec<u8>, length: usize) {
+    if content.is_empty() {
+        *content = vec![0; length];
+    } else {
+        content.resize(length, 0);
     }
 }
 
