@@ -153,7 +153,10 @@ fn pipelined_batches_stay_in_order_without_faults() {
 #[test]
 fn same_seed_gives_the_same_run() {
     for shape in [Shape::single(3), Shape::cluster(3)] {
-        let steps = script_of(&shape);
+        let mut steps = script_of(&shape);
+        if types::test_size::is_short() {
+            steps.truncate(LENGTH / 3);
+        }
         let runs = [(); 2].map(|()| play(&shape, &steps).ok().expect("it holds, or the other tests say why not"));
         let [once, again] = &runs;
         let (first, second) = (once.history.lock(), again.history.lock());

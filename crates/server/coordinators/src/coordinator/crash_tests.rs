@@ -283,7 +283,7 @@ impl Crashing for World {
 
 #[test]
 fn offsets_and_transactions_survive_a_power_cut_at_any_operation_and_another_in_the_recovery() {
-    power_cuts::cut_power_everywhere::<World>(0..1, 3);
+    power_cuts::cut_power_everywhere::<World>(0..1, if types::test_size::is_short() { 7 } else { 3 });
 }
 
 #[test]

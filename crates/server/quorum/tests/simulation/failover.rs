@@ -1,6 +1,7 @@
 //! How long a failover takes in virtual time, with messages of 1 to 5 ms and fsyncs of up to 15 ms.
 
 use quorum::{Input, Quorum, RoleName};
+use types::test_size::seeds;
 use types::{LeaderEpoch, NodeId};
 
 use crate::simulation::calm;
@@ -50,7 +51,7 @@ fn assert_failover(world: &mut World, old_epoch: LeaderEpoch, limit_ms: u64, see
 
 #[test]
 fn killed_leader_is_replaced_without_a_timeout() {
-    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| (0..SEEDS).map(move |seed| (voters, seed))) {
+    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| seeds(0..SEEDS).map(move |seed| (voters, seed))) {
         let (mut world, leader, epoch) = running(seed, voters);
         world.kill(leader);
         assert_failover(&mut world, epoch, 100, seed);
@@ -59,7 +60,7 @@ fn killed_leader_is_replaced_without_a_timeout() {
 
 #[test]
 fn unresponsive_voter_delays_neither_the_election_nor_the_observer() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let (mut world, leader, epoch) = running(seed, 5);
         world.cut_off(if leader == 1 { 2 } else { 1 });
         world.kill(leader);
@@ -69,7 +70,7 @@ fn unresponsive_voter_delays_neither_the_election_nor_the_observer() {
 
 #[test]
 fn first_ranked_voter_with_a_shorter_log_does_not_delay_the_election() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let (mut world, leader, epoch) = running(seed, 3);
         let first = if leader == 1 { 2 } else { 1 };
         let second = 6 - leader - first;
@@ -85,7 +86,7 @@ fn first_ranked_voter_with_a_shorter_log_does_not_delay_the_election() {
 
 #[test]
 fn leader_that_shuts_down_is_replaced_without_a_timeout() {
-    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| (0..SEEDS).map(move |seed| (voters, seed))) {
+    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| seeds(0..SEEDS).map(move |seed| (voters, seed))) {
         let (mut world, leader, epoch) = running(seed, voters);
         // The leader's log is longer than all others, so it cannot grant a pre-vote.
         if seed % 2 == 0 {
@@ -100,7 +101,7 @@ fn leader_that_shuts_down_is_replaced_without_a_timeout() {
 /// R14, even when every replica gets the false hint at the same moment.
 #[test]
 fn false_hints_do_not_depose_a_healthy_leader() {
-    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| (0..SEEDS / 6).map(move |seed| (voters, seed))) {
+    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| seeds(0..SEEDS / 6).map(move |seed| (voters, seed))) {
         let (mut world, leader_id, epoch) = running(seed, voters);
         for _ in 0..20 {
             for id in world.ids() {
@@ -116,7 +117,7 @@ fn false_hints_do_not_depose_a_healthy_leader() {
 /// R14: the voter cannot reach the leader, but the others can.
 #[test]
 fn voter_that_alone_lost_the_leader_does_not_depose_it() {
-    for seed in 0..SEEDS / 3 {
+    for seed in seeds(0..SEEDS / 3) {
         let (mut world, leader_id, epoch) = running(seed, 3);
         world.quiet();
         world.run_until(world.now + 200);
@@ -135,7 +136,7 @@ fn voter_that_alone_lost_the_leader_does_not_depose_it() {
 
 #[test]
 fn replicas_learn_of_a_commit_without_waiting_for_the_fetch_wait() {
-    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| (0..SEEDS / 3).map(move |seed| (voters, seed))) {
+    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| seeds(0..SEEDS / 3).map(move |seed| (voters, seed))) {
         let (mut world, leader, _) = running(seed, voters);
         world.client();
         world.quiet();

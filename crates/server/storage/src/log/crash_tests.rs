@@ -97,7 +97,7 @@ fn cut_power_everywhere(scripts: impl Iterator<Item = (u64, Vec<Step>)>, deep: b
 
 #[test]
 fn synced_records_survive_a_power_cut_at_any_operation() {
-    cut_power_everywhere((0..4).map(|seed| (seed, script(seed, 20))), false);
+    cut_power_everywhere(types::test_size::seeds(0..4).map(|seed| (seed, script(seed, 20))), false);
 }
 
 #[test]

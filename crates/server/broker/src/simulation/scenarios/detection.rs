@@ -56,7 +56,8 @@ fn write_with_acks_1(world: &mut World, broker: NodeId) -> ErrorCode {
 
 #[test]
 fn silent_leader_is_replaced_within_1500_ms() {
-    for seed in 0..8 {
+    // The lowest bit of the seed only repeats a case.
+    for seed in (0..8).filter(|seed| seed % 2 == 0 || !types::test_size::is_short()) {
         let (mut world, leader, next) = combined(separate(), seed, seed & 2 == 0);
         let owner = world.machine(leader).owner;
         match seed & 4 {

@@ -95,5 +95,5 @@ fn run(seed: u64) {
 
 #[test]
 fn kept_fetch_state_gives_the_results_of_a_new_connection() {
-    (0..3).for_each(run);
+    types::test_size::seeds(0..3).for_each(run);
 }

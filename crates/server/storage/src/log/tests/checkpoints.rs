@@ -95,7 +95,7 @@ fn check_indexes_under_power_cuts(seed: u64) {
 
 #[test]
 fn indexes_are_right_after_checkpoints_evictions_and_power_cuts() {
-    (0..100).for_each(check_indexes_under_power_cuts);
+    types::test_size::seeds(0..100).for_each(check_indexes_under_power_cuts);
 }
 
 #[test]
