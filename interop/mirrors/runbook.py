@@ -64,6 +64,8 @@ def check_runbook(folder: Path) -> Iterator[str]:
         output = shell(go_back)
         expect_in("save and truncate 1 record", output)
         expect_in("topic retired exists only here", output)
+        expect_in("`vltava topics delete retired`", vltava(primary, "mirrors promote standby --dry-run", code=1))
+        vltava(primary, "topics delete retired")
         shell(promote)
         vltava(primary, "produce orders", lines="e\n")
         expect_equal("the group's next record", vltava(primary, "consume orders --group billing --count 1"), "e\n")

@@ -1,10 +1,13 @@
 //! Copies ACLs, if the mirror is set to. Those of the cluster resource stay behind, so that the source cannot lock out
 //! this cluster's operators or appoint new ones. Only ACLs that the mirror has created are deleted, and one that an
 //! operator has deleted here is not created again.
+//!
+//! On the way back, this cluster already has the ACLs that the source once copied from it. The mirror adopts them, so
+//! that their revocation follows too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::image::mirror::{MirroredTopic, TopicState, acls_resource, encode_offsets};
+use metadata::image::mirror::{ADOPTED_ACL, MirroredTopic, TopicState, acls_resource, encode_offsets};
 use security::{PatternType, Permission, ResourceType};
 use types::{Str, Uuid};
 use wire::describe_acls_response::Resource;
@@ -18,21 +21,22 @@ use super::view::{View, setting};
 
 /// The code of ANY in each field of a filter.
 const ANY: i8 = 1;
-/// The principals that one response names.
-const MAX_NOTES: usize = 20;
 
 /// The key of the fingerprints of the source's ACLs that have existed here.
 const APPLIED: &str = "state.acls";
 
 /// Resource type, pattern type, operation and permission; resource name, principal and host.
-type Fields = ([i8; 4], [Str; 3]);
+pub(super) type Fields = ([i8; 4], [Str; 3]);
 
 /// The update that makes the copied ACLs equal to the source's, if they differ.
-pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<MirrorUpdate>> {
+pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Option<MirrorUpdate>> {
     if !source.settings.copies_acls {
         return Ok(None);
     }
     let response = read(source).await?;
+    source::check(response.error_code, "Describe on the cluster").map_err(|error| {
+        super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message))
+    })?;
     let (mut wanted, topics) = (BTreeSet::<Fields>::new(), Topics::of(view));
     for resource in &response.resources {
         for it in &resource.acls {
@@ -43,18 +47,29 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
             }
         }
     }
-    let present = view.image.acls().iter().map(|(id, it)| {
-        let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
-        (*id, (codes, [&it.resource_name, &it.principal, &it.host].map(Str::clone)))
-    });
-    let present: BTreeMap<Uuid, Fields> = present.collect();
+    let present = present(view);
     let own = view.image.configs_of(&acls_resource(&view.name)).cloned().unwrap_or_default();
     // Applications already depend on the ACLs of a switched topic, whatever happens at the source.
     let is_frozen = |(codes, names): &Fields| {
         codes[0] == ResourceType::Topic.code() && !covered(&topics.switched, codes[1], &names[0]).is_empty()
     };
-    let is_gone = |id: &Uuid| present.get(id).is_none_or(|fields| !wanted.contains(fields) && !is_frozen(fields));
+    // An adopted ACL stays while the source has it, also if its copy would now be narrowed or left out.
+    let at_source = fields_of(&response);
+    let is_kept = |id: &Uuid, fields: &Fields| {
+        own.get(id.to_string().as_str()).is_some_and(|it| *it == ADOPTED_ACL) && at_source.contains(fields)
+    };
+    let is_gone =
+        |id: &Uuid| present.get(id).is_none_or(|it| !wanted.contains(it) && !is_frozen(it) && !is_kept(id, it));
     let removed_acl_ids: Vec<Uuid> = own.keys().filter_map(|id| id.parse().ok()).filter(is_gone).collect();
+    let foreign = present.iter().filter(|(id, it)| wanted.contains(*it) && !own.contains_key(id.to_string().as_str()));
+    let mut adopted: BTreeSet<Fields> = foreign.map(|(_, fields)| fields.clone()).collect();
+    // An earlier controller adds a second ACL instead of adopting the first, and must not do so in every round.
+    for (_, fields) in present.iter().filter(|(id, _)| own.contains_key(id.to_string().as_str())) {
+        adopted.remove(fields);
+    }
+    if !adopted.is_empty() && !super::failback::is_failback(source, view, cluster_id).await? {
+        adopted.clear();
+    }
     let stored = MirroredTopic::from_iter(view.stored.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     let applied = BTreeSet::from_iter(stored.offsets(APPLIED));
     let current: BTreeSet<i64> = wanted.iter().map(fingerprint).collect();
@@ -70,7 +85,7 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     for fields in present.values() {
         wanted.remove(fields);
     }
-    let acls = wanted.into_iter().map(
+    let acls = wanted.into_iter().chain(adopted).map(
         |([resource_type, pattern_type, operation, permission_type], [resource_name, principal, host])| Acl {
             resource_type,
             resource_name,
@@ -86,7 +101,8 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     Ok(Some(update).filter(|it| !it.acls.is_empty() || !it.removed_acl_ids.is_empty() || !it.settings.is_empty()))
 }
 
-async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
+/// The caller checks the response's error code.
+pub(super) async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -97,65 +113,27 @@ async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
         permission_type: ANY,
         ..Default::default()
     };
-    let response = source.ask(&source.any.clone(), &request).await?;
-    source::check(response.error_code, "Describe on the cluster").map_err(|error| {
-        super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message))
-    })?;
-    Ok(response)
+    source.ask(&source.any.clone(), &request).await
 }
 
-/// Names the principals that only this cluster allows to use a group, a transactional id, or these topics, which are in
-/// order. On the way back, their permissions were usually revoked on the standby. They may also be this cluster's own, so
-/// the operator decides.
-pub(super) async fn only_here(source: &mut Source, view: &View, topics: &[Str]) -> Vec<Str> {
-    if !source.settings.copies_acls {
-        return Vec::new();
-    }
-    // `plan` reports the error.
-    let Ok(response) = read(source).await else { return Vec::new() };
-    let is_topic_grant = |resource_type: i8, permission: i8| {
-        resource_type == ResourceType::Topic.code() && permission == Permission::Allow.code()
-    };
-    let mut granted = BTreeSet::new();
+pub(super) fn fields_of(response: &DescribeAclsResponse) -> BTreeSet<Fields> {
+    let mut all = BTreeSet::new();
     for resource in &response.resources {
-        for it in resource.acls.iter().filter(|it| is_topic_grant(resource.resource_type, it.permission_type)) {
-            let names = covered(topics, resource.pattern_type, &resource.resource_name);
-            granted.extend(names.iter().map(|name| (&it.principal, &it.host, it.operation, name)));
+        for it in &resource.acls {
+            let codes = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
+            all.insert((codes, [&resource.resource_name, &it.principal, &it.host].map(Str::clone)));
         }
     }
-    let mut found = BTreeMap::new();
-    for it in view.image.acls().values().filter(|it| is_topic_grant(it.resource_type, it.permission_type)) {
-        let mut names = covered(topics, it.pattern_type, &it.resource_name).iter();
-        let extra = names.find(|name| !granted.contains(&(&it.principal, &it.host, it.operation, *name)));
-        found.extend(extra.map(|name| (&it.principal, name.to_string())));
-    }
-    let mut at_source = BTreeSet::new();
-    for resource in &response.resources {
-        let pattern = (resource.resource_type, resource.pattern_type, &resource.resource_name);
-        at_source.extend(
-            resource.acls.iter().map(|it| (pattern, &it.principal, &it.host, it.operation, it.permission_type)),
-        );
-    }
-    for it in view.image.acls().values().filter(|it| it.permission_type == Permission::Allow.code()) {
-        let kind = match ResourceType::from_code(it.resource_type) {
-            Some(ResourceType::Group) => "group",
-            Some(ResourceType::TransactionalId) => "transactional id",
-            _ => continue,
-        };
-        let pattern = (it.resource_type, it.pattern_type, &it.resource_name);
-        if !at_source.contains(&(pattern, &it.principal, &it.host, it.operation, it.permission_type)) {
-            found.entry(&it.principal).or_insert_with(|| format!("{kind} {}", it.resource_name));
-        }
-    }
-    let more = found.len().saturating_sub(MAX_NOTES);
-    let rest = (more > 0).then(|| format!("so do {more} more principals: compare `vltava acls list` of both clusters"));
-    let notes = found.into_iter().take(MAX_NOTES).map(|(principal, resource)| {
-        format!(
-            "{principal} has permissions on {resource} here that it lacks at the source: if they were revoked there, see \
-             `vltava acls list --principal {principal}` and remove them here too"
-        )
+    all
+}
+
+/// This cluster's ACLs.
+pub(super) fn present(view: &View) -> BTreeMap<Uuid, Fields> {
+    let acls = view.image.acls().iter().map(|(id, it)| {
+        let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
+        (*id, (codes, [&it.resource_name, &it.principal, &it.host].map(Str::clone)))
     });
-    notes.chain(rest).map(Str::from).collect()
+    acls.collect()
 }
 
 /// The note for a switch to a cluster with an authorizer.
@@ -201,7 +179,7 @@ impl Topics {
 }
 
 /// The names to which a pattern applies.
-fn covered<'a>(names: &'a [Str], pattern_type: i8, pattern: &str) -> &'a [Str] {
+pub(super) fn covered<'a>(names: &'a [Str], pattern_type: i8, pattern: &str) -> &'a [Str] {
     let (is_prefix, rest) =
         (pattern_type == PatternType::Prefixed.code(), &names[names.partition_point(|it| it.as_str() < pattern)..]);
     if pattern == "*" && !is_prefix {

@@ -18,7 +18,9 @@ use super::source::{Source, SourceTopics, metadata_request};
 use super::topics::Plan;
 use super::view::{ACTIVE, PAUSED, PAUSED_MS, STOPPED, View, entry, of_topics, removal, setting};
 use super::watch::{About, DISMISSED_LAG, Problem};
-use super::{Mirrors, Result, acls, cleanup, holes, invalid, rejoin, source_groups, topics, uncopied};
+use super::{
+    Mirrors, Result, acls, cleanup, failback, holes, invalid, leftovers, rejoin, source_groups, topics, uncopied,
+};
 
 const MAX_MIRRORS: usize = 100;
 /// Attempts of a request that meets other changes of the mirror.
@@ -183,7 +185,15 @@ impl Mirrors {
             unmatched.extend(source.settings.unmatched_groups(&groups.listed));
         }
         response.notes.extend(unmatched.iter().map(|(key, pattern)| uncopied::pattern_warning(key, pattern)));
-        let acl_error = acls::plan(&mut source, &view).await.err().map(|it| it.message);
+        let acl_error = acls::plan(&mut source, &view, &self.parts.cluster_id).await.err().map(|it| it.message);
+        let mut revoked = Vec::new();
+        if !truncated.is_empty() && Box::pin(failback::is_failback(&mut source, &view, &self.parts.cluster_id)).await? {
+            // A leftover topic does no harm before the switch, but a revoked principal could already read the copy.
+            let mut names = leftovers::topics(&source, &view, &topics);
+            response.notes.extend(leftovers::describe_topics(&view, &names));
+            names.extend(topics.keys().cloned());
+            revoked = Box::pin(self.extra_permissions(&mut source, &view, names)).await?;
+        }
         let is_rejoining = |it: &mut Problem| matches!(&it.about, About::Topic(name) if rejoining.contains(name));
         response.blockers.extend(plan.problems.extract_if(.., is_rejoining).map(|it| it.text));
         for name in rejoining.iter().filter(|name| !topics.contains_key(*name)) {
@@ -191,7 +201,8 @@ impl Mirrors {
             response.notes.push(format!("topic {name} stays writable, because {cause}").into());
         }
         let problems = if view.version == 0 { &mut response.blockers } else { &mut response.notes };
-        problems.extend(plan.problems.into_iter().map(|it| it.text).chain(groups.problems).chain(acl_error));
+        problems
+            .extend(plan.problems.into_iter().map(|it| it.text).chain(groups.problems).chain(acl_error).chain(revoked));
 
         stored.insert(key::SOURCE_CLUSTER.into(), source.cluster_id.clone());
         let keeps_state = request.action == "alter" || (request.action == "rejoin" && view.state() == PAUSED);

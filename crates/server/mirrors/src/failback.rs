@@ -20,8 +20,27 @@ use super::topics::Plan;
 use super::view::{LocalTopic, View, entry, offset_entries};
 use super::{Key, Mirrors, Result};
 
-/// The topics that one response names as missing at the source.
-const MAX_NOTES: usize = 20;
+/// Whether the source has taken over one of the mirror's topics from this cluster, whose id is `cluster_id`.
+pub(super) async fn is_failback(source: &mut Source, view: &View, cluster_id: &Str) -> Result<bool> {
+    let origins = read_origins(source, cluster_id).await?;
+    Ok(origins.iter().any(|it| {
+        view.image.topic_id(&it.name) == Some(it.source_topic_id)
+            && (view.topics.contains_key(&it.name) || source.settings.selects_topic(&it.name))
+    }))
+}
+
+async fn read_origins(source: &mut Source, cluster_id: &Str) -> Result<Vec<Described>> {
+    let request = MirrorRequest { action: "origins".into(), name: cluster_id.clone(), ..Default::default() };
+    let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
+    match source.ask(&source.any.clone(), &request).await {
+        Ok(response) => {
+            let mirrors = MirrorResponse::from_tags(&response.unknown_tags).unwrap_or_default().mirrors;
+            Ok(mirrors.into_iter().flat_map(|it| it.topics).collect())
+        }
+        Err(error) if error.code == ErrorCode::UnsupportedVersion => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
 
 impl Mirrors {
     /// The stopped topics that were mirrored from this cluster id.
@@ -52,17 +71,8 @@ impl Mirrors {
         let names = plan.conflicts.iter().map(|it| it.name.clone()).collect();
         // This also shows that every broker supports mirrors.
         let status = self.gather(view, &task(view, STATUS, names)).await.complete()?;
-        let origins = if plan.conflicts.is_empty() { Vec::new() } else { self.read_origins(source).await? };
-        if !origins.is_empty() {
-            let is_selected = |name: &&Str| !name.starts_with("__") && source.settings.selects_topic(name);
-            let mut only_here = view.image.topic_names().filter(is_selected).filter(|name| !topics.contains_key(*name));
-            plan.notes.extend(only_here.by_ref().take(MAX_NOTES).map(|name| {
-                Str::from(format!("topic {name} exists only here: if it was deleted at the source, delete it here too"))
-            }));
-            let more = only_here.count();
-            let rest = format!("so do {more} more topics: compare `vltava topics list` of both clusters");
-            plan.notes.extend((more > 0).then(|| rest.into()));
-        }
+        let origins =
+            if plan.conflicts.is_empty() { Vec::new() } else { read_origins(source, &self.parts.cluster_id).await? };
         let starts =
             if plan.conflicts.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };
         let mut truncated = BTreeMap::new();
@@ -127,20 +137,6 @@ impl Mirrors {
             }
         }
         Ok(truncated)
-    }
-
-    async fn read_origins(&self, source: &mut Source) -> Result<Vec<Described>> {
-        let request =
-            MirrorRequest { action: "origins".into(), name: self.parts.cluster_id.clone(), ..Default::default() };
-        let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
-        match source.ask(&source.any.clone(), &request).await {
-            Ok(response) => {
-                let mirrors = MirrorResponse::from_tags(&response.unknown_tags).unwrap_or_default().mirrors;
-                Ok(mirrors.into_iter().flat_map(|it| it.topics).collect())
-            }
-            Err(error) if error.code == ErrorCode::UnsupportedVersion => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
     }
 
     fn options_of(&self, view: &View, topic: &str) -> config::TopicOptions {

@@ -31,6 +31,7 @@ mod gather;
 mod group_state;
 mod held_offsets;
 mod holes;
+mod leftovers;
 mod lineage;
 mod local;
 mod local_groups;

@@ -35,7 +35,7 @@ pub(super) fn changed(list: &str, other: &str, adds: bool) -> String {
 pub(super) fn literal(name: &str) -> String {
     let escape = |character: char| match character {
         '.' => r"\.".to_owned(),
-        _ if character.is_ascii_alphanumeric() || "_-".contains(character) => character.to_string(),
+        _ if character.is_ascii_alphanumeric() || "_-:".contains(character) => character.to_string(),
         _ => format!(r"\x{{{:x}}}", u32::from(character)),
     };
     name.chars().map(escape).collect()

@@ -17,7 +17,9 @@ use super::resets::RESETS;
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
-use super::{Key, Mirrors, Result, acls, cleanup, gaps, invalid, rejoin, source_groups, topics, uncopied};
+use super::{
+    Key, Mirrors, Result, acls, cleanup, failback, gaps, invalid, leftovers, rejoin, source_groups, topics, uncopied,
+};
 
 /// How long one request waits for the topics to become writable.
 const STOP_WAIT: Duration = Duration::from_secs(2);
@@ -283,8 +285,11 @@ impl Mirrors {
                 );
             }
         }
-        if response.blockers.is_empty() {
-            response.notes.extend(Box::pin(acls::only_here(source, view, &names_of(&pending))).await);
+        // Also while other reasons remain, so that a dry run names these before the applications stop.
+        if request.dry_run || response.blockers.is_empty() {
+            let mut left = leftovers::topics(source, view, &listed);
+            left.retain(|name| selection.includes(name));
+            Box::pin(self.check_leftovers(source, view, &pending, &left, response)).await?;
         }
         if response.blockers.is_empty() && !request.dry_run {
             let copied = self.copy_offsets(view, COMMIT_FINAL, &[], groups.clone()).await?;
@@ -301,6 +306,24 @@ impl Mirrors {
             }
         }
         Ok(status)
+    }
+
+    /// On the way back, a switch must not bring back what was removed at the source. `left` are topics that it lacks.
+    async fn check_leftovers(
+        &self,
+        source: &mut Source,
+        view: &View,
+        pending: &[LocalTopic],
+        left: &[Str],
+        response: &mut MirrorResponse,
+    ) -> Result<()> {
+        if failback::is_failback(source, view, &self.parts.cluster_id).await? {
+            response.blockers.extend(leftovers::describe_topics(view, left));
+            response.blockers.extend(self.extra_permissions(source, view, names_of(pending)).await?);
+        } else if source.settings.copies_acls {
+            response.notes.extend(self.extra_permissions(source, view, names_of(pending)).await?);
+        }
+        Ok(())
     }
 
     /// Returns the source's group offsets, and adds the reasons why they may be incomplete or still change.

@@ -15,6 +15,8 @@ use super::patterns::Patterns;
 use super::{Result, invalid};
 
 pub(super) const ALLOWED_LOCATIONS: &str = "vltava.mirror.allowed.locations";
+/// The principals whose ACLs may differ from the source's on the way back.
+pub(super) const LOCAL_PRINCIPALS: &str = "local.principals";
 /// The start of the keys in which the coordinator stores what it has found. They are no settings.
 pub(super) const STATE_PREFIX: &str = "state.";
 
@@ -27,6 +29,7 @@ const KEYS: &[(&str, &str)] = &[
     ("topic.properties.exclude", ""),
     ("schemas.topic", "_schemas"),
     ("acls.sync", "false"),
+    (LOCAL_PRINCIPALS, ""),
     ("replication.factor", "-1"),
     ("bytes.per.second", "0"),
     ("sync.interval.ms", "5000"),
@@ -50,6 +53,7 @@ pub(super) struct MirrorSettings {
     schemas_topic: Str,
     pub(super) excluded_configs: Patterns,
     pub(super) copies_acls: bool,
+    pub(super) local_principals: Patterns,
     pub(super) replication_factor: i16,
     /// For each broker; 0 is unlimited.
     pub(super) bytes_per_second: i64,
@@ -85,6 +89,7 @@ impl MirrorSettings {
             schemas_topic: text("schemas.topic").into(),
             excluded_configs: patterns("topic.properties.exclude")?,
             copies_acls: flag("acls.sync")?,
+            local_principals: patterns(LOCAL_PRINCIPALS)?,
             replication_factor: number("replication.factor", -1..=i16::MAX.into())? as i16,
             bytes_per_second: number("bytes.per.second", 0..=i64::MAX)?,
             sync_interval: tasks::millis(number("sync.interval.ms", 100..=600_000)?),
@@ -99,10 +104,17 @@ impl MirrorSettings {
         (included.matches(name) || self.schemas_topic == name) && !excluded.matches(name) && !name.starts_with("__")
     }
 
-    /// The patterns for topics that match none of the source's names, with their keys.
-    pub(super) fn unmatched_topics(&self, names: &[&Str]) -> Vec<(&'static str, Str)> {
-        let keys = ["topics.include", "topics.exclude"].into_iter().zip(&self.topics);
-        keys.flat_map(|(key, patterns)| patterns.unmatched(names.iter().copied()).map(move |it| (key, it))).collect()
+    /// The patterns for topics that match none of the source's names, with their keys. An exclusion may also be meant
+    /// for one of this cluster's `own` topics.
+    pub(super) fn unmatched_topics<'n>(
+        &self,
+        names: &[&'n Str],
+        own: impl Iterator<Item = &'n Str>,
+    ) -> Vec<(&'static str, Str)> {
+        let [included, excluded] = &self.topics;
+        let included = included.unmatched(names.iter().copied()).map(|it| ("topics.include", it));
+        let excluded = excluded.unmatched(names.iter().copied().chain(own)).map(|it| ("topics.exclude", it));
+        included.chain(excluded).collect()
     }
 
     /// The same for the groups that the mirror selects.
@@ -163,7 +175,8 @@ pub(super) fn is_client_key(name: &str) -> bool {
 
 /// `topics.exclude+` adds patterns to a list, and `topics.exclude-` removes them. Returns the key and whether it adds.
 fn list_change(name: &str) -> Option<(&'static (&'static str, &'static str), bool)> {
-    let key = name.strip_suffix(['+', '-']).filter(|key| key.ends_with(".include") || key.ends_with(".exclude"))?;
+    let is_list = |key: &&str| key.ends_with(".include") || key.ends_with(".exclude") || *key == LOCAL_PRINCIPALS;
+    let key = name.strip_suffix(['+', '-']).filter(is_list)?;
     Some((KEYS.iter().find(|it| it.0 == key)?, name.ends_with('+')))
 }
 

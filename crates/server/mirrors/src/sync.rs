@@ -330,7 +330,7 @@ impl Mirrors {
         }
         if is_full || has_updates {
             Box::pin(self.inherit_lineage(source, view)).await?;
-            match acls::plan(source, view).await {
+            match acls::plan(source, view, &self.parts.cluster_id).await {
                 Ok(Some(update)) => self.update(view, update).await?,
                 Ok(None) => {}
                 Err(error) => plan.problems.push(Problem::new(About::Acls, error)),

@@ -44,7 +44,7 @@ pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopic
     let mut topics = source.metadata(None).await?;
     // A pattern has done its job if the source has deleted the topic since.
     let names = topics.keys().filter(|name| !name.starts_with("__")).chain(view.topics.keys());
-    source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>());
+    source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>(), view.image.topic_names());
     topics.retain(|name, it| {
         view.topics.contains_key(name)
             || (!it.is_internal && source.settings.selects_topic(name) && !switched::contains(view, name))

@@ -1,6 +1,8 @@
 //! Changes of a mirror and its topics. Brokers decide them. The controller applies each as a whole, and only to the
 //! version of the mirror that the broker has seen.
 
+use std::collections::BTreeMap;
+
 use records::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use types::{ErrorCode, Str, Uuid};
 use wire::MirrorUpdate;
@@ -12,7 +14,7 @@ use super::create_topics::{self, MAX_PARTITIONS_PER_REQUEST, NewTopic};
 use super::draft::Draft;
 use super::random::Random;
 use crate::Refusal;
-use crate::image::mirror::{acls_resource, group_resource, key, settings_resource, topic_resource};
+use crate::image::mirror::{ADOPTED_ACL, acls_resource, group_resource, key, settings_resource, topic_resource};
 use crate::image::{ConfigResource, Partition};
 
 pub(super) fn update(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
@@ -113,7 +115,19 @@ fn update_group(draft: &mut Draft<'_>, mirror: &str, group: &wire::mirror_update
 
 fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random) -> Result<(), Refusal> {
     let resource = acls_resource(&update.mirror);
+    let mut present = BTreeMap::new();
+    if !update.acls.is_empty() {
+        present.extend(draft.image().acls().iter().map(|(id, it)| {
+            let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
+            ((codes, [&it.resource_name, &it.principal, &it.host].map(Str::clone)), *id)
+        }));
+    }
     for acl in &update.acls {
+        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
+        if let Some(id) = present.get(&(codes, [&acl.resource_name, &acl.principal, &acl.host].map(Str::clone))) {
+            set(draft, &resource, &id.to_string(), Some(ADOPTED_ACL.into()))?;
+            continue;
+        }
         let id = super::acls::new_id(draft, random);
         set(draft, &resource, &id.to_string(), Some(Str::EMPTY))?;
         draft.push(MetadataRecord::AccessControlEntry(AccessControlEntryRecord {

@@ -12,6 +12,8 @@ use super::{ClusterImage, ConfigResource, Configs, ResourceType};
 /// The type of all resources here.
 pub const RESOURCE_TYPE: ResourceType = ResourceType(0);
 const MIRROR_PREFIX: &str = "mirror:";
+/// The value in [`acls_resource`] for an ACL that existed before the mirror took it over.
+pub const ADOPTED_ACL: &str = "adopted";
 /// The offsets in one value, which has a limited length.
 const OFFSETS_PER_VALUE: usize = 1_000;
 
@@ -170,7 +172,7 @@ pub fn settings_resource(mirror: &str) -> ConfigResource {
     ConfigResource { kind: RESOURCE_TYPE, name: format!("{MIRROR_PREFIX}{mirror}").into() }
 }
 
-/// The resource whose keys are the ids of the ACLs that a mirror has created.
+/// The resource whose keys are the ids of the ACLs that a mirror has created or adopted.
 pub fn acls_resource(mirror: &str) -> ConfigResource {
     ConfigResource { kind: RESOURCE_TYPE, name: format!("acls:{mirror}").into() }
 }

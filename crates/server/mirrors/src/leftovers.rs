@@ -1,0 +1,163 @@
+//! Finds the topics and permissions that only this cluster has. On the way back, an operator has usually deleted or
+//! revoked them on the standby, and a switch would bring them back. They may also be this cluster's own, which the
+//! mirror cannot tell. So each text has a command that removes the item, and a setting that keeps it.
+
+use std::collections::BTreeSet;
+
+use security::{Granted, PatternType, Permission, ResourceType};
+use types::{ErrorCode, Str};
+
+use super::acls::{self, Fields, covered};
+use super::settings::{LOCAL_PRINCIPALS, MirrorSettings};
+use super::source::{self, Source, SourceTopics};
+use super::view::View;
+use super::{Mirrors, Result, patterns, switched};
+
+/// The topics or ACLs that one response names.
+const MAX_NAMED: usize = 20;
+
+/// The selected topics that the source lacks, and that no mirror maintains.
+pub(super) fn topics(source: &Source, view: &View, at_source: &SourceTopics) -> Vec<Str> {
+    let is_left = |name: &&Str| {
+        source.settings.selects_topic(name)
+            && !at_source.contains_key(*name)
+            && !view.topics.contains_key(*name)
+            && !switched::contains(view, name)
+            && view.image.read_only_topic(name).is_none()
+    };
+    view.image.topic_names().filter(is_left).cloned().collect()
+}
+
+pub(super) fn describe_topics(view: &View, names: &[Str]) -> Vec<Str> {
+    let texts = names.iter().map(|name| {
+        format!(
+            "topic {name} exists only here: if it was deleted at the source, run `vltava topics delete {name}`; \
+             to keep it, {}",
+            add_pattern(view, "topics.exclude", &patterns::literal(name))
+        )
+    });
+    limited(texts, "topics")
+}
+
+impl Mirrors {
+    /// Describes what this cluster permits and the source does not: on these topics, on groups and on transactional
+    /// ids.
+    pub(super) async fn extra_permissions(
+        &self,
+        source: &mut Source,
+        view: &View,
+        mut topics: Vec<Str>,
+    ) -> Result<Vec<Str>> {
+        if self.parts.logs.settings.get_str("authorizer.class.name").is_empty()
+            || source.settings.local_principals.has_wildcard()
+        {
+            return Ok(Vec::new());
+        }
+        let response = acls::read(source).await?;
+        if ErrorCode::from_code(response.error_code) == ErrorCode::SecurityDisabled {
+            return Ok(Vec::new());
+        }
+        if let Err(error) = source::check(response.error_code, "Describe on the cluster") {
+            let skip = add_pattern(view, LOCAL_PRINCIPALS, ".*");
+            return Ok(vec![
+                format!("cannot check for revoked permissions ({}); to skip that, {skip}", error.message).into(),
+            ]);
+        }
+        topics.sort();
+        let here: BTreeSet<Fields> = acls::present(view).into_values().collect();
+        let there = acls::fields_of(&response);
+        let mut found = lacking(&here, &there, Permission::Allow, &topics, &source.settings);
+        // Otherwise the mirror copies the denials.
+        if !source.settings.copies_acls {
+            found.extend(lacking(&there, &here, Permission::Deny, &topics, &source.settings));
+        }
+        Ok(limited(found.iter().map(|(fields, resource)| describe_acl(view, fields, resource)), "acls"))
+    }
+}
+
+/// The ACLs with this permission that have no equivalent among `others`, each with a resource to which only it applies.
+fn lacking<'a>(
+    acls: &'a BTreeSet<Fields>,
+    others: &BTreeSet<Fields>,
+    permission: Permission,
+    topics: &[Str],
+    settings: &MirrorSettings,
+) -> Vec<(&'a Fields, String)> {
+    // A topic's ACL may have been copied under a narrower pattern, so they are compared by topic.
+    let resources = |(codes, [name, ..]): &Fields| -> Vec<String> {
+        let is_prefix = codes[1] == PatternType::Prefixed.code();
+        let noun = match ResourceType::from_code(codes[0]) {
+            _ if codes[3] != permission.code() => return Vec::new(),
+            Some(ResourceType::Topic) => return covered(topics, codes[1], name).iter().map(Str::to_string).collect(),
+            Some(ResourceType::Group) if is_prefix || *name == "*" || settings.selects_group(name) => "group",
+            Some(ResourceType::TransactionalId) => "transactional id",
+            _ => return Vec::new(),
+        };
+        vec![format!("{noun} {}{name}", if is_prefix { "prefix " } else { "" })]
+    };
+    let mut known = BTreeSet::new();
+    for fields @ (codes, [_, principal, host]) in others {
+        known.extend(
+            resources(fields).into_iter().map(|resource| (principal.clone(), host.clone(), codes[2], resource)),
+        );
+    }
+    let mut found = Vec::new();
+    for fields @ (codes, [_, principal, host]) in acls {
+        let is_known = |resource: &String| {
+            let has = |operation: i8| known.contains(&(principal.clone(), host.clone(), operation, resource.clone()));
+            has(codes[2]) || has(Granted::All.code())
+        };
+        if !settings.local_principals.matches(principal) {
+            found.extend(resources(fields).into_iter().find(|it| !is_known(it)).map(|resource| (fields, resource)));
+        }
+    }
+    found
+}
+
+fn describe_acl(view: &View, (codes, [name, principal, host]): &Fields, resource: &str) -> String {
+    let flag = match ResourceType::from_code(codes[0]) {
+        Some(ResourceType::Topic) => "topic",
+        Some(ResourceType::Group) => "group",
+        _ => "transactional-id",
+    };
+    let operation = match Granted::from_code(codes[2]) {
+        Some(Granted::One(operation)) => operation.name().to_lowercase(),
+        _ => "all".to_owned(),
+    };
+    let prefixed = if codes[1] == PatternType::Prefixed.code() { " --prefixed" } else { "" };
+    let flags =
+        format!("--principal {} --operation {operation} --{flag}={}{prefixed}", quoted(principal), quoted(name));
+    let keep = add_pattern(view, LOCAL_PRINCIPALS, &patterns::literal(principal));
+    if codes[3] == Permission::Deny.code() {
+        format!(
+            "{principal} has a denial on {resource} only at the source: run \
+             `vltava acls add --deny {flags} --host {}`; to leave it out, {keep}",
+            quoted(host)
+        )
+    } else {
+        format!(
+            "{principal} has permissions on {resource} here that it lacks at the source: if they were revoked there, \
+             run `vltava acls remove {flags}`; to keep them, {keep}"
+        )
+    }
+}
+
+/// How an operator adds a pattern to a setting of the mirror, which may not exist yet.
+fn add_pattern(view: &View, key: &str, pattern: &str) -> String {
+    let flag = format!("--config {}", quoted(&format!("{key}+={pattern}")));
+    if view.version == 0 { format!("add `{flag}`") } else { format!("run `vltava mirrors alter {} {flag}`", view.name) }
+}
+
+/// One word of a shell command.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// `command` is the family of subcommands that lists the items.
+fn limited(mut texts: impl Iterator<Item = String>, command: &str) -> Vec<Str> {
+    let mut named: Vec<Str> = texts.by_ref().take(MAX_NAMED).map(Str::from).collect();
+    if let more @ 1.. = texts.count() {
+        named.push(format!("{more} more differ: compare `vltava {command} list` of both clusters").into());
+    }
+    named
+}
