@@ -9,10 +9,12 @@ import pytest
 
 from harness.environment import chosen
 from mirrors.apache_source import check_apache
+from mirrors.leaving import check_leaving
 from mirrors.runbook import check_runbook, check_services
 from mirrors.secured import check_security
 
-SCENARIOS = {"runbook": check_runbook, "services": check_services, "security": check_security, "apache": check_apache}
+SCENARIOS = {"runbook": check_runbook, "services": check_services, "security": check_security, "apache": check_apache,
+             "leaving": check_leaving}
 
 
 @pytest.mark.parametrize("scenario", chosen("MIRRORS_SCENARIOS", SCENARIOS))

@@ -18,12 +18,16 @@ struct Pair {
 impl Pair {
     /// The source has the topic `a.b` with one record.
     async fn start() -> Pair {
-        let mut source_node = BrokerProcess::prepare(Path::new(VLTAVA), &[]);
+        Pair::start_with(&[]).await
+    }
+
+    async fn start_with(keys: &[(&str, &str)]) -> Pair {
+        let mut source_node = BrokerProcess::prepare(Path::new(VLTAVA), keys);
         let source = Operator::of(source_node.address());
         source.run(&format!("vltava format -t dGhlLW90aGVyLWNsdXN0ZQ -c {}", source_node.configuration().display()));
         source_node.start().await;
         source.run("vltava topics create a.b && echo 1 | vltava produce a.b");
-        let target_node = start_node(&[]).await;
+        let target_node = start_node(keys).await;
         Pair { target: Operator::of(target_node.address()), source, source_node, target_node }
     }
 
@@ -264,4 +268,78 @@ async fn rehearsal_ends_with_its_remedy_and_leaves_nothing_behind() {
     pair.remedy("mirror-rehearsal").await;
     pair.until_copied("a.b", "1\n2\n").await;
     pair.target.run("vltava cluster health");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn file_that_stops_apache_kafka_exists_until_the_last_mirror_is_deleted() {
+    let mut pair = Pair::start().await;
+    let guard = pair.target_node.data().join("__cluster_metadata-0/vltava-mirror-exists.checkpoint.part");
+    assert!(!guard.exists());
+    pair.create("");
+    assert!(guard.exists());
+    pair.until_copied("a.b", "1\n").await;
+    pair.target_node.kill();
+    pair.target.run(&format!("vltava log verify {}", guard.parent().unwrap().display()));
+    pair.target_node.start().await;
+    pair.target.run("vltava mirrors promote dr --idle 0");
+    assert!(guard.exists());
+    pair.target.run("vltava mirrors delete dr");
+    eventually("the file is removed", async || !guard.exists()).await;
+}
+
+/// What a text has in backticks, after this start.
+fn quoted_after<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
+    let line = text.lines().find(|line| line.contains(start)).unwrap_or_else(|| panic!("no {start}: {text}"));
+    line.split('`').skip(1).step_by(2).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn failback_stops_at_topics_and_permissions_that_were_removed_on_the_standby() {
+    let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let pair = Pair::start_with(&[authorizer, ("super.users", "User:ANONYMOUS")]).await;
+    let (primary, standby) = (&pair.source, &pair.target);
+    let acl = |verb: &str, user: &str| {
+        format!("vltava acls {verb} --principal User:{user} --operation read --topic a. --prefixed")
+    };
+    let has = |cluster: &Operator, user: &str| cluster.run("vltava acls list").contains(&format!("User:{user}"));
+    let failure = |line: &str| {
+        let output = primary.try_run(&format!("{line} 2>&1"));
+        assert!(!output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    primary.run("vltava topics create retired");
+    for user in ["revoked", "later", "stays"] {
+        primary.run(&acl("add", user));
+    }
+    pair.create("--acls");
+    pair.until_copied("a.b", "1\n").await;
+    eventually("the ACLs are copied", async || has(standby, "stays")).await;
+    standby.run("vltava mirrors failover dr --accept-retention && vltava mirrors delete dr");
+    standby.run(&format!("vltava topics delete retired && {}", acl("remove", "revoked")));
+    standby.run(&format!("{} --deny", acl("add", "denied")));
+    primary.run(&format!("vltava topics create own && {}", acl("add", "own")));
+
+    let file = pair.target_node.configuration().with_file_name("client.properties");
+    std::fs::write(&file, format!("bootstrap.servers={}\nsync.interval.ms=100\n", pair.target_node.address())).unwrap();
+    let create = format!("vltava mirrors create back --source {} --truncate", file.display());
+    let output = failure(&create);
+    primary.run(quoted_after(&output, "User:revoked has permissions on a.b")[0]);
+    primary.run(quoted_after(&output, "User:denied has a denial on a.b")[0]);
+    primary.run(&format!("{create} {}", quoted_after(&output, "User:own has permissions")[1]));
+
+    // Without --acls, the switch stops at a later revocation. With it, the revocation follows.
+    standby.run(&acl("remove", "later"));
+    let promote = "vltava mirrors promote back --idle 0";
+    let output = failure(&format!("{promote} --dry-run"));
+    primary.run(quoted_after(&output, "topic own exists only here")[1]);
+    primary.run(quoted_after(&output, "User:later has permissions")[0]);
+    primary.run("vltava mirrors alter back --acls");
+    // This also compares the ACLs at once.
+    assert!(failure(&format!("{promote} --dry-run")).contains("topic retired exists only here"));
+    standby.run(&acl("remove", "stays"));
+    eventually("the revocation follows", async || !has(primary, "stays")).await;
+    primary.run(quoted_after(&output, "topic retired exists only here")[0]);
+    primary.run(promote);
+    assert_eq!(["revoked", "later", "own", "denied"].map(|user| has(primary, user)), [false, false, true, true]);
+    assert!(primary.run("vltava topics list").contains("own"));
 }

@@ -52,7 +52,7 @@ use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
 use crate::config_rules::KeyTable;
 use crate::node::{Broker, Node, Surveyed};
-use crate::publish::{Publisher, ReplicaPublisher};
+use crate::publish::{MirrorGuard, Publisher, ReplicaPublisher};
 use crate::telemetry::Telemetry;
 
 /// A node that is put together, and the parts that its start sets running.
@@ -127,6 +127,7 @@ pub(crate) fn assemble(
     };
     let (background, (proposals, isr_changes)) = (Group::default(), mpsc::unbounded_channel());
     node.broker = node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background));
+    let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
     let failed = node.failed.clone();
     let driver = Driver::open(DriverParts {
         kraft: node.kraft.clone(),
@@ -153,7 +154,7 @@ pub(crate) fn assemble(
     });
     let (driver, publisher) = (
         driver.map_err(|error| StartError::Metadata(format!("the metadata log cannot be used: {error}")))?,
-        publisher(&node, peers, proposals),
+        publisher(&node, peers, proposals, mirror_guard),
     );
     Ok(Assembled {
         node: Arc::new(node),
@@ -312,7 +313,12 @@ fn selects_by_rack(settings: &Settings) -> bool {
     class == RACK_AWARE
 }
 
-fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partition>>) -> Publisher {
+fn publisher(
+    node: &Node,
+    peers: Peers,
+    isr_changes: UnboundedSender<Arc<Partition>>,
+    mirror_guard: MirrorGuard,
+) -> Publisher {
     let replicas = node.broker.as_ref().map(|broker| ReplicaPublisher {
         node: node.id,
         settings: node.settings.clone(),
@@ -348,6 +354,7 @@ fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partiti
         tokens: node.tokens.clone(),
         quotas: node.quotas.clone(),
         connections: node.connections.clone(),
+        mirror_guard,
         replicas,
     }
 }

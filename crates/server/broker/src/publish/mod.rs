@@ -4,9 +4,11 @@
 //! skips to the latest image. It touches no partition before an image holds this process's own broker registration: an
 //! older image could make this broker lead by outdated metadata, or take its logs for strays.
 
+mod mirror_guard;
 mod replicas;
 mod topic_config;
 
+pub(crate) use mirror_guard::MirrorGuard;
 pub(crate) use replicas::ReplicaPublisher;
 
 use std::sync::Arc;
@@ -44,6 +46,7 @@ pub(crate) struct Publisher {
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) connections: Connections,
+    pub(crate) mirror_guard: MirrorGuard,
     /// Present on a broker.
     pub(crate) replicas: Option<ReplicaPublisher>,
 }
@@ -72,6 +75,7 @@ impl Publisher {
         if self.cluster.published_offset() != types::NO_OFFSET {
             self.kraft.status().history.follow(&changes, &before, &image, self.clock.now_ms());
         }
+        self.mirror_guard.follow(&image, offset);
         self.authorization.follow(&changes, &image);
         self.tokens.follow(&changes, &image);
         self.quotas.follow(&changes, &image);
