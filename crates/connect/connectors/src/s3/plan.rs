@@ -2,7 +2,7 @@
 //!
 //! Before a task uploads a window, it commits the window's first offset with the plan as the metadata. After the upload
 //! it commits the window's end. A task that finds a plan ignores the rotation rules until the plan's end and uses the
-//! plan's clock. So it builds the same objects again, and overwrites those that exist. A fenced task cannot commit a
+//! plan's clock. So it builds the same objects again, and uploads those that are missing. A fenced task cannot commit a
 //! plan, and therefore uploads nothing that its successor would not.
 
 use connect_api::CommittedOffset;

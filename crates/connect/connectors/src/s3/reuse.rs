@@ -1,7 +1,8 @@
 //! Keeps the objects of a recreated topic from replacing those of the old topic, which have the same names.
 //!
-//! A task reads each name before it commits the plan. So an object that a replay finds is from the same plan, and may
-//! be replaced, even if compaction has changed it. A task that may not read writes with `If-None-Match` instead.
+//! A task reads each name before it commits the plan. So an object that a replay finds is from the same plan. It stays,
+//! because compaction or retention may have removed some of its records from the topic since. A task that may not read
+//! writes with `If-None-Match` instead, which needs only `s3:PutObject`.
 
 use connect_api::{Config, Error, Result, Warnings};
 use connector_support::reused_offsets;
@@ -19,6 +20,15 @@ pub(super) enum Attempt {
     RepeatedAtStart,
 }
 
+/// How an object is written.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Write {
+    Plain,
+    Conditional,
+    /// An earlier attempt has uploaded it.
+    Done,
+}
+
 pub(super) struct Uploader {
     store: Store,
     overwrites: bool,
@@ -34,15 +44,16 @@ impl Uploader {
         Uploader { store, overwrites: reused_offsets::overwrites(config), warnings: config.warnings().clone() }
     }
 
-    /// Returns whether the upload must be conditional. The error is fatal only if the upload may replace other records.
-    pub(super) async fn check(&self, object: &Object, attempt: Attempt) -> Result<bool> {
+    /// The error is fatal only if the upload may replace other records.
+    pub(super) async fn check(&self, object: &Object, attempt: Attempt) -> Result<Write> {
         if self.overwrites {
-            return Ok(false);
+            return Ok(Write::Plain);
         }
         match self.store.existing(object).await? {
             Existing::Other if attempt == Attempt::First => Err(reused(object, "set another `topics.dir`")),
-            Existing::Nothing | Existing::Same | Existing::Other => Ok(false),
-            Existing::Unreadable if self.store.has_conditional_writes().await? => Ok(true),
+            Existing::Same | Existing::Other => Ok(Write::Done),
+            Existing::Nothing => Ok(Write::Plain),
+            Existing::Unreadable if self.store.has_conditional_writes().await? => Ok(Write::Conditional),
             Existing::Unreadable => Err(Error::fatal(format!(
                 "the sink may not read {}, and the store does not support If-None-Match, so an upload could replace \
                  the object of a recreated topic; {GRANT}, or accept that with `behavior.on.reused.offset=overwrite`",
@@ -66,11 +77,13 @@ impl Uploader {
                 Err(reused(object, &format!("set another `topics.dir`, or {GRANT} so that the sink can compare them")))
             }
             (Existing::Unreadable, Attempt::Repeated) => {
-                let message = format!(
-                    "a repeated upload has replaced {}, which the sink takes for its own but may not read; {GRANT}",
-                    object.name
+                let message = format_args!(
+                    "{} existed when its upload was repeated, and stays. The sink takes it for its own, but may not \
+                     read it. If the topic was recreated, check that it has the offsets {} to {}; {GRANT}",
+                    object.name, object.first_offset, object.last_offset
                 );
-                self.store.put(object).await.inspect(|()| self.warnings.warn("s3.bucket.name (unread)", message))
+                self.warnings.copy_differs("s3.bucket.name (unread)", None, message);
+                Ok(())
             }
             (Existing::Nothing | Existing::Other, _) => self.store.put(object).await,
         }

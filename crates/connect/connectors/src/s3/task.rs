@@ -1,6 +1,6 @@
 //! The task of the S3 sink: rotation, uploads and offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use connect_api::{
     CommittedOffset, Error, ErrorKind, Losses, Result, SinkOffsets, SinkRecord, SinkTask, TaskHost, TopicPartition,
     Warnings, async_trait,
 };
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::budget::{Account, Usage};
 use super::config::{Settings, Tombstones};
 use super::plan::Plan;
-use super::reuse::{Attempt, Uploader};
+use super::reuse::{Attempt, Uploader, Write};
 use super::store::Object;
 use super::window::{Encoder, Entry, Window};
 
@@ -228,22 +228,34 @@ impl Writer {
             (true, _) => Attempt::Repeated,
         };
         if partition.is_conditional.is_none() {
-            let mut is_conditional = false;
+            let mut writes = Vec::new();
             for objects in partition.objects.chunks(MAX_CONCURRENT_UPLOADS) {
-                let checks = objects.iter().map(|object| self.uploader.check(object, attempt));
-                is_conditional |= try_join_all(checks).await?.contains(&true);
+                writes.extend(try_join_all(objects.iter().map(|object| self.uploader.check(object, attempt))).await?);
             }
-            partition.is_conditional = Some(is_conditional);
+            // The objects for values, keys and headers must have the same rows, so they stay only together.
+            let unfinished = partition.objects.iter().zip(&writes).filter(|(_, write)| **write != Write::Done);
+            let unfinished: BTreeSet<i64> = unfinished.map(|(object, _)| object.first_offset).collect();
+            partition.objects.retain(|object| unfinished.contains(&object.first_offset));
+            partition.is_conditional = Some(writes.contains(&Write::Conditional));
         }
         self.host.commit([(name.clone(), plan.to_commit())].into()).await?;
         let is_conditional = partition.is_conditional == Some(true);
         while !partition.objects.is_empty() {
             let rest = partition.objects.len().saturating_sub(MAX_CONCURRENT_UPLOADS);
             let uploads = partition.objects[rest..].iter().map(|it| self.uploader.upload(it, attempt, is_conditional));
-            let outcome = try_join_all(uploads).await;
-            partition.is_repeated |= outcome.as_ref().is_err_and(|error| error.kind != ErrorKind::Fatal);
-            outcome?;
-            partition.objects.truncate(rest);
+            let outcomes = join_all(uploads).await;
+            // Only the failed uploads are repeated, because a sink that may not read cannot recognize the others.
+            let mut errors = Vec::new();
+            for (object, outcome) in partition.objects.split_off(rest).into_iter().zip(outcomes) {
+                if let Err(error) = outcome {
+                    partition.objects.push(object);
+                    errors.push(error);
+                }
+            }
+            if let Some(error) = errors.into_iter().max_by_key(|error| error.kind == ErrorKind::Fatal) {
+                partition.is_repeated |= error.kind != ErrorKind::Fatal;
+                return Err(error);
+            }
         }
         Ok(())
     }

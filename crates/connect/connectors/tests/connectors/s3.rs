@@ -253,7 +253,7 @@ async fn replay_rebuilds_the_planned_objects_despite_clock_rotation_and_compacti
     assert_eq!(task.flush(offsets(3)).await.unwrap()[&partition], planned);
     task.put(&numbers(5)[4..]).await.unwrap();
     let objects = texts(&bucket).await;
-    assert_eq!((objects.len(), &objects[0]), (2, &format!("{name}: 1\n2\n")));
+    assert_eq!((objects.len(), &objects[0]), (2, &format!("{name}: 0\n1\n2\n3\n")));
     assert!(objects[1].ends_with("/t+0+0000000004.json: 4\n"), "{objects:?}");
 }
 
@@ -418,6 +418,24 @@ async fn replay_without_reads_warns_and_stops_only_at_the_start_of_a_partition()
         assert_eq!(task.put(batch).await.is_ok(), offset > 0);
         assert_eq!(host.warnings().messages().contains_key("s3.bucket.name (unread)"), offset > 0);
         assert_eq!(host.stored().committed, offsets(if offset > 0 { 2 } else { 0 }));
+    }
+}
+
+#[tokio::test]
+async fn replay_with_fewer_records_keeps_the_uploaded_object() {
+    for is_readable in [false, true] {
+        let (url, objects) = limited_store(is_readable, 412).await;
+        let config = [mock_config(&url), vec![("flush.size", "3")]].concat();
+        let (host, mut task) = start_named(&config, "fewer", 1).await;
+        task.put(&numbers(4)[1..]).await.unwrap_err();
+        let (partition, plan) = host.stored().committed.pop_first().unwrap();
+        let (host, mut task) = start_named(&config, "fewer", usize::MAX).await;
+        task.open(&[(partition, Some(plan))]).await.unwrap();
+        // Retention has deleted the first two records.
+        task.put(&numbers(4)[3..]).await.unwrap();
+        assert_eq!(host.stored().committed, offsets(4));
+        let stored: Vec<_> = objects.lock().unwrap().values().filter(|it| !it.is_empty()).cloned().collect();
+        assert_eq!(stored, ["1\n2\n3\n"], "{is_readable}");
     }
 }
 
