@@ -90,6 +90,27 @@ impl Display for TableName {
     }
 }
 
+/// Changes when a table is created again, but also with harmless DDL. Only the table's rows show which it was.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Version {
+    /// Digits and dots.
+    pub text: String,
+    /// MySQL counts seconds, so a table that replaces a new one can get the same text.
+    pub is_recent: bool,
+}
+
+impl Version {
+    pub(super) fn parse(stored: &str) -> Version {
+        Version { text: stored.trim_end_matches('?').to_owned(), is_recent: stored.ends_with('?') }
+    }
+}
+
+impl Display for Version {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        write!(out, "{}{}", self.text, if self.is_recent { "?" } else { "" })
+    }
+}
+
 /// Parameters or cells. Each is null, a string, bytes, an int64 or a float64.
 pub(super) type Row = Vec<Value>;
 
@@ -107,6 +128,11 @@ pub(super) trait Database: Send {
 
     /// The columns of a table, if it exists.
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>>;
+
+    /// The version of a table in a database without OIDs. A view has none.
+    async fn version(&mut self, _name: &TableName) -> Result<Option<Version>> {
+        Ok(None)
+    }
 }
 
 pub(super) fn row_channel() -> (mpsc::Sender<Row>, mpsc::Receiver<Row>) {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use connect_api::{Bytes, Error, FileAccess, Result, Text, Value, async_trait};
+use connect_api::{Bytes, Error, ErrorKind, FileAccess, Result, Text, Value, async_trait};
 use mysql_async::consts::{ColumnFlags, ColumnType};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts};
 use tokio::sync::mpsc;
 
 use super::address::{Address, URL_TLS_KEY, invalid};
-use super::database::{Access, Column, Database, Kind, Row, TableName};
+use super::database::{Access, Column, Database, Kind, Row, TableName, Version};
 use super::dialect::Dialect;
 use super::limit::Limit;
 
@@ -170,6 +170,25 @@ impl Database for MySql {
 
     async fn select(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> Result<()> {
         self.stream(sql, rows).await.map_err(|error| classify(error, self.access))
+    }
+
+    async fn version(&mut self, name: &TableName) -> Result<Option<Version>> {
+        // InnoDB's table id would need the privilege PROCESS, and also changes when a table is rebuilt.
+        const CREATED: &str = "SELECT CAST(UNIX_TIMESTAMP(create_time) AS SIGNED), CAST(UNIX_TIMESTAMP() AS SIGNED)
+            FROM information_schema.tables
+            WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?
+                AND table_type <> 'VIEW' AND create_time IS NOT NULL";
+        let found = self
+            .connection
+            .exec_first::<mysql_async::Row, _, _>(CREATED, (name.schema.clone(), name.name.clone()))
+            .await;
+        let row = match found.map_err(|error| classify(error, self.access)) {
+            // Other servers with MySQL's protocol may lack the column.
+            Err(error) if error.kind != ErrorKind::Retriable => None,
+            outcome => outcome?,
+        };
+        let times = row.and_then(|row| mysql_async::from_row_opt::<(i64, i64)>(row).ok());
+        Ok(times.map(|(created, now)| Version { text: created.to_string(), is_recent: (now - created).abs() <= 1 }))
     }
 
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {

@@ -1,17 +1,19 @@
 //! The driver for SQLite. Its calls block, so they run on tokio's blocking threads.
 
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::UNIX_EPOCH;
 
 use connect_api::{Bytes, Error, FileAccess, Result, Value, async_trait};
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, ErrorCode, InterruptHandle, OpenFlags};
+use rusqlite::{Connection, ErrorCode, InterruptHandle, OpenFlags, OptionalExtension};
 use tokio::sync::mpsc;
 
 use super::address::{Address, URL_KEY};
-use super::database::{Access, Column, Database, Kind, Row, TableName};
+use super::database::{Access, Column, Database, Kind, Row, TableName, Version};
 
 /// The largest string, blob or row.
 const MAX_VALUE_BYTES: i32 = 256 << 20;
@@ -19,13 +21,26 @@ const MAX_VALUE_BYTES: i32 = 256 << 20;
 struct Sqlite {
     connection: Arc<Mutex<Connection>>,
     interrupt: InterruptHandle,
+    path: PathBuf,
+    /// The [`file_id`] when the connection was opened.
+    file: Option<String>,
 }
 
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
     let path = files.resolve(URL_KEY, &address.database)?;
-    let opened = tokio::task::spawn_blocking(move || open(&path, access)).await.map_err(Error::failed)?;
+    let own_path = path.clone();
+    let opened = tokio::task::spawn_blocking(move || open(&own_path, access)).await.map_err(Error::failed)?;
     let connection = opened.map_err(|error| Error::retriable(format!("cannot open {}: {error}", address.database)))?;
-    Ok(Box::new(Sqlite { interrupt: connection.get_interrupt_handle(), connection: Arc::new(Mutex::new(connection)) }))
+    let interrupt = connection.get_interrupt_handle();
+    let file = file_id(&path).await;
+    Ok(Box::new(Sqlite { connection: Arc::new(Mutex::new(connection)), interrupt, path, file }))
+}
+
+/// Tells a file from an earlier one with its name. An inode number alone is soon used again.
+async fn file_id(path: &Path) -> Option<String> {
+    let metadata = tokio::fs::metadata(path).await.ok()?;
+    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    Some(format!("{}.{}", metadata.ino(), created.as_millis()))
 }
 
 /// Opens a connection whose statements cannot reach another file.
@@ -39,7 +54,8 @@ fn open(path: &Path, access: Access) -> rusqlite::Result<Connection> {
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
     connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
-        AuthAction::Pragma { pragma_name: "table_xinfo" | "foreign_key_list", .. } => Authorization::Allow,
+        AuthAction::Pragma { pragma_name: "table_xinfo" | "foreign_key_list", .. }
+        | AuthAction::Pragma { pragma_name: "schema_version", pragma_value: None } => Authorization::Allow,
         AuthAction::Attach { .. } | AuthAction::Pragma { .. } => Authorization::Deny,
         _ => Authorization::Allow,
     }))?;
@@ -47,6 +63,14 @@ fn open(path: &Path, access: Access) -> rusqlite::Result<Connection> {
 }
 
 impl Sqlite {
+    /// A connection would continue with a deleted file, and neither see new rows nor keep the ones that it writes.
+    async fn check_file(&self) -> Result<()> {
+        if file_id(&self.path).await == self.file {
+            return Ok(());
+        }
+        Err(Error::retriable(format!("{} was deleted or replaced", self.path.display())))
+    }
+
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
@@ -83,6 +107,7 @@ impl Database for Sqlite {
     }
 
     async fn describe(&mut self, sql: &str) -> Result<Vec<Column>> {
+        self.check_file().await?;
         let sql = sql.to_owned();
         let work = move |connection: &Connection| {
             // Preparing a statement does not notice a change of the schema, but running one does.
@@ -111,8 +136,23 @@ impl Database for Sqlite {
         self.run(work).await
     }
 
+    /// SQLite uses a dropped table's pages and row ids again, so only the version of the whole schema is sure to
+    /// change.
+    async fn version(&mut self, name: &TableName) -> Result<Option<Version>> {
+        const VERSION: &str = "SELECT schema_version FROM pragma_schema_version, sqlite_master
+            WHERE type = 'table' AND name = ? COLLATE NOCASE";
+        self.check_file().await?;
+        let name = name.name.clone();
+        let work =
+            move |connection: &Connection| connection.query_row(VERSION, [name], |row| row.get::<_, i64>(0)).optional();
+        let number = self.run(work).await?;
+        let file = self.file.as_deref().unwrap_or_default();
+        Ok(number.map(|number| Version { text: format!("{file}.{number}"), is_recent: false }))
+    }
+
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
         const COLUMNS: &str = r#"SELECT name, type, "notnull", pk FROM pragma_table_xinfo(?) WHERE hidden <> 1"#;
+        self.check_file().await?;
         let name = name.name.clone();
         let work = move |connection: &Connection| {
             let column = |row: &rusqlite::Row<'_>| {

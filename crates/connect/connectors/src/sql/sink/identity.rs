@@ -1,26 +1,88 @@
-//! Notices that someone has replaced a PostgreSQL table, which then lacks the records before the committed offsets.
+//! Notices that someone has replaced a table, which then lacks the records before the committed offsets.
 //!
-//! The metadata of these offsets has the table's OID and name. MySQL and SQLite have no number that changes only when a
-//! table is created again.
+//! The metadata of these offsets has the table's identity and name. In PostgreSQL, the identity is the OID. MySQL and
+//! SQLite have only a version that other DDL changes too, so there the table must also have lost rows.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connect_api::{CommittedOffset, Result, SinkOffsets, TopicPartition, Warnings};
+use connect_api::{CommittedOffset, Result, SinkOffsets, TopicPartition};
 use tokio::time::Instant;
 
+use super::config::{Deletes, Settings};
 use super::statement::Table;
-use crate::sql::database::{Database, table_oid};
+use crate::sql::database::{Database, Kind, Version, available_rows, table_oid};
+use crate::sql::dialect::Dialect;
 
-/// `OID:NAME` follows this text.
+/// `OID:NAME` or `VERSION,ROWS,LARGEST_KEY:NAME` follows this text.
 const PREFIX: &str = "vltava:table:";
-/// The shortest time between the checks of one topic's table.
+/// The shortest time between the queries for a table's OID, or for its extent while that only grows.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_COUNTED_ROWS: i64 = 100;
+
+/// How much a table contains.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    /// At most [`MAX_COUNTED_ROWS`].
+    rows: i64,
+    /// Only for a primary key that is one integer.
+    largest_key: Option<i64>,
+}
+
+impl Extent {
+    /// `None` if the user lacks SELECT.
+    async fn read(table: &Table, database: &mut dyn Database, dialect: Dialect) -> Result<Option<Extent>> {
+        let name = &table.quoted_name;
+        let keys = Vec::from_iter(table.columns.iter().filter(|column| column.is_key));
+        let largest = match keys[..] {
+            [key] if matches!(key.kind, Kind::Integer(_)) => {
+                format!("(SELECT MAX({}) FROM {name})", dialect.quote(&key.name))
+            }
+            _ => "NULL".to_owned(),
+        };
+        let sql = format!("SELECT COUNT(*), {largest} FROM (SELECT 1 FROM {name} LIMIT {MAX_COUNTED_ROWS}) q");
+        let rows = available_rows(database, &sql).await?;
+        let number = |index: usize| rows.first()?.get(index)?.to_string().parse::<i64>().ok();
+        Ok(number(0).map(|rows| Extent { rows, largest_key: number(1) }))
+    }
+
+    /// If the sink removes rows, another task may have done so since `earlier`. Then only an empty table counts.
+    fn is_below(self, earlier: Extent, removes_rows: bool) -> bool {
+        let has_smaller_key = self.largest_key.zip(earlier.largest_key).is_some_and(|(now, before)| now < before);
+        if removes_rows { self.rows == 0 && earlier.rows > 0 } else { self.rows < earlier.rows || has_smaller_key }
+    }
+}
+
+#[derive(Clone)]
+enum Mark {
+    Oid(i64),
+    Contents(Version, Extent),
+}
+
+impl Mark {
+    fn parse(text: &str) -> Option<Mark> {
+        let Some((version, rest)) = text.split_once(',') else { return text.parse().ok().map(Mark::Oid) };
+        let (rows, key) = rest.split_once(',')?;
+        Some(Mark::Contents(
+            Version::parse(version),
+            Extent { rows: rows.parse().ok()?, largest_key: key.parse().ok() },
+        ))
+    }
+
+    fn encode(&self) -> String {
+        match self {
+            Mark::Oid(oid) => oid.to_string(),
+            Mark::Contents(version, Extent { rows, largest_key }) => {
+                format!("{version},{rows},{}", largest_key.map(|key| key.to_string()).unwrap_or_default())
+            }
+        }
+    }
+}
 
 struct Identity {
     quoted_name: String,
-    oid: Option<i64>,
+    mark: Option<Mark>,
     next_check: Instant,
 }
 
@@ -30,46 +92,97 @@ pub(super) struct Identities(HashMap<Arc<str>, Identity>);
 
 impl Identities {
     pub(super) fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
-        if let Some((oid, name)) = committed.metadata.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
-            let stored = Identity { quoted_name: name.to_owned(), oid: oid.parse().ok(), next_check: Instant::now() };
+        if let Some((mark, name)) = committed.metadata.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
+            let stored = Identity { quoted_name: name.to_owned(), mark: Mark::parse(mark), next_check: Instant::now() };
             self.0.entry(partition.topic.clone()).or_insert(stored);
         }
     }
 
-    /// Call this outside of a transaction, which a failed query would end.
+    /// Call this before a write and outside of a transaction, which a failed query would end.
     pub(super) async fn check(
         &mut self,
         topic: &Arc<str>,
         table: &Table,
         database: &mut dyn Database,
-        warnings: &Warnings,
+        settings: &Settings,
     ) -> Result<()> {
-        if self.0.get(topic).is_some_and(|known| Instant::now() < known.next_check) {
-            return Ok(());
-        }
-        let oid = table_oid(database, &table.quoted_name).await?;
-        let known = self.0.get(topic).filter(|known| known.quoted_name == table.quoted_name).and_then(|it| it.oid);
-        if known.zip(oid).is_some_and(|(old, new)| old != new) {
+        let known = self.0.get(topic).filter(|known| known.quoted_name == table.quoted_name);
+        let known = known.and_then(|it| it.mark.clone());
+        let (mark, is_replaced) = if settings.dialect == Dialect::Postgres {
+            if self.0.get(topic).is_some_and(|known| Instant::now() < known.next_check) {
+                return Ok(());
+            }
+            let oid = table_oid(database, &table.quoted_name).await?;
+            (oid.map(Mark::Oid), matches!((&known, oid), (Some(Mark::Oid(old)), Some(new)) if *old != new))
+        } else {
+            // This is due before every write, because the new rows would hide the loss of the old ones.
+            let Some(version) = database.version(&table.full_name).await? else { return Ok(()) };
+            let removes_rows = settings.deletes == Deletes::Apply || settings.truncates;
+            let earlier = match &known {
+                Some(Mark::Contents(old, extent)) if old.text != version.text || (old.is_recent && !removes_rows) => {
+                    *extent
+                }
+                Some(Mark::Contents(..)) => return Ok(()),
+                _ => Extent::default(),
+            };
+            let extent = Extent::read(table, database, settings.dialect).await?;
+            let is_replaced = extent.is_some_and(|it| it.is_below(earlier, removes_rows));
+            (Some(Mark::Contents(version, extent.unwrap_or_default())), is_replaced)
+        };
+        if is_replaced {
             let message = format_args!(
                 "the table was replaced. Unless its rows were copied, it lacks the earlier records of {topic}; reset the \
                  sink's offsets, or take a snapshot of its source"
             );
-            warnings.copy_differs(&format!("{} (replaced)", table.name), None, message);
+            settings.warnings.copy_differs(&format!("{} (replaced)", table.name), None, message);
         }
+        // The write that follows changes the extent.
+        let pause = if settings.dialect == Dialect::Postgres { CHECK_INTERVAL } else { Duration::ZERO };
         let current = Identity {
             quoted_name: table.quoted_name.clone(),
-            oid: oid.or(known),
-            next_check: Instant::now() + CHECK_INTERVAL,
+            mark: mark.or(known),
+            next_check: Instant::now() + pause,
         };
         self.0.insert(topic.clone(), current);
         Ok(())
     }
 
+    /// Updates a table's extent after a committed write. An error is ignored, because the write must not be repeated.
+    pub(super) async fn measure(
+        &mut self,
+        topic: &str,
+        table: &Table,
+        has_removed: bool,
+        database: &mut dyn Database,
+        dialect: Dialect,
+    ) {
+        let known = self.0.get_mut(topic).filter(|known| known.quoted_name == table.quoted_name);
+        let Some(Identity { mark: Some(Mark::Contents(version, extent)), next_check, .. }) = known else { return };
+        if !has_removed && extent.rows > 0 && Instant::now() < *next_check {
+            return;
+        }
+        *next_check = Instant::now() + CHECK_INTERVAL;
+        // The next check needs the extent of the old table, if that has been replaced meanwhile.
+        if let Ok(Some(current)) = Extent::read(table, database, dialect).await
+            && let Ok(Some(now)) = database.version(&table.full_name).await
+            && now.text == version.text
+        {
+            *extent = current;
+        }
+    }
+
+    /// Another task may apply a truncate of this topic.
+    pub(super) fn expect_truncate(&mut self, topic: &str) {
+        if let Some(Identity { mark: Some(Mark::Contents(_, extent)), .. }) = self.0.get_mut(topic) {
+            *extent = Extent::default();
+        }
+    }
+
     /// Adds the metadata to the offsets that have no other.
     pub(super) fn stamp(&self, offsets: &mut SinkOffsets) {
         for (partition, offset) in offsets.iter_mut().filter(|(_, offset)| offset.metadata.is_empty()) {
-            if let Some(Identity { quoted_name, oid: Some(oid), .. }) = self.0.get(&partition.topic) {
-                offset.metadata = format!("{PREFIX}{oid}:{quoted_name}");
+            if let Some(Identity { quoted_name, mark: Some(mark), .. }) = self.0.get(&partition.topic) {
+                offset.metadata = format!("{PREFIX}{}:{quoted_name}", mark.encode());
             }
         }
     }

@@ -21,6 +21,7 @@ pub(super) struct Table {
     pub columns: Vec<Column>,
     /// Without its schema.
     pub name: String,
+    pub full_name: TableName,
     pub quoted_name: String,
     /// For each column, whether a rounded value has been reported.
     pub has_rounded: Vec<AtomicBool>,
@@ -31,7 +32,14 @@ impl Table {
     pub(super) fn new(name: &TableName, columns: Vec<Column>, dialect: Dialect) -> Table {
         let quoted_columns = columns.iter().map(|column| dialect.quote(&column.name)).collect();
         let has_rounded = columns.iter().map(|_| AtomicBool::new(false)).collect();
-        Table { columns, name: name.name.clone(), quoted_name: dialect.table(name), has_rounded, quoted_columns }
+        Table {
+            columns,
+            name: name.name.clone(),
+            full_name: name.clone(),
+            quoted_name: dialect.table(name),
+            has_rounded,
+            quoted_columns,
+        }
     }
 }
 

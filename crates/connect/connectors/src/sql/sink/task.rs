@@ -1,5 +1,6 @@
 //! The task of the SQL sink. It writes batches in transactions, and keeps its offsets before the records that wait.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use connect_api::{
@@ -16,7 +17,7 @@ use super::reuse::Reuse;
 use super::session::{Rejected, Session, Topics};
 use super::statement::Operation;
 use super::truncates::{SKIP_REMEDY, Step, Truncates};
-use crate::sql::dialect::{Dialect, Violation};
+use crate::sql::dialect::Violation;
 
 /// How long the delete of a key update waits for its create while no records arrive.
 const IDLE_MOVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -199,6 +200,9 @@ impl SqlSinkTask {
         }
         let [now, later] = self.truncates.split(records, &*self.context.host).await?;
         self.write(&now, &later, move_timeout).await?;
+        for record in later.iter().filter(|it| is_truncate(&it.record)) {
+            self.identities.expect_truncate(&record.origin.partition.topic);
+        }
         self.truncates.hold(&later);
         Ok(())
     }
@@ -234,11 +238,13 @@ impl SqlSinkTask {
         let topic = |operation: &Operation| &records[operation.index].origin.partition.topic;
         let firsts =
             Vec::from_iter(operations.chunk_by(|first, second| topic(first) == topic(second)).map(|it| &it[0]));
-        if self.settings.dialect == Dialect::Postgres {
-            for first in &firsts {
-                let database = &mut *session.database;
-                self.identities.check(topic(first), &first.table, database, &self.settings.warnings).await?;
-            }
+        // A batch can alternate between topics.
+        let mut tables = BTreeMap::new();
+        for first in &firsts {
+            tables.insert(topic(first), &first.table);
+        }
+        for (topic, table) in &tables {
+            self.identities.check(topic, table, &mut *session.database, &self.settings).await?;
         }
         let (mut rest, mut start) = (&operations[..], 0);
         while start < records.len() {
@@ -277,6 +283,10 @@ impl SqlSinkTask {
                 self.context.host.commit(self.limit_applied()).await?;
             }
             (rest, start) = (later, end);
+        }
+        let has_removed = operations.iter().any(|it| matches!(it.action, Action::Delete | Action::Truncate));
+        for (topic, table) in &tables {
+            self.identities.measure(topic, table, has_removed, &mut *session.database, self.settings.dialect).await;
         }
         self.topics.written.extend(firsts.iter().map(|first| topic(first).clone()));
         self.session = Some(session);

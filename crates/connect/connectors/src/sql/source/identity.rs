@@ -1,18 +1,24 @@
 //! Notices that a table was created again, so that its numbers start below the offset. PostgreSQL shows that by the
-//! table's OID. Elsewhere, only a poll that finds no table does.
+//! table's OID. In MySQL and SQLite, the table then has another version and other rows.
 
 use connect_api::{Result, SourceOffset, SourcePartition, TaskHost};
 
 use super::decode;
-use crate::sql::database::{Column, Database, TableName, available_rows, postgres_literal, table_oid};
+use super::query::Query;
+use super::sample::Sample;
+use crate::sql::database::{Column, Database, TableName, Version, available_rows, postgres_literal, table_oid};
 use crate::sql::dialect::Dialect;
 
-/// The OID has a source partition of its own, so that the table's offset keeps Confluent's format.
+/// The identity has a source partition of its own, so that the table's offset keeps Confluent's format.
 pub(super) const PARTITION_KEY: &str = "vltava_oid_of";
 
 pub(super) struct Identity {
     table: TableName,
     oid: Option<i64>,
+    /// Instead of the OID.
+    contents: Option<(Version, Sample)>,
+    /// No batch has had the current `contents` yet.
+    is_unsent: bool,
     was_missing: bool,
 }
 
@@ -22,8 +28,11 @@ fn partition(table: &TableName) -> SourcePartition {
 
 impl Identity {
     pub(super) async fn load(table: &TableName, host: &dyn TaskHost) -> Result<Identity> {
-        let oid = host.offset(&partition(table)).await?.and_then(|offset| offset.get("oid")?.as_i64());
-        Ok(Identity { table: table.clone(), oid, was_missing: false })
+        let stored = host.offset(&partition(table)).await?.unwrap_or_default();
+        let text = |key: &str| stored.get(key).and_then(serde_json::Value::as_str);
+        let oid = stored.get("oid").and_then(serde_json::Value::as_i64);
+        let contents = text("version").map(Version::parse).zip(text("sample").and_then(Sample::parse));
+        Ok(Identity { table: table.clone(), oid, contents, is_unsent: false, was_missing: false })
     }
 
     /// Whether the table, which `exists` or not, is another one than at the last call.
@@ -34,6 +43,7 @@ impl Identity {
         dialect: Dialect,
     ) -> Result<bool> {
         let has_returned = std::mem::replace(&mut self.was_missing, !exists) && exists;
+        self.contents.take_if(|_| has_returned);
         if dialect != Dialect::Postgres || !exists {
             return Ok(has_returned);
         }
@@ -41,8 +51,56 @@ impl Identity {
         Ok(self.oid.replace(oid).is_some_and(|old| old != oid))
     }
 
+    /// The same for a table without an OID, whose rows were read up to `offset`. Call this in the transaction of the
+    /// poll, so that both see one table.
+    pub(super) async fn has_other_rows(
+        &mut self,
+        query: &Query,
+        offset: Option<i64>,
+        database: &mut dyn Database,
+        dialect: Dialect,
+    ) -> Result<bool> {
+        // A view can be slow to query.
+        if database.version(&self.table).await?.is_none() {
+            return Ok(false);
+        }
+        let sample = Sample::read(database, query, i64::MAX, dialect).await?;
+        // That query has locked the table's definition.
+        let Some(version) = database.version(&self.table).await? else { return Ok(false) };
+        let mut differs = false;
+        if let Some((old_version, old)) = &self.contents
+            && (old_version.is_recent || *old_version != version)
+            && let Some(end) = old.newest().max(offset)
+        {
+            // Only its first rows can show whether an empty table is another one.
+            if sample.newest().is_none() {
+                return Ok(false);
+            }
+            differs = old.is_contradicted_by(&Sample::read(database, query, end, dialect).await?);
+        }
+        let current = Some((version, sample));
+        self.is_unsent |= self.contents != current;
+        self.contents = current;
+        Ok(differs)
+    }
+
+    /// An outdated sample would make a restart take updated rows for those of another table.
+    pub(super) fn is_unsent(&self) -> bool {
+        self.is_unsent
+    }
+
+    pub(super) fn set_sent(&mut self) {
+        self.is_unsent = false;
+    }
+
     pub(super) fn offset(&self) -> Option<(SourcePartition, Option<SourceOffset>)> {
-        let offset = SourceOffset::from_iter([("oid".to_owned(), self.oid?.into())]);
+        let offset = match &self.contents {
+            Some((version, sample)) => SourceOffset::from_iter([
+                ("version".to_owned(), version.to_string().into()),
+                ("sample".to_owned(), sample.encode().into()),
+            ]),
+            None => SourceOffset::from_iter([("oid".to_owned(), self.oid?.into())]),
+        };
         Some((partition(&self.table), Some(offset)))
     }
 }

@@ -4,6 +4,7 @@ mod config;
 mod decode;
 mod identity;
 mod query;
+mod sample;
 mod tables;
 mod task;
 mod watch;

@@ -119,6 +119,17 @@ impl Query {
         Some((column, format!("SELECT MAX({}) FROM {}", settings.dialect.quote(&column.name), self.from)))
     }
 
+    /// The SQL for the numbers and these expressions of the last rows up to `end`, if the mode has an incrementing
+    /// column.
+    pub(super) fn newest_rows(&self, cells: &[String], end: i64, count: usize, dialect: Dialect) -> Option<String> {
+        let number = dialect.quote(&self.columns[self.number?].name);
+        let cells = cells.join(", ");
+        Some(format!(
+            "SELECT {number}, {cells} FROM {} WHERE {number} <= {end} ORDER BY {number} DESC LIMIT {count}",
+            self.from
+        ))
+    }
+
     /// The position of a row. It removes the cell that only serves for that.
     pub(super) fn take_position(&self, row: &mut Row, settings: &Settings) -> Result<Position> {
         let time = self.time.as_ref().map(|time| {

@@ -208,15 +208,10 @@ impl Stream {
             Some(table) => database.table(table).await?,
             None => Some(query::columns_of_query(database, settings).await?),
         };
-        if let (Some(identity), Some(table)) = (&mut self.identity, &self.table)
+        if let Some(identity) = &mut self.identity
             && identity.has_changed(columns.is_some(), database, settings.dialect).await?
-            && let Some(last) = self.position.number.filter(|_| self.position != self.initial)
         {
-            let message = format_args!(
-                "the table was created again, and its rows up to the offset {last} are not read. To read them, stop the \
-                 connector and reset its offsets"
-            );
-            settings.warnings.copy_differs(&format!("{table} (recreated)"), None, message);
+            self.report_recreation(settings);
         }
         let Some(columns) = columns else { return Ok(()) };
         let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
@@ -226,6 +221,11 @@ impl Stream {
             query::describe_select(database, &sql).await?;
         }
         database.execute(settings.dialect.begin_read(), Vec::new()).await?;
+        if let Some(identity) = &mut self.identity
+            && identity.has_other_rows(&query, self.position.number, database, settings.dialect).await?
+        {
+            self.report_recreation(settings);
+        }
         let (sender, rows) = row_channel();
         let before = self.position;
         let ((), (last, position)) =
@@ -242,6 +242,16 @@ impl Stream {
             self.check_end(database, &query, settings).await?;
         }
         Ok(())
+    }
+
+    fn report_recreation(&self, settings: &Settings) {
+        let last = self.position.number.filter(|_| self.position != self.initial);
+        let (Some(table), Some(last)) = (&self.table, last) else { return };
+        let message = format_args!(
+            "the table was created again, and its rows up to the offset {last} are not read. To read them, stop the \
+             connector and reset its offsets"
+        );
+        settings.warnings.copy_differs(&format!("{table} (recreated)"), None, message);
     }
 
     /// Reports a table whose numbers end below the offset, because the rows up to there would never be read.
@@ -302,15 +312,18 @@ impl Stream {
     }
 
     async fn send(&mut self, records: Vec<Record>, position: Position, batches: &Batches) -> Result<()> {
-        if records.is_empty() {
+        // Before the first row, a recreated table skips nothing.
+        let has_identity = self.position != self.initial && self.identity.as_ref().is_some_and(Identity::is_unsent);
+        if records.is_empty() && !has_identity {
             return Ok(());
         }
-        let offset = Some(position.to_offset()).filter(|offset| !offset.is_empty());
+        let offset = Some(position.to_offset()).filter(|offset| !offset.is_empty() && !records.is_empty());
         let offset = offset.map(|offset| (self.partition.clone(), Some(offset)));
         let offsets = offset.into_iter().chain(self.identity.as_ref().and_then(Identity::offset)).collect();
         batches.send(Ok(SourceBatch { records, offsets, ..SourceBatch::default() })).await.map_err(Error::failed)?;
         // An error of the query cancels the send, so the position advances only afterwards.
         self.position = position;
+        self.identity.iter_mut().for_each(Identity::set_sent);
         Ok(())
     }
 }

@@ -20,6 +20,16 @@ impl Source {
     }
 
     async fn poll(&mut self) -> Result<SourceBatch> {
+        loop {
+            let batch = self.poll_once().await?;
+            if !batch.records.is_empty() {
+                return Ok(batch);
+            }
+        }
+    }
+
+    /// The batch may have only the table's identity.
+    async fn poll_once(&mut self) -> Result<SourceBatch> {
         let batch = tokio::time::timeout(Duration::from_secs(60), self.task.poll()).await.unwrap()?;
         self.host.store(&batch);
         Ok(batch)
@@ -292,6 +302,53 @@ async fn recreated_table_that_has_passed_the_offset_is_reported() {
         assert_eq!(Source::start(&database, &host, &[("mode", "incrementing")]).await.ids().await, [id]);
         assert_eq!(host.warnings().messages().contains_key("public.t (recreated)"), is_reported);
     }
+}
+
+#[tokio::test]
+async fn recreated_table_without_an_oid_is_told_from_an_altered_one() {
+    const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, v TEXT)";
+    let is_reported = |host: &TestHost| host.warnings().messages().keys().any(|key| key.ends_with("t (recreated)"));
+    for mut database in [Database::mariadb().await, Some(Database::sqlite())].into_iter().flatten() {
+        let host = Arc::default();
+        let steps = [
+            (format!("{TABLE}; INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')"), false),
+            ("ALTER TABLE t ADD n INT DEFAULT 7; UPDATE t SET v = 'x' WHERE id = 3".to_owned(), false),
+            (format!("{TABLE}; INSERT INTO t VALUES (1, 'd'), (2, 'e'), (3, 'f'), (4, 'g'), (5, 'h')"), true),
+        ];
+        for (id, (sql, is_expected)) in (4..).zip(steps) {
+            database.execute(&format!("{sql}; INSERT INTO t (id) VALUES ({id})")).await;
+            let ids = Source::start(&database, &host, &[("mode", "incrementing")]).await.ids().await;
+            assert_eq!((ids.last(), is_reported(&host)), (Some(&id), is_expected), "{sql}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn updates_before_a_migration_are_not_reported_but_a_replaced_file_is() {
+    const TABLE: &str = "CREATE TABLE t (id INT PRIMARY KEY, v TEXT); INSERT INTO t VALUES";
+    let Database::Sqlite(connection, directory) = Database::sqlite() else { unreachable!() };
+    // A replaced database must not find the old one's WAL.
+    connection.execute_batch("PRAGMA journal_mode = DELETE").unwrap();
+    let (path, other) = (directory.path().join("test.db"), directory.path().join("other.db"));
+    let mut database = Database::Sqlite(connection, directory);
+    let (host, own) = (Arc::default(), [("mode", "incrementing")]);
+    database.execute(&format!("{TABLE} (1, 'a')")).await;
+    let mut source = Source::start(&database, &host, &own).await;
+    assert_eq!(source.ids().await, [1]);
+    database.execute("UPDATE t SET v = 'b'").await;
+    assert!(source.poll_once().await.unwrap().records.is_empty());
+    drop(source);
+    database.execute("CREATE INDEX i ON t (v); INSERT INTO t VALUES (2, 'c')").await;
+    let mut source = Source::start(&database, &host, &own).await;
+    assert_eq!((source.ids().await, host.warnings().messages().len()), (vec![2], 0));
+
+    // It has the same schema version.
+    let sql = format!("{TABLE} (1, 'x'), (2, 'y'), (3, 'z'); CREATE INDEX i ON t (v)");
+    rusqlite::Connection::open(&other).unwrap().execute_batch(&sql).unwrap();
+    std::fs::rename(other, path).unwrap();
+    assert_eq!(source.poll().await.unwrap_err().kind, ErrorKind::Retriable);
+    assert_eq!(source.ids().await, [3]);
+    assert!(host.warnings().messages().contains_key("t (recreated)"));
 }
 
 #[tokio::test]

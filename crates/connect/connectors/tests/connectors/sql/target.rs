@@ -85,6 +85,31 @@ async fn table_that_someone_has_replaced_is_reported_after_a_restart() {
 }
 
 #[tokio::test]
+async fn replaced_table_without_an_oid_is_told_from_an_altered_one() {
+    const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY)";
+    let restored = format!("{TABLE}; INSERT INTO t VALUES (-3), (-2), (-1)");
+    let steps = [(TABLE, false), ("ALTER TABLE t ADD n INT", false), (&*restored, true), (TABLE, true)];
+    for mut database in [Database::mariadb().await, Some(Database::sqlite())].into_iter().flatten() {
+        let (partition, mut committed) = (TopicPartition::new("t", 0), None);
+        for (id, (sql, is_reported)) in (1..).zip(steps) {
+            database.execute(sql).await;
+            let (host, mut task) = start(&database, &[]).await;
+            task.open(&[(partition.clone(), committed)]).await.unwrap();
+            task.put(&records("t", [plain(&format!(r#"{{"id":{id}}}"#))])).await.unwrap();
+            committed =
+                task.flush([(partition.clone(), CommittedOffset::new(1))].into()).await.unwrap().remove(&partition);
+            assert_eq!(host.warnings().messages().contains_key("t (replaced)"), is_reported, "{sql}");
+        }
+        let (host, mut task) = start(&database, &[]).await;
+        for is_reported in [false, true] {
+            task.put(&records("t", [plain(r#"{"id":9}"#)])).await.unwrap();
+            assert_eq!(host.warnings().messages().contains_key("t (replaced)"), is_reported, "while the task runs");
+            database.execute(TABLE).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn offsets_that_start_again_replace_no_rows() {
     for mut database in Database::each().await {
         let own = [
