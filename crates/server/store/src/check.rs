@@ -67,9 +67,17 @@ impl Store {
         cost_warnings(&client.config, version.as_deref(), client.read_soft_delete().await)
     }
 
-    async fn race(&self, name: &str) -> Result<()> {
+    pub(crate) async fn race(&self, name: &str) -> Result<()> {
         let mut results = join_all((0..RACING_WRITERS).map(|writer| self.create(name, vec![writer].into()))).await;
-        match self.create(name, Bytes::from_static(b"late")).await {
+        let write_late = || self.create(name, Bytes::from_static(b"late"));
+        let mut late = write_late().await;
+        // MinIO may close the connection of each writer that lost, and the client does not retry a conditional write.
+        for _ in 0..RACING_WRITERS {
+            if late.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable) {
+                late = write_late().await;
+            }
+        }
+        match late {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             late => results.push(late),
         }

@@ -115,6 +115,11 @@ async fn an_upload_is_invisible_until_it_is_finished() {
 
 /// A store on the loopback address that sends `response` to every request. With `None`, it never responds.
 async fn scripted(provider: StoreProvider, response: Option<String>) -> Store {
+    scripted_after(0, provider, response).await
+}
+
+/// The same, but the server closes its first connections without a response.
+async fn scripted_after(closed: usize, provider: StoreProvider, response: Option<String>) -> Store {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = StoreConfig::new(provider, "bucket", "");
     config.endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
@@ -124,6 +129,9 @@ async fn scripted(provider: StoreProvider, response: Option<String>) -> Store {
     config.timeout = Duration::from_millis(if response.is_some() { 60_000 } else { 20 });
     tokio::spawn(async move {
         let Some(response) = response else { return std::future::pending::<()>().await };
+        for _ in 0..closed {
+            drop(listener.accept().await.unwrap());
+        }
         loop {
             let (mut lines, mut length) = (BufReader::new(listener.accept().await.unwrap().0).lines(), 0);
             while let Some(line) = lines.next_line().await.ok().flatten().filter(|line| !line.is_empty()) {
@@ -186,6 +194,12 @@ async fn the_check_passes_a_directory_and_finds_a_server_that_accepts_everything
     assert_eq!(store.list("").await.unwrap(), []);
     let careless = scripted(StoreProvider::S3, response(200, "", 0)).await;
     assert_eq!(failed(careless.check().await), ["read", "list", "conditional write", "multipart upload", "delete"]);
+}
+
+#[tokio::test]
+async fn the_check_repeats_a_conditional_write_whose_connection_was_closed() {
+    let store = scripted_after(5, StoreProvider::S3, response(412, "", 0)).await;
+    store.race("name").await.unwrap();
 }
 
 #[test]
