@@ -64,9 +64,9 @@ pub use error::{DirectoryError, StorageError};
 pub use gap_filler::GapFiller;
 pub use journal::{JournalFlush, JournalRound, sync_through_journal};
 pub use log::{
-    Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, Gaps, Isolation, Log,
-    LogMemory, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal,
-    Truncated, Verified,
+    Append, AppendInfo, Checked, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, Gaps,
+    Isolation, Log, LogMemory, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued,
+    ReadResult, Removal, Truncated, Verified,
 };
 pub use log::{CleanerPosition, Deletion, LocalSegment, Prefix, StartState, StreamCleaner, Tiering};
 pub use log::{FloodedTopic, ProducerPressure};

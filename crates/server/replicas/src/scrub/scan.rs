@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use batch::Batches;
-use storage::{GapLimits, Gaps, ScanFile, Verified};
+use storage::{Checked, GapLimits, Gaps, ScanFile};
 use types::Offset;
 
-use super::Scrubber;
 use super::compare::Finding;
+use super::{READ_BYTES, Scrubber};
 use crate::partition::Partition;
 
 /// The scan leaves the disk to the start of the broker for this long.
@@ -99,17 +98,14 @@ pub(super) async fn check(
         range.end = range.end.min(gaps.known);
     }
     let rule = if is_inherited { Gaps::Rejected } else { Gaps::Allowed };
-    let (reason, next_offset) = match scrubber.read(partition, range.clone(), rule).await? {
-        Verified::Intact { records, next_offset } => {
-            scrubber.counts.scanned_bytes.fetch_add(records.len() as u64, Ordering::Relaxed);
-            let has_markers = Batches::stored(&records).map_while(Result::ok).any(|batch| batch.is_control());
-            return Some((next_offset, Read { bytes: records.len(), has_markers }));
-        }
-        Verified::Corrupt { reason, next_offset } => (reason, next_offset),
+    let check = |range, rule| scrubber.with_log(partition, move |log| log.check_batches(range, READ_BYTES, rule));
+    let Checked { corruption, next_offset, bytes, has_markers } = check(range.clone(), rule).await?;
+    let Some(reason) = corruption else {
+        scrubber.counts.scanned_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        return Some((next_offset, Read { bytes, has_markers }));
     };
     let segment = partition.log().segment_range(range.start)?;
-    let allowed = scrubber.read(partition, range.start..next_offset, Gaps::Allowed).await?;
-    if matches!(allowed, Verified::Corrupt { .. }) {
+    if check(range.start..next_offset, Gaps::Allowed).await?.corruption.is_some() {
         partition.note_corruption(segment.start, Gaps::Allowed, &reason);
         return Some((next_offset, Read::default()));
     }

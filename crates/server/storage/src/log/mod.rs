@@ -74,7 +74,7 @@ pub use start::Deletion;
 pub use tiered::{LocalSegment, StartState, Tiering};
 pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
-pub use verify::{Gaps, Verified};
+pub use verify::{Checked, Gaps, Verified};
 
 pub(crate) use abort_replay::AbortReplay;
 pub(crate) use discarded::CopySource;

@@ -51,9 +51,22 @@ pub enum Verified {
     },
 }
 
+/// The result of [`Log::check_batches`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checked {
+    /// Why this replica cannot supply the records from the requested offset up to `next_offset`.
+    pub corruption: Option<String>,
+    /// Where the next check starts.
+    pub next_offset: Offset,
+    /// The size of the intact batches.
+    pub bytes: usize,
+    /// One of them is a control batch.
+    pub has_markers: bool,
+}
+
 /// A verified read and its place in the log.
-pub(super) struct Located {
-    pub(super) verified: Verified,
+pub(super) struct Located<T = Verified> {
+    pub(super) verified: T,
     pub(super) state: Arc<LogState>,
     /// The index of the segment.
     pub(super) index: usize,
@@ -84,7 +97,29 @@ impl Log {
         self.verify(range, max_bytes, gaps).map(|read| read.verified)
     }
 
+    /// Checks what [`Log::read_verified`] would read, and keeps no records.
+    pub fn check_batches(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Checked, StorageError> {
+        self.walk(range, max_bytes, gaps, None).map(|read| read.verified)
+    }
+
     pub(super) fn verify(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Located, StorageError> {
+        let mut records = Vec::new();
+        let Located { verified: Checked { corruption, next_offset, .. }, state, index, position, end_position } =
+            self.walk(range, max_bytes, gaps, Some(&mut records))?;
+        let verified = match corruption {
+            Some(reason) => Verified::Corrupt { reason, next_offset },
+            None => Verified::Intact { records, next_offset },
+        };
+        Ok(Located { verified, state, index, position, end_position })
+    }
+
+    fn walk(
+        &self,
+        range: Range<Offset>,
+        max_bytes: usize,
+        gaps: Gaps,
+        records: Option<&mut Vec<u8>>,
+    ) -> Result<Located<Checked>, StorageError> {
         self.home.check()?;
         let (state, truncations) = {
             // A truncation counts itself and publishes the shorter log under this lock.
@@ -116,9 +151,10 @@ impl Log {
         };
         walk.seek(segment, offset)?;
         let until = range.end.min(limit);
-        let verified = walk.read(offset..until, max_bytes).unwrap_or_else(|error| Verified::Corrupt {
-            reason: format!("cannot read the segment: {error}"),
+        let verified = walk.read(offset..until, max_bytes, records).unwrap_or_else(|error| Checked {
+            corruption: Some(format!("cannot read the segment: {error}")),
             next_offset: until,
+            ..Checked::default()
         });
         if self.truncations.load(Ordering::Acquire) != truncations {
             return Err(out_of_range);
@@ -181,15 +217,21 @@ impl Walk<'_> {
         self.follows_other_epoch = has_other_epoch(&self.epochs, header);
     }
 
-    fn read(&mut self, range: Range<Offset>, max_bytes: usize) -> io::Result<Verified> {
-        let (mut records, mut offset) = (Vec::new(), range.start);
-        while offset < range.end && records.len() < max_bytes.max(1) {
-            if records.is_empty() {
+    fn read(
+        &mut self,
+        range: Range<Offset>,
+        max_bytes: usize,
+        mut records: Option<&mut Vec<u8>>,
+    ) -> io::Result<Checked> {
+        let mut checked = Checked::default();
+        let mut offset = range.start;
+        while offset < range.end && checked.bytes < max_bytes.max(1) {
+            if checked.bytes == 0 {
                 self.start = self.position;
             }
             let (header, fault) = self.next_intact()?;
             // The batches of one result are adjacent in the file.
-            if fault.is_some() && !records.is_empty() {
+            if fault.is_some() && checked.bytes > 0 {
                 break;
             }
             let base = header.map_or(self.limit, |header| header.base_offset());
@@ -207,23 +249,27 @@ impl Walk<'_> {
                         "if no replica has them, delete vltava-gaps-* in the partition's directory and restart";
                     format!("offsets {offset} to {} are missing; {remedy}", base - 1)
                 });
-                return Ok(Verified::Corrupt { reason, next_offset: end.min(range.end) });
+                return Ok(Checked { corruption: Some(reason), next_offset: end.min(range.end), ..Checked::default() });
             }
             let Some(header) = header.filter(|_| base < range.end) else {
                 offset = range.end;
                 break;
             };
             if header.next_offset() > offset {
-                if records.is_empty() {
+                if checked.bytes == 0 {
                     self.start = self.position;
                 }
-                let bytes = self.window.at(self.position, header.size())?;
-                records.extend_from_slice(bytes.get(..header.size()).ok_or(io::ErrorKind::UnexpectedEof)?);
+                if let Some(records) = &mut records {
+                    let bytes = self.window.at(self.position, header.size())?;
+                    records.extend_from_slice(bytes.get(..header.size()).ok_or(io::ErrorKind::UnexpectedEof)?);
+                }
+                checked.bytes += header.size();
+                checked.has_markers |= header.is_control();
                 offset = header.next_offset();
             }
             self.pass(&header);
         }
-        Ok(Verified::Intact { records, next_offset: offset })
+        Ok(Checked { next_offset: offset, ..checked })
     }
 
     /// Moves to the next intact batch. Returns its header, and what was wrong with the bytes before it.

@@ -43,9 +43,17 @@ fn corrupt(bench: &Bench, change: impl FnOnce(&mut Vec<u8>)) {
 fn patches(log: &Log, other: &Log, gaps: Gaps) -> Option<Patches> {
     let (mut range, mut patches) = (log.segment_range(0).unwrap(), Patches::new());
     while !range.is_empty() {
+        let checked = log.check_batches(range.clone(), 400, gaps).unwrap();
         range.start = match log.read_verified(range.clone(), 400, gaps).unwrap() {
-            Verified::Intact { next_offset, .. } => next_offset,
-            Verified::Corrupt { next_offset: end, .. } => {
+            Verified::Intact { records, next_offset } => {
+                assert_eq!(
+                    (checked.corruption, checked.bytes, checked.next_offset),
+                    (None, records.len(), next_offset)
+                );
+                next_offset
+            }
+            Verified::Corrupt { reason, next_offset: end } => {
+                assert_eq!((checked.corruption, checked.next_offset), (Some(reason), end));
                 let mut offset = range.start;
                 while offset < end {
                     let read = other.read_verified(offset..end, 400, gaps).unwrap();
