@@ -7,16 +7,26 @@ use crate::leg::Measurement;
 pub const MAX_P99_US: f64 = 100_000.0;
 /// The search gives up below this rate.
 const MIN_RATE: u32 = 50;
+/// One pause of the machine fails a run at any rate, so a rate fails only if this many runs do.
+const ATTEMPTS: u32 = 3;
 
 fn is_sustained(run: &Measurement) -> bool {
     !run.is_overloaded && run.latency.p99_us < MAX_P99_US
 }
 
-/// Doubles the rate and then bisects, to within an eighth. A rate gets three probes, because one pause fails a probe.
+/// The first run that sustains the rate.
+fn attempt(
+    rate: u32,
+    run: &mut impl FnMut(u32) -> Result<Measurement, Failure>,
+) -> Result<Option<Measurement>, Failure> {
+    (0..ATTEMPTS).map(|_| run(rate)).find(|it| it.as_ref().map_or(true, is_sustained)).transpose()
+}
+
+/// Doubles the rate and then bisects, to within an eighth.
 pub fn estimate(mut rate: u32, mut probe: impl FnMut(u32) -> Result<Measurement, Failure>) -> Result<u32, Failure> {
     let (mut sustained, mut failed) = (0, u32::MAX);
     while rate >= MIN_RATE && failed - sustained > sustained / 8 {
-        match (0..3).map(|_| probe(rate)).find(|it| it.as_ref().map_or(true, is_sustained)).transpose()? {
+        match attempt(rate, &mut probe)? {
             Some(_) => sustained = rate,
             None => failed = rate,
         }
@@ -33,8 +43,7 @@ pub fn confirm(
 ) -> Result<Measurement, Failure> {
     let (mut rate, mut tenths) = (*start, 0);
     while rate >= MIN_RATE {
-        let measurement = run(rate)?;
-        if is_sustained(&measurement) {
+        if let Some(measurement) = attempt(rate, &mut run)? {
             *start = rate.midpoint(*start).max(rate + rate / 9);
             return Ok(measurement);
         }
@@ -65,6 +74,13 @@ mod tests {
                 assert!((limit * 2 / 3..=limit).contains(&found), "{found} for {limit}");
             }
         }
+    }
+
+    #[test]
+    fn pauses_that_fail_runs_at_any_rate_barely_lower_the_result() {
+        let (mut pauses, mut unlimited) = (0..5, broker(u32::MAX));
+        let paused = |rate| if pauses.next().is_some() { broker(0)(rate) } else { unlimited(rate) };
+        assert_eq!(confirm(&mut 10_000, paused).unwrap().records, 9_000);
     }
 
     #[test]
