@@ -137,6 +137,19 @@ class Journey:
             self.produce(producer, BUSY, [f"{self.turn}-{number}" for number in range(500)])
         self.step(f"{name}: a busy log has padding", True, is_padded(self.node.folder))
 
+    def use_journal(self, name: str) -> None:
+        """Writes to many partitions at once, so that they share the journal's fsync."""
+        producer = Producer(self.node.settings)
+        deadline = time.monotonic() + WAIT
+        while not journal_files(self.node.folder) and time.monotonic() < deadline:
+            for topic in (f"codec-{codec}" for codec in CODECS):
+                producer.produce(topic, "journaled", partition=0)
+                producer.produce(topic, "journaled", partition=1)
+                self.records[topic].append("journaled")
+            if producer.flush(WAIT):
+                raise CheckError("records for the journal were not acknowledged")
+        self.step(f"{name}: the journal is in use", True, bool(journal_files(self.node.folder)))
+
     def compacted(self):
         producer = Producer({**self.node.settings, "enable.idempotence": True})
         for number in range(3000):
@@ -329,6 +342,10 @@ def is_padded(folder):
     return any(path.read_bytes().endswith(bytes(16)) for path in Path(folder).glob(f"[ab]/{BUSY}-0/*.log"))
 
 
+def journal_files(folder: Path | str) -> list[Path]:
+    return sorted(Path(folder).glob("[ab]/vltava-journal-*"))
+
+
 def dumped(folder, killed):
     """Files that Apache Kafka's kafka-dump-log finds something wrong with. It stumbles over the padding that a kill leaves, as over that of
     Kafka's own `preallocate`: that log is for the next turn to recover."""
@@ -392,8 +409,11 @@ def journey(kinds, signals, java, checks):
                     travel.step(f"{name}: both programs see the same in the topic of the consumer group", hashes[:1], hashes)
                     travel.leave_groups()
                 if kind == "vltava":
+                    travel.use_journal(name)
                     travel.get_padded(name)
             if kind == "vltava":
+                if ends_with == signal.SIGTERM:
+                    travel.step(f"{name}: no journal is left", [], journal_files(folder))
                 travel.step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder, how == "killed"))
                 told = shell_topics(folder)
                 expected = sorted({*travel.records, "compacted"} & {*told, "codec-none", "compacted"})

@@ -202,6 +202,14 @@ groups:
           summary: 'A broker has set a log aside.'
           description: 'Check the log with `vltava log dump PATH`, and run `rm -r PATH` when the ISR is complete.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaCorruptJournal
+        expr: 'vltava_condition{job!="",name="corrupt-journal"} > 0'
+        for: 0s
+        labels: {condition: corrupt-journal, severity: error}
+        annotations:
+          summary: 'A node found a corrupt journal after a power failure.'
+          description: 'Check the disk; find the partitions without another replica with `vltava topics describe --long`, and resend their last records; then run `rm PATH`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaLeaderUnreachable
         expr: 'vltava_condition{job!="",name="leader-unreachable"} > 0'
         for: 0s

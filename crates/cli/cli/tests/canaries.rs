@@ -32,6 +32,7 @@ const COORDINATORS: &str = "coordinator::crash_tests";
 fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
     match (package, target, tests) {
         ("storage", "lib", "log::crash_tests" | "log::tests::padding" | "log::tests::repairs")
+        | ("storage", "lib", "log::tests::journal")
         | ("coordinators", "lib", COORDINATORS)
         | ("testkit", "testkit", "power_cuts::") => Some("power cuts"),
         ("quorum", "quorum", "simulation::") => Some("simulation"),

@@ -35,6 +35,8 @@ pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const MISSING_SEGMENTS: &str = "vltava-missing-segments";
 pub(crate) const REPLACED_LOGS: &str = "vltava-replaced-logs";
 pub(crate) const JOURNALS: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
+/// A corrupt journal file after its replay. A later one replaces it.
+pub(crate) const CORRUPT_JOURNALS: [&str; 2] = ["vltava-journal-0.corrupt", "vltava-journal-1.corrupt"];
 pub(crate) const BOOT: &str = "vltava-boot";
 pub(crate) const RUN: &str = "vltava-run";
 /// `vltava-run` after a failure of the directory. Only its lists of segments count.

@@ -46,6 +46,15 @@ kinds! {
         .cause("they were corrupt or outdated and are fetched again, or their topic is unknown")
         .remedy("check the log with `vltava log dump {path}`, and run `rm -r {path}` when the ISR is complete");
 
+    /// A node found a corrupt [journal](../explanation/durability.md#the-journal) after a power failure.
+    CORRUPT_JOURNAL = Kind::error("corrupt-journal")
+        .problem("{reporter} may have lost acknowledged records")
+        .cause("the journal was corrupt when it was replayed after an unclean shutdown")
+        .remedy(
+            "check the disk; find the partitions without another replica with `vltava topics describe --long`, and \
+             resend their last records; then run `rm {path}`",
+        );
+
     /// A follower cannot fetch from a leader that is not fenced.
     LEADER_UNREACHABLE = Kind::error("leader-unreachable")
         .problem("{reporter} cannot fetch from broker {node}")

@@ -1,5 +1,7 @@
 //! The conditions of logs and replicas.
 
+use std::io::Write;
+
 use testkit::{Client, TestCluster, TransactionalProducer, Versions, committed_values, eventually, produce_request};
 
 use super::{Operator, start_node};
@@ -64,6 +66,42 @@ async fn stray_log_is_read_and_dismissed_by_the_commands() {
     operator.try_run("vltava cluster health");
     operator.run_all_commands(&operator.wait_for("stray-log").await);
     operator.wait_until_cleared("stray-log").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_journal_is_reported_until_the_command_dismisses_it() {
+    let mut node = start_node(&[]).await;
+    let (operator, mut client) = (Operator::of(node.address()), Client::connect(node.address()).await);
+    operator.run("vltava topics create t --partitions 4");
+    let mut request = produce_request("t", 0, &["value"]);
+    let others = (1..4).map(|number| produce_request("t", number, &["value"]).topic_data.remove(0));
+    request.topic_data[0].partition_data.extend(others.flat_map(|topic| topic.partition_data));
+    for _ in 0..6 {
+        let response = client.ask(9, &request).await;
+        assert!(response.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
+    }
+    node.kill();
+    let verify = format!("vltava log verify {}", node.data().display());
+    let failure = || {
+        let output = operator.try_run(&verify);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    assert!(operator.run(&verify).contains("vltava-journal-0 covers 4 segments"));
+
+    let open = |name: &str| std::fs::File::options().write(true).open(node.data().join(name)).unwrap();
+    open("t-1/00000000000000000000.log").set_len(100).unwrap();
+    assert!(failure().contains("the journal has not been replayed"));
+    open("vltava-journal-0").write_all(&[0; 512]).unwrap();
+    assert!(failure().contains("a corrupt frame precedes intact ones"));
+
+    node.start().await;
+    operator.wait_for("corrupt-journal").await;
+    node.stop();
+    assert!(failure().contains("vltava-journal-0.corrupt"));
+    node.start().await;
+    operator.run_all_commands(&operator.wait_for("corrupt-journal").await);
+    operator.wait_until_cleared("corrupt-journal").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use clap::Args;
 use runtime::Disk;
 use serde_json::{Value, json};
-use storage::inspect::{BatchFile, Damage, FileKind, Found, read_small, verify_segment};
+use storage::inspect::{
+    BatchFile, Damage, FileKind, Found, JournalReport, read_small, verify_journals, verify_segment,
+};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash};
 use types::CLUSTER_METADATA;
@@ -77,9 +79,11 @@ impl Verify {
             }));
             damages.extend(found);
         }
+        let journals = journals(&disk, &files);
         terminal::end_progress();
         let mut report = Report::new();
         report.table(&table, "no segments");
+        damages.extend(report_journals(&mut report, journals));
         report.line(match damages.len() {
             0 => format!("{} files, no corruption", files.len()),
             count => format!("{} files, {count} corrupt positions", files.len()),
@@ -91,6 +95,28 @@ impl Verify {
         }
         Ok(report.print(self.json)?)
     }
+}
+
+/// Checks the journals of the log directories that these files are in.
+fn journals(disk: &Disk, files: &[(PathBuf, FileKind)]) -> Vec<JournalReport> {
+    let identities = files.iter().filter(|(_, kind)| *kind == FileKind::MetaProperties);
+    identities.filter_map(|(path, _)| path.parent()).flat_map(|directory| verify_journals(disk, directory)).collect()
+}
+
+/// Adds the journals to the report, and returns what is wrong with them.
+fn report_journals(report: &mut Report, journals: Vec<JournalReport>) -> Vec<(PathBuf, Damage)> {
+    let mut rows = Vec::new();
+    let mut found = Vec::new();
+    for JournalReport { path, segments, damages, .. } in journals {
+        let name = path.display().to_string();
+        if segments > 0 {
+            report.line(format!("{name} covers {segments} segments; a start replays it, and a clean stop removes it"));
+        }
+        rows.push(json!({ "path": name, "segments": segments, "damages": damages.len() }));
+        found.extend(damages.into_iter().map(|damage| (path.clone(), damage)));
+    }
+    report.set("journals", Value::Array(rows));
+    found
 }
 
 fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Vec<(PathBuf, Damage)>) {

@@ -8,6 +8,7 @@ mod detection;
 mod fetch_pause;
 mod fetch_state;
 mod fitness;
+mod journal;
 mod log_start;
 mod rejected_batches;
 mod share_consumers;

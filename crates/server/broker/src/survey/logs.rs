@@ -1,5 +1,6 @@
 //! The problems of this broker's logs. Both functions raise what they find, and return it.
 
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use conditions::table::logs::*;
@@ -15,10 +16,10 @@ fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
     kind.because(cause).partition(&name.topic, name.partition)
 }
 
-/// The logs and the truncated records that were set aside. Lists the directories, and returns `None` if that fails.
+/// The logs, truncated records and journals that were set aside. Lists the directories, and returns `None` if that fails.
 pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
-    let listings: Vec<_> = online.map(|directory| directory.strays()).collect();
+    let (listings, journals): (Vec<_>, Vec<_>) = online.map(|it| (it.strays(), it.corrupt_journals())).unzip();
     let is_complete = listings.iter().all(Result::is_ok);
     let found = listings.into_iter().flatten().flatten().map(|stray| {
         let kind = match stray.truncation {
@@ -29,7 +30,8 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
         };
         about(kind, &stray.partition, kind.usual_cause).path(stray.path.display())
     });
-    let found: Vec<Condition> = found.collect();
+    let corrupt = |path: PathBuf| CORRUPT_JOURNAL.because(CORRUPT_JOURNAL.usual_cause).path(path.display());
+    let found: Vec<Condition> = found.chain(journals.into_iter().flatten().map(corrupt)).collect();
     if !is_complete {
         // A lack of file descriptors, for example, must not clear a condition.
         found.into_iter().for_each(|it| node.surveyed.strays.raise(it));

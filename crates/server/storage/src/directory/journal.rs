@@ -1,15 +1,16 @@
-//! The journal at the start and at a clean stop. Both leave the directory without journal files.
+//! The journal at the start and at a clean stop. Both leave the directory without journal files, except that the
+//! start keeps a corrupt one under another name until the operator removes it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
-use runtime::{Entry, File, Open};
+use runtime::{File, Open};
 
 use super::LogDirectory;
 use crate::error::{DirectoryError, StorageError, is_full};
-use crate::format::journal::{Frames, parse_marker};
-use crate::names::{self, DirectoryName};
+use crate::format::journal::{self, Frames, Target};
+use crate::names;
 use crate::threads::on_threads;
 
 /// The journal takes at most this part of its file system.
@@ -18,10 +19,12 @@ const MAX_SHARE: u64 = 50;
 const OPEN_SEGMENTS: usize = 512;
 const SYNC_THREADS: usize = 8;
 
-/// A segment with a marker.
-struct Target {
-    token: u64,
+/// A journal file whose records are durable in their segments.
+pub(super) struct Replayed {
     path: PathBuf,
+    /// Where it is kept if it is corrupt.
+    aside: PathBuf,
+    is_corrupt: bool,
 }
 
 impl LogDirectory {
@@ -31,18 +34,27 @@ impl LogDirectory {
         self.health.journal.enable(&self.disk, &self.path, &self.clock, max_bytes.min(share));
     }
 
-    /// Makes the journal's records durable in their segments, and removes it.
-    pub(super) fn replay_journal(&self, is_same_boot: bool) -> Result<(), DirectoryError> {
-        let entries = self.list(&self.path)?;
-        let journals = entries.iter().filter(|entry| names::JOURNALS.contains(&entry.name.as_str()));
-        let journals: Vec<_> = journals.map(|entry| self.path.join(&entry.name)).collect();
-        if journals.is_empty() {
-            return Ok(());
+    /// The corrupt journal files that starts have kept. The logs may lack acknowledged records.
+    pub fn corrupt_journals(&self) -> Vec<PathBuf> {
+        names::CORRUPT_JOURNALS.into_iter().map(|name| self.path.join(name)).filter(|it| self.disk.exists(it)).collect()
+    }
+
+    /// Makes the journal's records durable in their segments. [`LogDirectory::retire_journal`] must follow.
+    pub(super) fn replay_journal(&self, is_same_boot: bool) -> Result<Vec<Replayed>, DirectoryError> {
+        let entries = self.disk.list(&self.path).map_err(|error| DirectoryError::io("list", &self.path, error))?;
+        let mut journals = Vec::new();
+        for (name, aside) in names::JOURNALS.into_iter().zip(names::CORRUPT_JOURNALS) {
+            if entries.iter().any(|entry| entry.name == name) {
+                journals.push(Replayed { path: self.path.join(name), aside: self.path.join(aside), is_corrupt: false });
+            }
         }
-        let targets = self.journal_targets(&entries)?;
+        if journals.is_empty() {
+            return Ok(journals);
+        }
+        let targets = journal::targets(&self.disk, &self.path);
+        let targets = targets.map_err(|(path, error)| DirectoryError::io("list", &path, error))?;
         let directory = self.path.display();
         tracing::info!(%directory, segments = targets.len(), "recovering the segments that the journal covers");
-        let mut has_hole = false;
         for targets in targets.chunks(OPEN_SEGMENTS) {
             let open = |target: &Target| {
                 let file = self.disk.open(&target.path, Open::ReadWrite);
@@ -50,8 +62,8 @@ impl LogDirectory {
             };
             let files: Vec<File> = targets.iter().map(open).collect::<Result<_, _>>()?;
             let segments: Vec<_> = targets.iter().zip(files).collect();
-            for journal in journals.iter().filter(|_| !types::canary::planted("journal-not-replayed")) {
-                has_hole |= self.replay_file(journal, &segments, is_same_boot)?;
+            for journal in journals.iter_mut().filter(|_| !types::canary::planted("journal-not-replayed")) {
+                journal.is_corrupt |= self.replay_file(&journal.path, &segments, is_same_boot)?;
             }
             // A simulated disk needs a repeatable order.
             let threads = if self.disk.is_memory() { 1 } else { SYNC_THREADS };
@@ -60,12 +72,24 @@ impl LogDirectory {
             });
             synced.into_iter().collect::<Result<(), _>>()?;
         }
-        if has_hole {
-            tracing::error!(%directory, "the journal is corrupt, so the logs may lack acknowledged records; check the disk");
-            self.health.run.note_discarded_batches();
+        Ok(journals)
+    }
+
+    /// Removes the replayed files, or sets them aside. `vltava-run` must be durably gone: with it and without a corrupt
+    /// journal, the start after an interrupted one would take the logs for intact.
+    pub(super) fn retire_journal(&self, journals: &[Replayed]) -> Result<(), DirectoryError> {
+        if journals.is_empty() {
+            return Ok(());
         }
-        for path in &journals {
-            self.disk.remove_file(path).map_err(|error| DirectoryError::io("remove", path, error))?;
+        for Replayed { path, aside, is_corrupt } in journals {
+            if *is_corrupt {
+                let file = aside.display();
+                tracing::error!(%file, "the journal is corrupt, so the logs may lack acknowledged records; check the disk");
+                self.health.run.note_discarded_batches();
+                self.disk.rename(path, aside).map_err(|error| DirectoryError::io("rename", path, error))?;
+            } else {
+                self.disk.remove_file(path).map_err(|error| DirectoryError::io("remove", path, error))?;
+            }
         }
         // Recovery truncates segments, and does not wait until their markers are durably gone.
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))
@@ -77,30 +101,6 @@ impl LogDirectory {
         let mut present =
             names::JOURNALS.into_iter().map(|name| self.path.join(name)).filter(|it| self.disk.exists(it));
         present.try_for_each(|path| self.disk.remove_file(&path).map_err(|error| self.failed("remove", &path, error)))
-    }
-
-    fn list(&self, path: &Path) -> Result<Vec<Entry>, DirectoryError> {
-        self.disk.list(path).map_err(|error| DirectoryError::io("list", path, error))
-    }
-
-    /// The segments that have a marker, in the order of their paths.
-    fn journal_targets(&self, entries: &[Entry]) -> Result<Vec<Target>, DirectoryError> {
-        let mut targets = Vec::new();
-        for entry in entries {
-            if !entry.is_dir || !matches!(names::parse_directory(&entry.name), DirectoryName::Partition(_)) {
-                continue;
-            }
-            let home = self.path.join(&entry.name);
-            let files = self.list(&home)?;
-            for (base_offset, token) in files.iter().filter_map(|file| parse_marker(&file.name)) {
-                let name = names::file_name(base_offset, names::LOG);
-                // Retention may have deleted it.
-                if files.iter().any(|file| file.name == name) {
-                    targets.push(Target { token, path: home.join(name) });
-                }
-            }
-        }
-        Ok(targets)
     }
 
     /// Writes a file's entries into these segments. Returns whether the file is corrupt.
@@ -120,7 +120,7 @@ impl LogDirectory {
                 for (target, file) in by_token.get(&entry.token).into_iter().flatten().copied() {
                     // After a kill, the page cache has the bytes, unless the disk was remounted. After a failed
                     // fsync, it may have them and never write them, so they must be written again.
-                    if is_same_boot && has_bytes(file, entry.position, entry.bytes) {
+                    if is_same_boot && entry.is_in(file) {
                         continue;
                     }
                     let write = || file.write_all_at(&[IoSlice::new(entry.bytes)], entry.position);
@@ -128,7 +128,7 @@ impl LogDirectory {
                 }
             }
         }
-        Ok(frames.has_hole)
+        Ok(frames.hole.is_some())
     }
 
     /// The page cache may have dropped records now, so the next start must not rely on it.
@@ -136,9 +136,4 @@ impl LogDirectory {
         self.health.run.discard();
         DirectoryError::io(operation, &target.path, error)
     }
-}
-
-fn has_bytes(file: &File, position: u64, bytes: &[u8]) -> bool {
-    let mut found = vec![0; bytes.len()];
-    file.read_exact_at(&mut found, position).is_ok() && found == bytes
 }

@@ -126,7 +126,7 @@ impl LogDirectory {
         let mut last = self.last_run()?;
         let mut run = self.read_run();
         last.is_same_boot &= !run.as_ref().is_some_and(RunFile::names_other_boot);
-        self.replay_journal(last.is_same_boot)?;
+        let journals = self.replay_journal(last.is_same_boot)?;
         let stopped_run = run.take_if(|_| last.mark.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
         let closed_end = |partition: &TopicPartition| run.as_ref().map_or(0, |run| run.closed_end(partition));
@@ -159,6 +159,7 @@ impl LogDirectory {
             self.remove(name)?;
         }
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
+        self.retire_journal(&journals)?;
         let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
         // A later start must not take the corruption for an incomplete end either.

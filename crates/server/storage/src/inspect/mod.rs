@@ -10,23 +10,18 @@
 //! ```
 
 mod batches;
+mod journal;
 mod small;
 mod verify;
 
 use std::path::Path;
 
 pub use batches::{BatchFile, Found};
+pub use journal::{JournalReport, relies_on_journal, verify_journals};
 pub use small::{Aborted, ProducerEntry, SmallFile, read_small};
 pub use verify::{SegmentReport, believed_to, first_damage, verify_segment};
 
 use crate::names;
-
-/// Does the journal of this partition's log directory hold records that its segments may lack after a power failure?
-pub fn relies_on_journal(disk: &runtime::Disk, partition: &Path) -> bool {
-    let has_journal = || names::JOURNALS.iter().any(|name| disk.exists(&partition.join("..").join(name)));
-    let is_marker = |entry: &runtime::Entry| crate::format::journal::parse_marker(&entry.name).is_some();
-    has_journal() && disk.list(partition).is_ok_and(|entries| entries.iter().any(is_marker))
-}
 
 /// Something in a file that cannot be.
 #[derive(Clone, Debug, PartialEq, Eq)]

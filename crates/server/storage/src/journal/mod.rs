@@ -117,7 +117,9 @@ impl Journal {
     pub(crate) fn enable(&self, disk: &Disk, directory: &Path, clock: &Clock, max_bytes: u64) {
         // Tokens must differ between directories and between processes. A simulation needs them to be repeatable.
         let mut hasher = DefaultHasher::new();
-        (directory, clock.now_ms()).hash(&mut hasher);
+        // They are secret, because a replay searches a corrupt file for frames, which records could imitate.
+        let secret = (!disk.is_memory()).then(|| u64::from_be_bytes(runtime::random_bytes()));
+        (directory, clock.now_ms(), secret).hash(&mut hasher);
         self.next_token.store(hasher.finish(), Ordering::Relaxed);
         let [current, spare] = names::JOURNALS.map(|name| Pass::new(directory.join(name)));
         let max_length = max_bytes / 2 / ALIGNMENT * ALIGNMENT;

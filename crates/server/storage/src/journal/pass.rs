@@ -12,7 +12,7 @@ use runtime::{Disk, File, Open};
 use types::Offset;
 
 use crate::error::StorageError;
-use crate::format::journal::{ALIGNMENT, Frame};
+use crate::format::journal::{Frame, free_sector};
 use crate::format::padding;
 use crate::log::{Log, Unsynced};
 use crate::segment::Health;
@@ -95,7 +95,7 @@ impl Pass {
             health.check()?;
             // Otherwise a torn first frame of the next pass would look like a hole in this one.
             if self.position > 0
-                && let Err(error) = file.write_all_at(&[IoSlice::new(&[0; ALIGNMENT as usize])], 0)
+                && let Err(error) = file.write_all_at(&[IoSlice::new(&free_sector())], 0)
             {
                 self.failed(health, "write", error);
                 health.check()?;

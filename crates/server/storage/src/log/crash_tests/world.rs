@@ -131,6 +131,7 @@ impl World {
         for root in ROOTS {
             let directory = LogDirectory::open(&self.disk, Path::new(root), CLUSTER, 1, self.clock.clone())?;
             let found = directory.load(&|_| options.clone(), 1)?;
+            assert!(directory.corrupt_journals().is_empty(), "a torn journal is taken for a corrupt one");
             if let Some(failed) = found.failed.first() {
                 // Only the device can be at fault: nothing that was promised is damaged by a loss of power.
                 assert!(directory.failure().is_some(), "the log is out of use: {}", failed.error);

@@ -35,15 +35,25 @@ impl Node {
         self.directory.as_ref().unwrap()
     }
 
-    fn start(&mut self) {
+    fn try_start(&mut self) -> Option<()> {
         self.logs.clear();
         self.directory = None;
         let directory = LogDirectory::open(&self.simulated.disk(), Path::new(ROOT), CLUSTER, 1, self.clock.clone());
-        let directory = directory.unwrap();
-        let loaded = directory.load(&|_| self.options.clone(), 1).unwrap();
-        assert!(loaded.failed.is_empty(), "{:?}", loaded.failed);
+        let directory = directory.ok()?;
+        let loaded = directory.load(&|_| self.options.clone(), 1).ok()?;
         self.logs = loaded.logs;
         self.directory = Some(directory);
+        loaded.failed.is_empty().then_some(())
+    }
+
+    fn start(&mut self) {
+        self.try_start().expect("all logs are loaded");
+    }
+
+    /// Changes a byte of the journal's second frame.
+    fn corrupt_journal(&self) {
+        let journal = self.simulated.disk().open(Path::new("/logs/vltava-journal-0"), Open::ReadWrite).unwrap();
+        journal.write_all_at(&[IoSlice::new(b"?")], 512 + 100).and_then(|()| journal.sync_data()).unwrap();
     }
 
     fn cut_power(&mut self) {
@@ -257,12 +267,85 @@ fn corrupt_journal_makes_the_start_doubt_its_logs() {
         node.directory().record_run(&crate::Run::new(5, true, Vec::new()), &|| node.logs.clone()).unwrap();
         (0..3).for_each(|_| node.commit(100));
         node.logs[0].sync().unwrap();
-        let journal = node.simulated.disk().open(&node.journal_files(ROOT)[0].0, Open::ReadWrite).unwrap();
         if is_corrupt {
-            journal.write_all_at(&[IoSlice::new(b"?")], 512 + 100).and_then(|()| journal.sync_data()).unwrap();
+            node.corrupt_journal();
         }
         node.cut_power();
         assert_eq!((node.ends(), node.directory().previous_run().unwrap().is_intact), (vec![4], !is_corrupt));
+    }
+}
+
+#[test]
+fn corrupt_journal_is_kept_and_doubted_wherever_the_start_is_interrupted() {
+    for cut in 0.. {
+        let mut node = Node::new(cut, 1, 1 << 20);
+        node.directory().record_run(&crate::Run::new(5, true, Vec::new()), &|| node.logs.clone()).unwrap();
+        (0..3).for_each(|_| node.commit(100));
+        node.logs[0].sync().unwrap();
+        node.corrupt_journal();
+        node.simulated.restore_power();
+        node.simulated.fail_after(cut, Fault::PowerCut);
+        node.try_start();
+        let is_interrupted = !node.simulated.is_powered();
+        node.simulated.clear_faults();
+        node.cut_power();
+        assert_eq!(node.directory().corrupt_journals(), [Path::new("/logs/vltava-journal-0.corrupt")], "cut {cut}");
+        assert!(!node.directory().previous_run().is_some_and(|run| run.is_intact), "cut {cut}");
+        if !is_interrupted {
+            break;
+        }
+    }
+}
+
+#[test]
+fn later_corrupt_journal_replaces_the_kept_one() {
+    let mut node = Node::new(1, 1, 1 << 20);
+    for _ in 0..3 {
+        (0..3).for_each(|_| node.commit(100));
+        node.corrupt_journal();
+        node.cut_power();
+        assert_eq!((node.directory().corrupt_journals().len(), node.journal_files(ROOT).len()), (1, 1));
+        node.directory().enable_journal(1 << 20);
+        assert_eq!(node.round(10).is_durable, [false]);
+        node.logs[0].sync().unwrap();
+    }
+}
+
+#[test]
+fn round_of_a_thousand_logs_takes_at_most_two_fsyncs() {
+    // The simulated disk takes quadratic time for many files.
+    let logs = if types::test_size::is_short() { 100 } else { 1000 };
+    let node = Node::new(1, logs, 64 << 20);
+    // The first round also fsyncs the directory, because it creates the file.
+    for expected in [2, 1] {
+        let before = node.fsyncs();
+        node.commit(1000);
+        assert_eq!(node.fsyncs() - before, expected);
+    }
+}
+
+#[test]
+fn journaled_records_survive_a_power_cut_at_any_operation_of_a_compaction() {
+    for cut in 0.. {
+        let mut node = Node::new(cut, 1, 1 << 20);
+        (0..3).for_each(|round| node.commit(100 + round));
+        let log = node.logs[0].clone();
+        log.roll().unwrap();
+        log.advance_high_watermark(4);
+        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: false };
+        let cleanable = log.cleanable(None, 1_000_000).unwrap().unwrap();
+        node.simulated.fail_after(cut, Fault::PowerCut);
+        let _ = log.clean(&cleanable, &options, 1_000_000, &|_| true, &|it| drop(it.run()));
+        let is_interrupted = !node.simulated.is_powered();
+        node.simulated.clear_faults();
+        drop(log);
+        node.cut_power();
+        let offsets = read_all(&node.logs[0], 0, Isolation::LogEnd);
+        assert!(offsets == [0, 1, 2, 3] || offsets == [3], "cut {cut}: {offsets:?}");
+        if !is_interrupted {
+            assert!(cut > 5, "{cut}");
+            break;
+        }
     }
 }
 

@@ -1,0 +1,102 @@
+//! The journal of a log directory: is it corrupt, and does it hold records that the segments lack?
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use runtime::{Disk, Entry, Open};
+
+use super::Damage;
+use crate::format::journal::{Frames, parse_marker, targets};
+use crate::names;
+
+/// One file of a journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JournalReport {
+    /// The file.
+    pub path: PathBuf,
+    /// The number of segments into which the next start would replay it.
+    pub segments: usize,
+    /// Its corruption, and the records that only it has.
+    pub damages: Vec<Damage>,
+}
+
+/// The result of one read of a file.
+#[derive(Default)]
+struct Findings {
+    hole: Option<u64>,
+    segments: BTreeSet<PathBuf>,
+    /// The segments that lack bytes of the journal.
+    incomplete: BTreeSet<PathBuf>,
+}
+
+/// Does the journal of this partition's log directory hold records that its segments may lack after a power failure?
+pub fn relies_on_journal(disk: &Disk, partition: &Path) -> bool {
+    let has_journal = || names::JOURNALS.iter().any(|name| disk.exists(&partition.join("..").join(name)));
+    let is_marker = |entry: &Entry| parse_marker(&entry.name).is_some();
+    has_journal() && disk.list(partition).is_ok_and(|entries| entries.iter().any(is_marker))
+}
+
+/// Checks the journal files of a log directory, and the corrupt ones that a start has kept.
+pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
+    let present = |names: [&str; 2]| names.map(|name| directory.join(name)).into_iter().filter(|it| disk.exists(it));
+    let mut reports: Vec<_> = present(names::JOURNALS).map(|path| verify(disk, directory, path)).collect();
+    for path in present(names::CORRUPT_JOURNALS) {
+        let position = read(disk, directory, &path).ok().and_then(|it| it.hole).unwrap_or(0);
+        let reason = "the journal was corrupt when it was replayed, so the logs may lack acknowledged records; check \
+                      the disk, then remove this file";
+        reports.push(JournalReport { path, segments: 0, damages: vec![Damage { position, reason: reason.into() }] });
+    }
+    reports
+}
+
+fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
+    let mut report = JournalReport { path, segments: 0, damages: Vec::new() };
+    // A running node changes the files during a read, so only what two reads find counts.
+    let first = read(disk, directory, &report.path).unwrap_or_default();
+    let second = match read(disk, directory, &report.path) {
+        Ok(second) => second,
+        Err(error) => {
+            report.damages.push(Damage { position: 0, reason: format!("cannot be read: {error}") });
+            return report;
+        }
+    };
+    report.segments = second.segments.len();
+    if let Some(position) = second.hole.filter(|_| first.hole == second.hole) {
+        let reason = "a corrupt frame precedes intact ones, so the logs may lack acknowledged records; check the disk";
+        report.damages.push(Damage { position, reason: reason.into() });
+    }
+    let incomplete: Vec<_> = first.incomplete.intersection(&second.incomplete).collect();
+    if let Some(segment) = incomplete.first() {
+        let reason = format!(
+            "the journal has not been replayed, and has records that {} segments lack, such as {}; start the node",
+            incomplete.len(),
+            segment.display()
+        );
+        report.damages.push(Damage { position: 0, reason });
+    }
+    report
+}
+
+fn read(disk: &Disk, directory: &Path, path: &Path) -> io::Result<Findings> {
+    let mut by_token: BTreeMap<u64, Vec<PathBuf>> = BTreeMap::new();
+    for target in targets(disk, directory).map_err(|(_, error)| error)? {
+        by_token.entry(target.token).or_default().push(target.path);
+    }
+    let mut findings = Findings::default();
+    let mut frames = Frames::new(disk.open(path, Open::Read)?)?;
+    while let Some(frame) = frames.next()? {
+        for entry in frame.entries() {
+            for segment in by_token.get(&entry.token).into_iter().flatten() {
+                findings.segments.insert(segment.clone());
+                // The check of the segment reports one that cannot be opened.
+                if disk.open(segment, Open::Read).is_ok_and(|file| !entry.is_in(&file)) {
+                    findings.incomplete.insert(segment.clone());
+                }
+            }
+        }
+    }
+    findings.hole = frames.hole;
+    Ok(findings)
+}
