@@ -416,7 +416,8 @@ def journey(kinds, signals, java, checks):
                     travel.step(f"{name}: no journal is left", [], journal_files(folder))
                 travel.step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder, how == "killed"))
                 told = shell_topics(folder)
-                expected = sorted({*travel.records, "compacted"} & {*told, "codec-none", "compacted"})
+                # The snapshot may be older than the deletion of a topic.
+                expected = sorted({*travel.records, "compacted", "short-lived"} & {*told, "codec-none", "compacted"})
                 travel.step(f"{name}: topics in kafka-metadata-shell", expected, told)
 
 
