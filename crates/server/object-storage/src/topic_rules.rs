@@ -1,13 +1,13 @@
 //! What follows when a topic becomes diskless, tiered or classic, beyond the rules between its keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::{Settings, TopicOptions};
-use metadata::image::Partition;
+use metadata::image::{Partition, ResourceType};
 use metadata::{ClusterImage, ConfigResource};
 use replicas::live_config::{LiveConfig, set_for};
 use types::{ErrorCode, NodeId, Offset, Str, TimestampMs};
-use wire::list_offsets_request;
+use wire::{DescribeConfigsRequest, describe_configs_request, list_offsets_request};
 
 use crate::remote::Remote;
 
@@ -20,6 +20,9 @@ const EARLIEST: TimestampMs = -2;
 const EARLIEST_LOCAL: TimestampMs = -4;
 /// With this replica id, a follower also responds to ListOffsets.
 const DEBUGGING_REPLICA_ID: NodeId = -2;
+/// Each limit of the local retention, with the key that its value -2 stands for.
+const RETENTION_KEYS: [[&str; 2]; 2] =
+    [[LOCAL_RETENTION, "retention.ms"], ["local.retention.bytes", "retention.bytes"]];
 
 type Overrides = BTreeMap<String, String>;
 
@@ -72,27 +75,71 @@ pub fn ends_compacted_tiering(
     TopicOptions::resolve(&before, |key| live.layers(settings).value(key)).cleanup_policy.compact
 }
 
+/// The ISR, which includes the leader, and the eligible leader replicas.
+fn electable(partition: &Partition) -> impl Iterator<Item = NodeId> {
+    partition.isr.iter().chain(&partition.eligible_leader_replicas).copied()
+}
+
 impl Remote {
-    /// Fails if a replica that can be elected has some keys of a compacted topic only in the store. Other replicas must
-    /// fetch those before they join the ISR.
+    /// Fails if a replica that can be elected has some keys of a compacted topic only in the store, or may still delete
+    /// a local segment. Other replicas must fetch those keys before they join the ISR.
     pub async fn check_all_keys_local(&self, name: &Str) -> Result<(), String> {
         let image = self.logs.cluster.announced().1;
         let Some(topic) = image.topic(name) else { return Ok(()) };
+        let rejection = |problem: String| {
+            format!(
+                "{problem}; run `vltava configs alter --topic {name} --set retention.ms=-1 --set retention.bytes=-1 \
+                 --set local.retention.ms=-1 --set local.retention.bytes=-1`, which makes the brokers download and \
+                 keep all keys, and try again. To lose these keys, set cleanup.policy=delete first"
+            )
+        };
+        // First, so that no segment is deleted between the check of the offsets and the change.
+        for broker in topic.partitions.values().flat_map(|it| electable(it)).collect::<BTreeSet<_>>() {
+            let problem = match self.has_unlimited_local_retention(name, broker).await {
+                Ok(true) => continue,
+                Ok(false) => format!("broker {broker} applies a local retention to it"),
+                Err(code) => format!("DescribeConfigs on broker {broker}: {code}"),
+            };
+            return Err(rejection(format!(
+                "the compacted topic {name} may have keys that are only in the object store ({problem})"
+            )));
+        }
         for (&number, partition) in topic.partitions.iter() {
             let Err(problem) = self.check_replicas(name, number, partition).await else { continue };
-            return Err(format!(
-                "partition {number} of the compacted topic {name} {problem}; run `vltava configs alter --topic {name} \
-                 --set retention.ms=-1 --set retention.bytes=-1 --set local.retention.ms=-1 --set \
-                 local.retention.bytes=-1`, which makes the brokers download them, and try again. To lose these keys, \
-                 set cleanup.policy=delete first"
-            ));
+            return Err(rejection(format!("partition {number} of the compacted topic {name} {problem}")));
         }
         Ok(())
     }
 
+    /// Queries that broker, because its metadata can be behind, and its defaults can differ.
+    async fn has_unlimited_local_retention(&self, topic: &Str, broker: NodeId) -> Result<bool, ErrorCode> {
+        let resource = describe_configs_request::Resource {
+            resource_type: ResourceType::TOPIC.0,
+            resource_name: topic.clone(),
+            configuration_keys: Some(RETENTION_KEYS.into_iter().flatten().map(Str::from_static).collect()),
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let response =
+            Box::pin(self.client.brokers.ask(broker, &request)).await.map_err(|_| ErrorCode::BrokerNotAvailable)?;
+        let described = response.results.first().ok_or(ErrorCode::UnknownServerError)?;
+        let code = ErrorCode::from_code(described.error_code);
+        if !code.is_none() {
+            return Err(code);
+        }
+        let value = |key: &str| -> Option<i64> {
+            described.configs.iter().find(|it| it.name.as_str() == key)?.value.as_ref()?.trim().parse().ok()
+        };
+        Ok(RETENTION_KEYS.into_iter().all(|[local, total]| {
+            value(local).filter(|it| *it != -2).or_else(|| value(total)).is_some_and(|limit| limit < 0)
+        }))
+    }
+
     async fn check_replicas(&self, topic: &Str, number: i32, partition: &Partition) -> Result<(), String> {
-        let followers = partition.isr.iter().chain(&partition.eligible_leader_replicas).copied();
-        for broker in [partition.leader].into_iter().chain(followers.filter(|it| *it != partition.leader)) {
+        if partition.leader < 0 {
+            return Err("may have keys that are only in the object store (it has no leader)".to_owned());
+        }
+        for broker in electable(partition) {
             let unknown = |code| format!("may have keys that are only in the object store (broker {broker}: {code})");
             if self.has_remote_only_records(topic, number, broker).await.map_err(unknown)? {
                 return Err(format!("has keys that are only in the object store, and not on broker {broker}"));

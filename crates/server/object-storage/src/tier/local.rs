@@ -53,7 +53,16 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     }
     let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
     let delete = move || {
-        let removal = partition.log().delete_local_before(end, truncations);
+        let removal = {
+            // A compacted topic can become classic once its brokers report an unlimited local retention. So a deletion
+            // under the earlier rules must end before the new ones are applied, or not begin.
+            let tiered = Tiered::of(&partition);
+            let current = partition.log().options().compact.then(|| tiered.state().rules.lock());
+            if current.as_ref().is_some_and(|it| **it != rules) {
+                return Ok(true);
+            }
+            partition.log().delete_local_before(end, truncations)
+        };
         partition.log().record_end();
         partition.waiters().wake();
         let Some(removal) = removal? else { return Ok(false) };

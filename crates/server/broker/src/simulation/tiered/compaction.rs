@@ -200,6 +200,20 @@ fn compacted_topic_becomes_classic_only_after_its_keys_are_downloaded() {
 }
 
 #[test]
+fn compacted_topic_stays_tiered_while_its_local_retention_can_delete_keys() {
+    let mut world = start(&[A, B], COMPACTED);
+    configure(&mut world, Some(TOPIC), &[("remote.storage.enable", "true"), ("local.retention.ms", "600000")]);
+    write_keys(&mut world, 1);
+    assert!([A, B].iter().all(|id| !world.replica(*id).unwrap().log().has_remote_only_records()));
+    let mut client = world.client("admin");
+    assert!(!world.complete(async move { operator::configure(&mut client, Some(TOPIC), CLASSIC).await }));
+    configure(&mut world, Some(TOPIC), UNLIMITED);
+    configure(&mut world, Some(TOPIC), CLASSIC);
+    world.wait_for("remote segments stay", WAIT_MS, |world| segment_objects(world).is_empty());
+    check_keys(&mut world);
+}
+
+#[test]
 fn compacted_topic_stays_tiered_while_a_follower_in_the_isr_lacks_keys() {
     let mut world = start(&[A, B], COMPACTED);
     configure(&mut world, Some(TOPIC), TIERED);
