@@ -75,7 +75,7 @@ pub enum ClaimError {
     Diverged(Vec<LostOffsets>),
 }
 
-fn summary(lost: &[LostOffsets]) -> String {
+pub(super) fn summary(lost: &[LostOffsets]) -> String {
     let mut parts: Vec<String> = lost.iter().take(MAX_NAMED).map(ToString::to_string).collect();
     parts.extend((lost.len() > MAX_NAMED).then(|| format!("and {} more", lost.len() - MAX_NAMED)));
     parts.join(", ")

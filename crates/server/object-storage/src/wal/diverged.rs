@@ -35,6 +35,21 @@ pub(super) fn encode_first_epochs(records: &[MetadataRecord]) -> Bytes {
     encode_marks(&first.collect())
 }
 
+/// Did this incarnation begin with a restore, and not with a claim?
+pub(super) async fn is_restore(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
+    Ok(if_readable(store.size(&objects::epochs(incarnation)).await)?.is_some()
+        || if_readable(store.size(&receipts::name(incarnation, NO_NODE)).await)?.is_some())
+}
+
+async fn for_each_section(store: &Store, incarnation: u64, mut visit: impl FnMut(Section)) -> Result<(), StoreError> {
+    for some in objects::list_wal(store, vec![objects::wal(incarnation)]).await?.chunks(MAX_REQUESTS_IN_FLIGHT) {
+        for directory in objects::read_directories(store, some).await {
+            if_readable(directory)?.into_iter().flat_map(|it| it.sections).for_each(&mut visit);
+        }
+    }
+    Ok(())
+}
+
 /// What some incarnations have written.
 #[derive(Default)]
 pub(super) struct Diverged {
@@ -57,10 +72,8 @@ impl Diverged {
         let mut restored = BTreeSet::new();
         for &incarnation in incarnations {
             let cluster_id = takeover::read_lineage(store, incarnation).await?.and_then(|it| it.cluster_id);
-            let is_restore = if_readable(store.size(&objects::epochs(incarnation)).await)?.is_some()
-                || if_readable(store.size(&receipts::name(incarnation, NO_NODE)).await)?.is_some();
             // The claim of an earlier cluster has lower epochs than the cluster that continues.
-            if is_restore || cluster_id.as_ref().is_some_and(|it| restored.contains(it)) {
+            if is_restore(store, incarnation).await? || cluster_id.as_ref().is_some_and(|it| restored.contains(it)) {
                 restored.extend(cluster_id);
                 found.read_epochs(store, incarnation, &receipts).await?;
             }
@@ -105,16 +118,34 @@ impl Diverged {
     }
 
     async fn read_wal(&mut self, store: &Store, incarnation: u64) -> Result<(), StoreError> {
-        for some in objects::list_wal(store, vec![objects::wal(incarnation)]).await?.chunks(MAX_REQUESTS_IN_FLIGHT) {
-            for directory in objects::read_directories(store, some).await {
-                for section in if_readable(directory)?.map(|it| it.sections).unwrap_or_default() {
-                    if self.is_own(&section) {
-                        self.add(section.key, WRITTEN, section.first..section.next);
-                    }
-                }
+        for_each_section(store, incarnation, |section| {
+            if self.is_own(&section) {
+                self.add(section.key, WRITTEN, section.first..section.next);
             }
-        }
-        Ok(())
+        })
+        .await
+    }
+
+    /// Has an earlier incarnation stored records that these did not start with? Then it has run after their restore.
+    pub(super) async fn lacks_records_of(
+        &self,
+        store: &Store,
+        earlier: u64,
+        receipts: &Receipts,
+    ) -> Result<bool, StoreError> {
+        let image = takeover::read_image(store, earlier).await?.unwrap_or_default();
+        let later = Vec::from_iter(receipts.all.iter().filter(|it| self.incarnations.contains(&it.0)));
+        let is_lacking = |key: Key, end: Offset| {
+            let own_start = self.offsets.get(&(key, WRITTEN)).map(|it| it.start);
+            let stored_end = || later.iter().filter_map(|it| it.2.logs.get(&key)).map(|it| it.end).max();
+            let is_newer = !self.first_epochs.contains_key(&key) && image.topic_by_id(key.0).is_some();
+            own_start.or_else(stored_end).or(is_newer.then_some(0)).is_some_and(|start| end > start)
+        };
+        let mut logs = receipts.all.iter().filter(|it| it.0 == earlier).flat_map(|it| &it.2.logs);
+        let mut is_found = logs.any(|(key, log)| is_lacking(*key, log.end));
+        // The receipts are up to ten seconds behind.
+        for_each_section(store, earlier, |it| is_found = is_found || is_lacking(it.key, it.next)).await?;
+        Ok(is_found)
     }
 
     /// A restored leader also uploads the old records again.

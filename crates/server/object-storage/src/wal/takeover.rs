@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use types::TimestampMs;
 
 use super::OWNER_LEASE;
-use super::objects::{self, MAX_BACKUP_BYTES, if_readable, retried};
+use super::diverged::{self, Diverged};
+use super::objects::{self, ABANDONED, MAX_BACKUP_BYTES, if_readable, retried};
 use super::receipts::Receipts;
 use crate::remote::incarnations;
 
@@ -61,22 +62,61 @@ impl Owners {
             return Ok(Some(Owners { stored, last, highest }));
         }
         // The object is lost or stale, or an earlier cluster was given the bucket again by hand.
-        let mut latest = (None, named.unwrap_or(highest));
-        let receipts = Receipts::read(store, highest).await?;
-        for incarnation in used.into_iter().filter(|it| Some(*it) >= named) {
-            if let Some(time_ms) = last_upload_ms(store, &receipts, incarnation).await? {
-                latest = latest.max((Some(time_ms), incarnation));
-            }
-        }
-        let last = match stored.clone().filter(|it| it.incarnation == latest.1) {
+        used.retain(|it| Some(*it) >= named);
+        let incarnation = last_incarnation(store, &used, highest).await?.or(named).unwrap_or(highest);
+        let last = match stored.clone().filter(|it| it.incarnation == incarnation) {
             Some(owner) => owner,
-            None => Owner::new(
-                &read_lineage(store, latest.1).await?.and_then(|it| it.cluster_id).unwrap_or_default(),
-                latest.1,
-            ),
+            None => Owner::new(&cluster_id_of(store, incarnation).await?, incarnation),
         };
         Ok(Some(Owners { stored, last, highest }))
     }
+}
+
+/// Empty if it is unknown.
+pub(super) async fn cluster_id_of(store: &Store, incarnation: u64) -> Result<String, StoreError> {
+    Ok(read_lineage(store, incarnation).await?.and_then(|it| it.cluster_id).unwrap_or_default())
+}
+
+/// Has a broker of this incarnation backed up the metadata? The next incarnation deletes that backup.
+pub(super) async fn has_own_backup(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
+    let directory = objects::metadata(incarnation);
+    Ok(objects::newest(store, &directory).await?.is_some_and(|it| it != objects::version(&directory, 0)))
+}
+
+/// The highest of these incarnations that has run, unless an earlier one has continued after a mistaken restore.
+///
+/// The records show that. The clusters' clocks may disagree, so they decide only if neither has records of its own.
+async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<Option<u64>, StoreError> {
+    let receipts = Receipts::read(store, highest).await?;
+    let mut ran = Vec::new();
+    for &incarnation in used {
+        // Another node may be moving its objects, or was interrupted.
+        let abandoned = format!("{ABANDONED}/{incarnation}");
+        if let Some(time_ms) = last_upload_ms(store, &receipts, incarnation).await?
+            && retried(|| store.list(&abandoned)).await?.is_empty()
+        {
+            ran.push((incarnation, time_ms));
+        }
+    }
+    let Some(mut last) = ran.pop() else { return Ok(None) };
+    let mut next = last.0;
+    for (earlier, time_ms) in ran.into_iter().rev() {
+        // A claim is no mistake to undo, and it uploads the old records again.
+        if !diverged::is_restore(store, next).await? {
+            break;
+        }
+        next = earlier;
+        if !has_own_backup(store, earlier).await? {
+            continue;
+        }
+        let later = Diverged::find(store, &Vec::from_iter(earlier + 1..=highest)).await?;
+        if later.lacks_records_of(store, earlier, &receipts).await?
+            || later.lost_offsets().is_empty() && time_ms > last.1
+        {
+            last = (earlier, time_ms);
+        }
+    }
+    Ok(Some(last.0))
 }
 
 /// `None` if no broker of the incarnation has uploaded anything.
@@ -94,15 +134,35 @@ async fn last_upload_ms(
     Ok(time_ms)
 }
 
-/// Tests whether a broker of this incarnation runs. It needs no clock, and an idle cluster writes nothing for it.
+/// An incarnation that has shown no sign of life during a test.
+pub(super) struct Silence {
+    incarnation: u64,
+    /// Its WAL objects at the end of the test.
+    wal: Vec<(ObjectId, u64)>,
+}
+
+impl Silence {
+    /// Has a broker responded or uploaded since?
+    pub(super) async fn has_ended(&self, store: &Store) -> Result<bool, StoreError> {
+        let listed = objects::list_wal(store, vec![objects::wal(self.incarnation)]).await?;
+        Ok(has_new(&listed, &self.wal) || has_responded(store, self.incarnation).await?)
+    }
+}
+
+fn has_new(listed: &[(ObjectId, u64)], known: &[(ObjectId, u64)]) -> bool {
+    listed.iter().any(|it| known.binary_search(it).is_err())
+}
+
+pub(super) async fn is_running(store: &Store, incarnation: u64, wait: Duration) -> Result<bool, StoreError> {
+    Ok(challenge(store, incarnation, wait).await?.is_none())
+}
+
+/// Returns `None` if a broker of this incarnation runs. It needs no clock, and an idle cluster writes nothing for it.
 ///
 /// An idle cluster deletes the challenge. A busy one, also of release 0.1.0, shows itself by new WAL objects.
-pub(super) async fn is_running(store: &Store, incarnation: u64, wait: Duration) -> Result<bool, StoreError> {
+pub(super) async fn challenge(store: &Store, incarnation: u64, wait: Duration) -> Result<Option<Silence>, StoreError> {
     let list = || objects::list_wal(store, vec![objects::wal(incarnation)]);
     let before = list().await?;
-    let has_new = |listed: &[(ObjectId, u64)], known: &[(ObjectId, u64)]| {
-        listed.iter().any(|it| known.binary_search(it).is_err())
-    };
     let name = objects::challenge(incarnation);
     match retried(|| store.create(&name, Default::default())).await {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
@@ -110,7 +170,7 @@ pub(super) async fn is_running(store: &Store, incarnation: u64, wait: Duration) 
     }
     let mut deadline = tasks::now() + wait;
     if responds_by(store, incarnation, tasks::now() + CHALLENGE_INTERVAL).await? {
-        return Ok(true);
+        return Ok(None);
     }
     // These may be the last PUTs of a cluster that has just died. A running one has postponed its response for them.
     let known = list().await?;
@@ -119,12 +179,14 @@ pub(super) async fn is_running(store: &Store, incarnation: u64, wait: Duration) 
     }
     loop {
         if responds_by(store, incarnation, deadline.min(tasks::now() + CHALLENGE_INTERVAL)).await? {
-            return Ok(true);
+            return Ok(None);
         }
         let is_last = tasks::now() >= deadline;
-        let is_busy = has_new(&list().await?, &known);
-        if is_busy || is_last {
-            return Ok(is_busy);
+        if has_new(&list().await?, &known) {
+            return Ok(None);
+        }
+        if is_last {
+            return Ok(Some(Silence { incarnation, wal: known }));
         }
     }
 }
@@ -141,8 +203,8 @@ async fn responds_by(store: &Store, incarnation: u64, deadline: Instant) -> Resu
     }
 }
 
-/// Has a broker deleted the challenge of [`is_running`]?
-pub(super) async fn has_responded(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
+/// Has a broker deleted the challenge object?
+async fn has_responded(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
     let name = objects::challenge(incarnation);
     Ok(if_readable(retried(|| store.get(&name, 0)).await)?.is_none())
 }

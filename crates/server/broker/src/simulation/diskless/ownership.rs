@@ -119,6 +119,38 @@ fn restore_finds_the_followers_of_a_leader_that_has_just_lost_the_store() {
 }
 
 #[test]
+fn restore_finds_an_owner_that_has_not_noticed_its_claim_yet() {
+    let mut world = diskless(DISKLESS);
+    for pause_ms in [0, 1_000, 2_000, 3_000] {
+        world.run_for(8_000 + pause_ms);
+        world.claim(0, false).unwrap();
+        let owner = world.bucket.objects()[Owner::NAME].clone();
+        let mut restore = restore_as("second");
+        restore.take_over = false;
+        assert!(matches!(world.prepare_restore(restore), Err(RestoreError::Running(_))), "after {pause_ms} ms");
+        assert_eq!(world.bucket.objects()[Owner::NAME], owner);
+    }
+}
+
+#[test]
+fn restore_returns_the_bucket_to_an_owner_that_only_uploads() {
+    let mut world = diskless(DISKLESS);
+    let objects = world.bucket.objects();
+    let (name, content) = objects.iter().rfind(|it| it.0.contains("/wal/")).unwrap();
+    [A, B, C].into_iter().for_each(|it| world.kill(it));
+    world.bucket.remove(name);
+    let mut restore = restore_as("second");
+    restore.take_over = false;
+    restore.accept_loss = true;
+    let (store, now_ms) = (world.bucket.store(), world.clock.now_ms());
+    let result = world.begin(async move { restore.prepare(&store, now_ms).await.map(drop) });
+    world.wait_for("no takeover", WAIT_MS, |it| it.bucket.objects()[Owner::NAME] != objects[Owner::NAME]);
+    world.bucket.insert(name, content.clone());
+    assert!(matches!(world.finish(&result), Err(RestoreError::Running(_))));
+    assert_eq!(world.bucket.objects()[Owner::NAME], objects[Owner::NAME]);
+}
+
+#[test]
 fn restore_returns_the_bucket_to_an_owner_that_responds_late() {
     let mut world = diskless(DISKLESS);
     [A, B, C].into_iter().for_each(|it| world.bucket.set_reachable(it, false));
@@ -159,8 +191,51 @@ fn records_of_a_mistaken_restore_never_replace_those_of_the_cluster_that_continu
         world.alter_topic(TOPIC, &[("retention.ms", "-1")]);
         world.run_for(11_000);
         world.write_to_leader("continued");
-        assert_eq!(world.restored_on_one_node("third").values(), ["first", "continued"]);
+        let shape = with_store(Shape { breaks: 0, ..Shape::single(1) });
+        assert_eq!(world.restored_as(&shape, "third", !is_claimed).values(), ["first", "continued"]);
     }
+}
+
+#[test]
+fn restore_without_a_current_owner_object_ignores_an_earlier_cluster_whose_clock_was_ahead() {
+    let mut world = diskless(DISKLESS);
+    let mut second = world.restored();
+    second.write_to_leader("second");
+    world.run_for((second.clock.now_ms() - world.clock.now_ms()).max(0) as u64 + 5_000);
+    world.alter_topic(TOPIC, &[("retention.ms", "-1")]);
+    world.run_for(11_000);
+    // Also its owner object, and the backup that the restored cluster has not deleted yet.
+    world.bucket.objects().into_iter().for_each(|(name, bytes)| second.bucket.insert(name, bytes));
+    assert_eq!(second.restored_on_one_node("third").values(), ["first", "second"]);
+    second.bucket.remove(Owner::NAME);
+    assert_eq!(second.restored_on_one_node("third").values(), ["first", "second"]);
+}
+
+#[test]
+fn restore_names_the_records_that_it_would_set_aside_and_can_continue_either_cluster() {
+    let mut world = diskless(DISKLESS);
+    let mut second = world.restored();
+    second.write_to_leader("second");
+    // By the clocks, the restored cluster ran last.
+    second.run_for(12_000);
+    world.write_to_leader("continued");
+    world.bucket.objects().into_iter().for_each(|(name, bytes)| second.bucket.insert(name, bytes));
+    [A, B, C].into_iter().for_each(|it| second.kill(it));
+    let before = second.bucket.objects();
+    let lost = format!("(offsets 1-1 of {TOPIC}-0)");
+    assert!(second.prepare_restore(dry_run()).unwrap().0.not_carried.iter().any(|it| it.contains(&lost)));
+    let Err(RestoreError::Diverged(message)) = second.prepare_restore(restore_as("third")) else { panic!("restored") };
+    assert!(message.contains(&lost) && message.contains("--cluster-id second --incarnation 1`"), "{message}");
+    assert!(second.bucket.objects() == before);
+    let shape = with_store(Shape { breaks: 0, ..Shape::single(1) });
+    assert_eq!(second.restored_as(&shape, "third", true).values(), ["first", "continued"]);
+
+    let mut claim = Claim::default();
+    claim.cluster_id = "second".to_owned();
+    claim.incarnation = 1;
+    let store = second.bucket.store();
+    second.complete(async move { claim.run(&store).await }).unwrap();
+    assert_eq!(second.restored_on_one_node("third").values(), ["first", "second"]);
 }
 
 #[test]

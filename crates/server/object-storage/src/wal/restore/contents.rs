@@ -32,6 +32,8 @@ pub(super) struct Backup {
     latest_incarnation: u64,
     /// The objects of that incarnation before the backup was read.
     pub(super) listed: Vec<String>,
+    /// What later incarnations have written, which the restore sets aside.
+    pub(super) abandoned: Option<String>,
     metadata_offset: Offset,
     pub(super) image: ClusterImage,
     /// Partitions that have records in the bucket and are newer than the image.
@@ -95,6 +97,7 @@ impl Backup {
             incarnation,
             latest_incarnation,
             listed: Vec::new(),
+            abandoned: None,
             metadata_offset,
             image,
             unknown: BTreeSet::new(),

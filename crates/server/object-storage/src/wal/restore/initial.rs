@@ -53,8 +53,9 @@ impl Restore {
         Format { features, scram: records, ..self.format.clone() }
     }
 
-    /// Adds where the replicas go.
-    pub(super) fn report_of(&self, backup: Backup) -> Restored {
+    /// Adds where the replicas go, and what is set aside.
+    pub(super) fn report_of(&self, mut backup: Backup) -> Restored {
+        backup.report.not_carried.extend(backup.abandoned.take());
         let brokers = brokers_in(&self.initial_records(&backup));
         let available = BTreeSet::from_iter(&self.brokers).len();
         let fewer = backup.image.topics().filter_map(|topic| {

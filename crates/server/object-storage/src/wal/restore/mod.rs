@@ -28,7 +28,7 @@ use super::takeover::{self, CHALLENGE_WAIT, Owners, TAKEOVER_WAIT};
 use crate::remote::claim_of;
 use contents::Backup;
 use initial::brokers_in;
-use ownership::has_run;
+use ownership::{Abandoned, has_run};
 
 /// How a node is restored.
 #[derive(Clone, Default)]
@@ -96,7 +96,7 @@ impl Restore {
         let cluster_id = &self.format.cluster_id;
         let owners = Owners::read(store).await?.ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
         if self.dry_run || self.read_only {
-            return self.rehearse(store, &owners.last, now_ms).await.map(Some);
+            return self.rehearse(store, &owners, now_ms).await.map(Some);
         }
         if owners.last.cluster_id == *cluster_id && has_run(store, &owners.last).await? {
             return self.join(store, &owners.last).await.map(Some);
@@ -112,9 +112,10 @@ impl Restore {
             if objects::newest(store, &objects::metadata(incarnation)).await?.is_some() {
                 return Ok(None);
             }
-            backup = read?;
+            let silence;
+            (silence, backup) = read?;
             if !self.is_rejected(&backup) {
-                backup = self.take(store, &owners, backup, incarnation, now_ms).await?;
+                backup = self.take(store, &owners, (silence, backup), incarnation, now_ms).await?;
             }
             if self.is_rejected(&backup) {
                 return Ok(Some((self.report_of(backup), None)));
@@ -135,13 +136,15 @@ impl Restore {
     async fn rehearse(
         &self,
         store: &Store,
-        owner: &Owner,
+        owners: &Owners,
         now_ms: TimestampMs,
     ) -> Result<(Restored, Option<Format>), RestoreError> {
+        let owner = &owners.last;
         if !self.dry_run && owner.cluster_id == self.format.cluster_id {
             return Err(RestoreError::UsedClusterId(owner.cluster_id.clone()));
         }
         let mut backup = Backup::open(store, owner.incarnation).await?;
+        backup.abandoned = Abandoned::find(store, owner.incarnation + 1..owners.highest + 1).await?.description;
         backup.read(store, self.verify_bytes, now_ms).await?;
         if self.dry_run || self.is_rejected(&backup) {
             return Ok((self.report_of(backup), None));

@@ -1,14 +1,17 @@
 //! Takes the bucket from its last owner, unless that cluster still runs.
 
+use std::ops::Range;
+
 use store::{Store, StoreError};
 use tiering::{Lineage, Owner};
 use types::TimestampMs;
 
 use super::contents::Backup;
 use super::{Restore, RestoreError};
+use crate::wal::claim::summary;
 use crate::wal::diverged::Diverged;
 use crate::wal::objects;
-use crate::wal::takeover::{self, CHALLENGE_WAIT, Owners, TAKEOVER_WAIT};
+use crate::wal::takeover::{self, CHALLENGE_WAIT, Owners, Silence, TAKEOVER_WAIT};
 
 impl Restore {
     /// Is the highest incarnation that of this restore, on another node or before an interruption?
@@ -28,6 +31,20 @@ impl Restore {
         !self.take_over && owner.cluster_id != self.format.cluster_id
     }
 
+    /// Fails if this owner runs. Returns `None` if it may be replaced although it does.
+    async fn check_stopped(&self, store: &Store, owner: &Owner) -> Result<Option<Silence>, RestoreError> {
+        if !self.spares_owner(owner) {
+            return Ok(None);
+        }
+        let mut wait = CHALLENGE_WAIT;
+        // The brokers look for the challenge of a new claim only when they have found that claim.
+        if owner.is_claimed && !takeover::has_own_backup(store, owner.incarnation).await? {
+            wait += TAKEOVER_WAIT;
+        }
+        let silence = takeover::challenge(store, owner.incarnation, wait).await?;
+        silence.map(Some).ok_or_else(|| RestoreError::Running(owner.cluster_id.clone()))
+    }
+
     /// Reads the last owner's backup, and meanwhile tests whether that cluster still runs.
     pub(super) async fn read_unless_running(
         &self,
@@ -35,24 +52,36 @@ impl Restore {
         owners: &Owners,
         incarnation: u64,
         now_ms: TimestampMs,
-    ) -> Result<Backup, RestoreError> {
+    ) -> Result<(Option<Silence>, Backup), RestoreError> {
         let last = &owners.last;
-        let test = async {
-            if self.spares_owner(last) && takeover::is_running(store, last.incarnation, CHALLENGE_WAIT).await? {
-                return Err(RestoreError::Running(last.cluster_id.clone()));
-            }
-            Ok(())
-        };
-        let read = async {
-            let abandoned = Vec::from_iter(last.incarnation + 1..incarnation);
-            Diverged::find(store, &abandoned).await?.set_aside(store).await?;
+        let read = async || {
             let listed = list_names(store, last.incarnation).await?;
             let mut backup = Backup::open(store, last.incarnation).await?;
             backup.listed = listed;
             backup.read(store, self.verify_bytes, now_ms).await?;
             Ok::<_, RestoreError>(backup)
         };
-        Ok(tokio::try_join!(biased; test, read)?.1)
+        if last.incarnation + 1 >= incarnation {
+            return tokio::try_join!(biased; self.check_stopped(store, last), read());
+        }
+        // No object is moved while any of these clusters runs.
+        let silence = self.check_stopped(store, last).await?;
+        for later in last.incarnation + 1..incarnation {
+            if takeover::has_own_backup(store, later).await? {
+                self.check_stopped(store, &Owner::new(&takeover::cluster_id_of(store, later).await?, later)).await?;
+            }
+        }
+        let abandoned = Abandoned::find(store, last.incarnation + 1..incarnation).await?;
+        if !self.accept_loss && !abandoned.diverged.lost_offsets().is_empty() {
+            return Err(RestoreError::Diverged(format!(
+                "an earlier cluster has continued after a restore, so this restore would lose {}",
+                abandoned.description.unwrap_or_default()
+            )));
+        }
+        abandoned.diverged.set_aside(store).await?;
+        let mut backup = read().await?;
+        backup.abandoned = abandoned.description;
+        Ok((silence, backup))
     }
 
     /// Becomes the owner, and returns the backup as the old owner has left it.
@@ -60,7 +89,7 @@ impl Restore {
         &self,
         store: &Store,
         owners: &Owners,
-        backup: Backup,
+        (silence, backup): (Option<Silence>, Backup),
         incarnation: u64,
         now_ms: TimestampMs,
     ) -> Result<Backup, RestoreError> {
@@ -68,7 +97,15 @@ impl Restore {
         let owner = Owner::new(&self.format.cluster_id, incarnation);
         // A node that is only formatted with the new id must not pass for the restored cluster.
         let lineage = Lineage::new(None, backup.image.topics().map(|it| (it.name.as_str(), it.id)));
+        let has_resumed = async || match &silence {
+            Some(silence) => silence.has_ended(store).await,
+            None => Ok(false),
+        };
         if takeover::read_owner(store).await?.as_ref() != Some(&owner) {
+            // The owner may have started while the backup was being read.
+            if has_resumed().await? {
+                return Err(RestoreError::Running(last.cluster_id.clone()));
+            }
             store.put(&Lineage::name(incarnation), lineage.of_cluster(&owner.cluster_id).encode()).await?;
             store.put(Owner::NAME, owner.encode()).await?;
         }
@@ -78,7 +115,7 @@ impl Restore {
             return Err(RestoreError::Overtaken(current.map(|it| it.cluster_id).unwrap_or_default()));
         }
         let is_finished = objects::newest(store, &objects::metadata(incarnation)).await?.is_some();
-        if self.spares_owner(last) && !is_finished && takeover::has_responded(store, last.incarnation).await? {
+        if !is_finished && has_resumed().await? {
             // The owner was only slow. Nothing else has changed yet, so it continues.
             store.delete(&Lineage::name(incarnation)).await?;
             match &owners.stored {
@@ -91,17 +128,55 @@ impl Restore {
         if is_finished || list_names(store, last.incarnation).await? == backup.listed {
             return Ok(backup);
         }
-        let mut backup = Backup::open(store, last.incarnation).await?;
-        backup.read(store, self.verify_bytes, now_ms).await?;
-        Ok(backup)
+        let mut again = Backup::open(store, last.incarnation).await?;
+        again.abandoned = backup.abandoned;
+        again.read(store, self.verify_bytes, now_ms).await?;
+        Ok(again)
+    }
+}
+
+/// The incarnations above that of the cluster which ran last.
+pub(super) struct Abandoned {
+    diverged: Diverged,
+    /// What is given up with them, if any has run.
+    pub(super) description: Option<String>,
+}
+
+impl Abandoned {
+    pub(super) async fn find(store: &Store, incarnations: Range<u64>) -> Result<Abandoned, StoreError> {
+        let diverged = Diverged::find(store, &Vec::from_iter(incarnations.clone())).await?;
+        let lost = diverged.lost_offsets();
+        let mut newest = incarnations.clone().next_back().filter(|_| !lost.is_empty());
+        for incarnation in incarnations {
+            if takeover::has_own_backup(store, incarnation).await? {
+                newest = Some(incarnation);
+            }
+        }
+        let Some(incarnation) = newest else { return Ok(Abandoned { diverged, description: None }) };
+        let mut id = takeover::cluster_id_of(store, incarnation).await?;
+        if id.is_empty() {
+            "UNKNOWN".clone_into(&mut id);
+        }
+        let description = if lost.is_empty() {
+            format!(
+                "the metadata and group offsets of cluster {id} (incarnation {incarnation}), which wrote no records"
+            )
+        } else {
+            format!(
+                "what cluster {id} has written ({}); --accept-loss moves that to vltava/abandoned/. To restore that \
+                 cluster instead, first run `vltava store claim {} --cluster-id {id} \
+                 --incarnation {incarnation}`, with the store's endpoint and keys in --set",
+                summary(&lost),
+                store.location()
+            )
+        };
+        Ok(Abandoned { diverged, description: Some(description) })
     }
 }
 
 /// Has a broker of this owner started?
 pub(super) async fn has_run(store: &Store, owner: &Owner) -> Result<bool, StoreError> {
-    let directory = objects::metadata(owner.incarnation);
-    let has_backup = objects::newest(store, &directory).await?.is_some_and(|it| it != objects::version(&directory, 0));
-    Ok(owner.incarnation == 0 || owner.is_claimed || has_backup)
+    Ok(owner.incarnation == 0 || owner.is_claimed || takeover::has_own_backup(store, owner.incarnation).await?)
 }
 
 /// The objects of the last owner. That is the incarnation before this one if another node has begun the restore.

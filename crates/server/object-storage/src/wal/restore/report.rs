@@ -84,6 +84,9 @@ pub enum RestoreError {
          --read-only, stop that cluster, or add --take-over"
     )]
     Running(String),
+    /// Two clusters have continued the same logs, and only one can be restored.
+    #[error("{0}")]
+    Diverged(String),
     /// Two restores ran at once.
     #[error("a restore with cluster id {0} has taken the bucket over; use one cluster id on all nodes")]
     Overtaken(String),
