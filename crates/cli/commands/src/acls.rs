@@ -74,6 +74,15 @@ struct Remove {
     /// Only for this operation; may be repeated.
     #[arg(long, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
     operation: Vec<Granted>,
+    /// Only ACLs with exactly this host, such as 10.0.0.1 or `*`.
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+    /// Only allow ACLs.
+    #[arg(long, conflicts_with = "deny")]
+    allow: bool,
+    /// Only deny ACLs.
+    #[arg(long)]
+    deny: bool,
 }
 
 /// The resources of the ACLs. Each flag may be repeated; `*` matches all names.
@@ -249,6 +258,7 @@ impl Remove {
             if values.is_empty() { vec![None] } else { values.iter().cloned().map(Some).collect() }
         }
         let pattern = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
+        let permission = self.allow.then_some(AclPermission::Allow).or(self.deny.then_some(AclPermission::Deny));
         let mut filters = Vec::new();
         for (kind, name) in self.resources.some()? {
             for principal in each(&self.principal) {
@@ -257,8 +267,9 @@ impl Remove {
                     name: Some(name.to_owned()),
                     pattern: PatternFilter::Exactly(pattern),
                     principal: principal.clone(),
+                    host: self.host.clone(),
                     operation,
-                    ..AclFilter::default()
+                    permission,
                 }));
             }
         }

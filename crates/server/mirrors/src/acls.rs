@@ -53,10 +53,13 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
     let is_frozen = |(codes, names): &Fields| {
         codes[0] == ResourceType::Topic.code() && !covered(&topics.switched, codes[1], &names[0]).is_empty()
     };
-    // An adopted ACL stays while the source has it, also if its copy would now be narrowed or left out.
+    // An adopted ACL stays while the source has it, also if its copy would now be narrowed or left out. That of a local
+    // principal always stays.
     let at_source = fields_of(&response);
     let is_kept = |id: &Uuid, fields: &Fields| {
-        own.get(id.to_string().as_str()).is_some_and(|it| *it == ADOPTED_ACL) && at_source.contains(fields)
+        let (_, [_, principal, _]) = fields;
+        own.get(id.to_string().as_str()).is_some_and(|it| *it == ADOPTED_ACL)
+            && (at_source.contains(fields) || source.settings.local_principals.matches(principal))
     };
     let is_gone =
         |id: &Uuid| present.get(id).is_none_or(|it| !wanted.contains(it) && !is_frozen(it) && !is_kept(id, it));

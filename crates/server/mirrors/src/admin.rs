@@ -186,12 +186,12 @@ impl Mirrors {
         }
         response.notes.extend(unmatched.iter().map(|(key, pattern)| uncopied::pattern_warning(key, pattern)));
         let acl_error = acls::plan(&mut source, &view, &self.parts.cluster_id).await.err().map(|it| it.message);
+        let mut left = Vec::new();
         let mut revoked = Vec::new();
         if !truncated.is_empty() && Box::pin(failback::is_failback(&mut source, &view, &self.parts.cluster_id)).await? {
             // A leftover topic does no harm before the switch, but a revoked principal could already read the copy.
-            let mut names = leftovers::topics(&source, &view, &topics);
-            response.notes.extend(leftovers::describe_topics(&view, &names));
-            names.extend(topics.keys().cloned());
+            left = leftovers::topics(&source, &view, &topics);
+            let names = left.iter().chain(topics.keys()).cloned().collect();
             revoked = Box::pin(self.extra_permissions(&mut source, &view, names)).await?;
         }
         let is_rejoining = |it: &mut Problem| matches!(&it.about, About::Topic(name) if rejoining.contains(name));
@@ -203,6 +203,8 @@ impl Mirrors {
         let problems = if view.version == 0 { &mut response.blockers } else { &mut response.notes };
         problems
             .extend(plan.problems.into_iter().map(|it| it.text).chain(groups.problems).chain(acl_error).chain(revoked));
+        let mirror_exists = view.version != 0 || (response.blockers.is_empty() && !request.dry_run);
+        response.notes.extend(leftovers::describe_topics(&view, &left, mirror_exists));
 
         stored.insert(key::SOURCE_CLUSTER.into(), source.cluster_id.clone());
         let keeps_state = request.action == "alter" || (request.action == "rejoin" && view.state() == PAUSED);

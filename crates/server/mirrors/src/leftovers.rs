@@ -28,12 +28,14 @@ pub(super) fn topics(source: &Source, view: &View, at_source: &SourceTopics) -> 
     view.image.topic_names().filter(is_left).cloned().collect()
 }
 
-pub(super) fn describe_topics(view: &View, names: &[Str]) -> Vec<Str> {
+/// `mirror_exists` is whether it does when the operator reads the texts.
+pub(super) fn describe_topics(view: &View, names: &[Str], mirror_exists: bool) -> Vec<Str> {
     let texts = names.iter().map(|name| {
+        let separator = if name.starts_with('-') { "-- " } else { "" };
         format!(
-            "topic {name} exists only here: if it was deleted at the source, run `vltava topics delete {name}`; \
-             to keep it, {}",
-            add_pattern(view, "topics.exclude", &patterns::literal(name))
+            "topic {name} exists only here: if it was deleted at the source, run \
+             `vltava topics delete {separator}{name}`; to keep it, {}",
+            add_pattern(view, mirror_exists, "topics.exclude", &patterns::literal(name))
         )
     });
     limited(texts, "topics")
@@ -58,7 +60,7 @@ impl Mirrors {
             return Ok(Vec::new());
         }
         if let Err(error) = source::check(response.error_code, "Describe on the cluster") {
-            let skip = add_pattern(view, LOCAL_PRINCIPALS, ".*");
+            let skip = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, ".*");
             return Ok(vec![
                 format!("cannot check for revoked permissions ({}); to skip that, {skip}", error.message).into(),
             ]);
@@ -125,27 +127,30 @@ fn describe_acl(view: &View, (codes, [name, principal, host]): &Fields, resource
         _ => "all".to_owned(),
     };
     let prefixed = if codes[1] == PatternType::Prefixed.code() { " --prefixed" } else { "" };
-    let flags =
-        format!("--principal {} --operation {operation} --{flag}={}{prefixed}", quoted(principal), quoted(name));
-    let keep = add_pattern(view, LOCAL_PRINCIPALS, &patterns::literal(principal));
+    let flags = format!(
+        "--principal {} --host {} --operation {operation} --{flag}={}{prefixed}",
+        quoted(principal),
+        quoted(host),
+        quoted(name)
+    );
+    let keep = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, &patterns::literal(principal));
     if codes[3] == Permission::Deny.code() {
         format!(
             "{principal} has a denial on {resource} only at the source: run \
-             `vltava acls add --deny {flags} --host {}`; to leave it out, {keep}",
-            quoted(host)
+             `vltava acls add --deny {flags}`; to leave it out, {keep}"
         )
     } else {
         format!(
             "{principal} has permissions on {resource} here that it lacks at the source: if they were revoked there, \
-             run `vltava acls remove {flags}`; to keep them, {keep}"
+             run `vltava acls remove --allow {flags}`; to keep them, {keep}"
         )
     }
 }
 
 /// How an operator adds a pattern to a setting of the mirror, which may not exist yet.
-fn add_pattern(view: &View, key: &str, pattern: &str) -> String {
+fn add_pattern(view: &View, mirror_exists: bool, key: &str, pattern: &str) -> String {
     let flag = format!("--config {}", quoted(&format!("{key}+={pattern}")));
-    if view.version == 0 { format!("add `{flag}`") } else { format!("run `vltava mirrors alter {} {flag}`", view.name) }
+    if mirror_exists { format!("run `vltava mirrors alter {} {flag}`", view.name) } else { format!("add `{flag}`") }
 }
 
 /// One word of a shell command.

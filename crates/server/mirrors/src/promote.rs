@@ -318,7 +318,7 @@ impl Mirrors {
         response: &mut MirrorResponse,
     ) -> Result<()> {
         if failback::is_failback(source, view, &self.parts.cluster_id).await? {
-            response.blockers.extend(leftovers::describe_topics(view, left));
+            response.blockers.extend(leftovers::describe_topics(view, left, true));
             response.blockers.extend(self.extra_permissions(source, view, names_of(pending)).await?);
         } else if source.settings.copies_acls {
             response.notes.extend(self.extra_permissions(source, view, names_of(pending)).await?);

@@ -297,7 +297,8 @@ fn quoted_after<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
 async fn failback_stops_at_topics_and_permissions_that_were_removed_on_the_standby() {
     let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
     let pair = Pair::start_with(&[authorizer, ("super.users", "User:ANONYMOUS")]).await;
-    let (primary, standby) = (&pair.source, &pair.target);
+    let primary = &pair.source;
+    let standby = &pair.target;
     let acl = |verb: &str, user: &str| {
         format!("vltava acls {verb} --principal User:{user} --operation read --topic a. --prefixed")
     };
@@ -308,14 +309,17 @@ async fn failback_stops_at_topics_and_permissions_that_were_removed_on_the_stand
         String::from_utf8(output.stdout).unwrap()
     };
     primary.run("vltava topics create retired");
-    for user in ["revoked", "later", "stays"] {
+    for user in ["revoked", "later", "stays", "shared", "moved"] {
         primary.run(&acl("add", user));
     }
+    // These differ from the revoked ACL only in the permission type or the host.
+    primary.run(&format!("{0} --deny && {0} --host 10.0.0.1", acl("add", "moved")));
     pair.create("--acls");
     pair.until_copied("a.b", "1\n").await;
     eventually("the ACLs are copied", async || has(standby, "stays")).await;
     standby.run("vltava mirrors failover dr --accept-retention && vltava mirrors delete dr");
     standby.run(&format!("vltava topics delete retired && {}", acl("remove", "revoked")));
+    standby.run(&format!("{} --allow --host '*'", acl("remove", "moved")));
     standby.run(&format!("{} --deny", acl("add", "denied")));
     primary.run(&format!("vltava topics create own && {}", acl("add", "own")));
 
@@ -325,21 +329,26 @@ async fn failback_stops_at_topics_and_permissions_that_were_removed_on_the_stand
     let output = failure(&create);
     primary.run(quoted_after(&output, "User:revoked has permissions on a.b")[0]);
     primary.run(quoted_after(&output, "User:denied has a denial on a.b")[0]);
-    primary.run(&format!("{create} {}", quoted_after(&output, "User:own has permissions")[1]));
+    primary.run(quoted_after(&output, "User:moved has permissions on a.b")[0]);
+    assert_eq!(primary.run("vltava acls list").matches("User:moved").count(), 2);
+    let notes = primary.run(&format!("{create} {} 2>&1", quoted_after(&output, "User:own has permissions")[1]));
 
     // Without --acls, the switch stops at a later revocation. With it, the revocation follows.
     standby.run(&acl("remove", "later"));
     let promote = "vltava mirrors promote back --idle 0";
     let output = failure(&format!("{promote} --dry-run"));
-    primary.run(quoted_after(&output, "topic own exists only here")[1]);
+    let keep = quoted_after(&output, "topic own exists only here")[1];
+    assert_eq!(quoted_after(&notes, "topic own exists only here")[1], keep);
+    primary.run(keep);
     primary.run(quoted_after(&output, "User:later has permissions")[0]);
-    primary.run("vltava mirrors alter back --acls");
+    primary.run("vltava mirrors alter back --acls --config local.principals+=User:shared");
     // This also compares the ACLs at once.
     assert!(failure(&format!("{promote} --dry-run")).contains("topic retired exists only here"));
-    standby.run(&acl("remove", "stays"));
+    standby.run(&format!("{} && {}", acl("remove", "shared"), acl("remove", "stays")));
     eventually("the revocation follows", async || !has(primary, "stays")).await;
     primary.run(quoted_after(&output, "topic retired exists only here")[0]);
     primary.run(promote);
-    assert_eq!(["revoked", "later", "own", "denied"].map(|user| has(primary, user)), [false, false, true, true]);
+    assert_eq!(["revoked", "later"].map(|user| has(primary, user)), [false; 2]);
+    assert_eq!(["own", "denied", "shared"].map(|user| has(primary, user)), [true; 3]);
     assert!(primary.run("vltava topics list").contains("own"));
 }
