@@ -130,9 +130,15 @@ impl Identities {
             (Some(Mark::Contents(version, extent.unwrap_or_default())), is_replaced)
         };
         if is_replaced {
+            let cause = if settings.dialect == Dialect::Postgres {
+                "the table was replaced. Unless its rows were copied"
+            } else {
+                "the table has lost rows since DDL ran, so it may have been replaced. Unless they were deleted on \
+                 purpose"
+            };
             let message = format_args!(
-                "the table was replaced. Unless its rows were copied, it lacks the earlier records of {topic}; reset the \
-                 sink's offsets, or take a snapshot of its source"
+                "{cause}, it lacks the earlier records of {topic}; reset the sink's offsets, or take a snapshot of its \
+                 source"
             );
             settings.warnings.copy_differs(&format!("{} (replaced)", table.name), None, message);
         }

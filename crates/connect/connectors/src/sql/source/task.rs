@@ -211,7 +211,7 @@ impl Stream {
         if let Some(identity) = &mut self.identity
             && identity.has_changed(columns.is_some(), database, settings.dialect).await?
         {
-            self.report_recreation(settings);
+            self.report_recreation("the table was created again, and", settings);
         }
         let Some(columns) = columns else { return Ok(()) };
         let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
@@ -224,7 +224,10 @@ impl Stream {
         if let Some(identity) = &mut self.identity
             && identity.has_other_rows(&query, self.position.number, database, settings.dialect).await?
         {
-            self.report_recreation(settings);
+            // A reset after a false alarm would send every row twice.
+            let cause = "the newest rows have changed since DDL ran. If they were only updated or deleted, dismiss \
+                         this. If the table was created again,";
+            self.report_recreation(cause, settings);
         }
         let (sender, rows) = row_channel();
         let before = self.position;
@@ -244,12 +247,12 @@ impl Stream {
         Ok(())
     }
 
-    fn report_recreation(&self, settings: &Settings) {
+    fn report_recreation(&self, cause: &str, settings: &Settings) {
         let last = self.position.number.filter(|_| self.position != self.initial);
         let (Some(table), Some(last)) = (&self.table, last) else { return };
         let message = format_args!(
-            "the table was created again, and its rows up to the offset {last} are not read. To read them, stop the \
-             connector and reset its offsets"
+            "{cause} its rows up to the offset {last} are not read. To read them, stop the connector and reset its \
+             offsets"
         );
         settings.warnings.copy_differs(&format!("{table} (recreated)"), None, message);
     }

@@ -329,9 +329,11 @@ async fn updates_before_a_migration_are_not_reported_but_a_replaced_file_is() {
     let Database::Sqlite(connection, directory) = Database::sqlite() else { unreachable!() };
     // A replaced database must not find the old one's WAL.
     connection.execute_batch("PRAGMA journal_mode = DELETE").unwrap();
-    let (path, other) = (directory.path().join("test.db"), directory.path().join("other.db"));
+    let path = directory.path().join("test.db");
+    let other = directory.path().join("other.db");
     let mut database = Database::Sqlite(connection, directory);
-    let (host, own) = (Arc::default(), [("mode", "incrementing")]);
+    let host = Arc::default();
+    let own = [("mode", "incrementing")];
     database.execute(&format!("{TABLE} (1, 'a')")).await;
     let mut source = Source::start(&database, &host, &own).await;
     assert_eq!(source.ids().await, [1]);
@@ -348,7 +350,7 @@ async fn updates_before_a_migration_are_not_reported_but_a_replaced_file_is() {
     std::fs::rename(other, path).unwrap();
     assert_eq!(source.poll().await.unwrap_err().kind, ErrorKind::Retriable);
     assert_eq!(source.ids().await, [3]);
-    assert!(host.warnings().messages().contains_key("t (recreated)"));
+    assert!(host.warnings().messages()["t (recreated)"].contains("only updated or deleted, dismiss this"));
 }
 
 #[tokio::test]

@@ -90,7 +90,8 @@ async fn replaced_table_without_an_oid_is_told_from_an_altered_one() {
     let restored = format!("{TABLE}; INSERT INTO t VALUES (-3), (-2), (-1)");
     let steps = [(TABLE, false), ("ALTER TABLE t ADD n INT", false), (&*restored, true), (TABLE, true)];
     for mut database in [Database::mariadb().await, Some(Database::sqlite())].into_iter().flatten() {
-        let (partition, mut committed) = (TopicPartition::new("t", 0), None);
+        let partition = TopicPartition::new("t", 0);
+        let mut committed = None;
         for (id, (sql, is_reported)) in (1..).zip(steps) {
             database.execute(sql).await;
             let (host, mut task) = start(&database, &[]).await;
