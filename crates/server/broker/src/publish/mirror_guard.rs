@@ -19,7 +19,8 @@ const FILE: &str = "vltava-mirror-exists.checkpoint.part";
 const EXPLANATION: &str = "\
     This cluster has a mirror, so Apache Kafka could lose records. This file keeps it from starting.\n\
     Start Vltava on this node, and run `vltava mirrors promote NAME` and `vltava mirrors delete NAME`.\n\
-    Vltava removes the file when no mirror is left.\n";
+    Vltava removes the file when no mirror is left.\n\
+    Version 0.1.0 does not. There, delete the file when `vltava mirrors list` shows no mirror.\n";
 
 pub(crate) struct MirrorGuard {
     disk: Disk,
