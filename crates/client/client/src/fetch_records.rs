@@ -3,8 +3,10 @@
 //! Unlike a [`Consumer`](crate::Consumer), this keeps no position, opens no fetch session and prefetches nothing.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use batch::DecompressionLimit;
+use batch::{Batches, DecompressionLimit};
+use bytes::Bytes;
 use types::{ErrorCode, NO_EPOCH, Offset, TopicPartition};
 use wire::FetchRequest;
 use wire::fetch_request::{Partition, Topic};
@@ -25,10 +27,35 @@ const LAST_VERSION_WITH_NAMES: i16 = 12;
 pub struct FetchedRecords {
     records: Fetched,
     end_offset: Offset,
-    size: usize,
+    batches: Bytes,
+}
+
+/// What the header of a fetched batch says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FetchedBatch {
+    /// The offsets that the batch had when it was written.
+    pub offsets: Range<Offset>,
+    /// The number of records. After compaction, it can be less than the number of offsets.
+    pub record_count: i32,
+    /// The id and the epoch of the producer, or -1.
+    pub producer: (i64, i16),
+    /// Whether it is a control batch, such as a transaction marker.
+    pub is_control: bool,
 }
 
 impl FetchedRecords {
+    /// The complete batches in the response, including markers and aborted batches.
+    pub fn batches(&self) -> Vec<FetchedBatch> {
+        let headers = Batches::stored(&self.batches).map_while(Result::ok).map(|view| *view.header());
+        let batches = headers.map(|header| FetchedBatch {
+            offsets: header.base_offset()..header.next_offset(),
+            record_count: header.count(),
+            producer: (header.producer_id(), header.producer_epoch()),
+            is_control: header.is_control(),
+        });
+        batches.collect()
+    }
+
     /// The offset to fetch next. It advances with the iteration, also over transaction markers and aborted records.
     pub fn next_offset(&self) -> Offset {
         self.records.next_offset()
@@ -41,7 +68,7 @@ impl FetchedRecords {
 
     /// The size of the batches in the response, in bytes.
     pub fn size(&self) -> usize {
-        self.size
+        self.batches.len()
     }
 
     /// Makes the iteration fail at a batch that decompresses to more than `max_bytes`.
@@ -67,8 +94,8 @@ impl FetchedRecords {
         let batches = response.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
         let aborted = response.aborted_transactions.unwrap_or_default();
         let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
-        let size = batches.len();
-        FetchedRecords { records: Fetched::new(partition, batches, offset, aborted, isolation, true), end_offset, size }
+        let records = Fetched::new(partition, batches.clone(), offset, aborted, isolation, true);
+        FetchedRecords { records, end_offset, batches }
     }
 }
 

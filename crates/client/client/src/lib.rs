@@ -115,7 +115,7 @@ pub use config::{
 pub use connection::{ConnectError, ConnectFailure, Features, RequestError, raw};
 pub use consumer::*;
 pub use coordinator_link::{CoordinatorError, CoordinatorLink};
-pub use fetch_records::FetchedRecords;
+pub use fetch_records::{FetchedBatch, FetchedRecords};
 pub use group::{CommittedOffset, ConsumerGroupMetadata};
 pub use isolation::IsolationLevel;
 #[doc(hidden)]
