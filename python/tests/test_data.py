@@ -213,6 +213,16 @@ def test_result_none_is_reported_unless_it_is_meant(caplog, step, on_none):
     assert caplog.text.count("returned None") == (on_none == "warn")
 
 
+def test_none_in_a_pair_is_a_tombstone_but_a_missing_pair_fails(caplog):
+    app = App("app", on_none="fail")
+    app.stream("in").map(lambda key, value: (key, None) if value else None).to("out")
+    driver = TestDriver(app)
+    driver.send("in", "a", 1)
+    assert ([it.value for it in driver.read_raw("out")], caplog.text) == ([None], "")
+    with pytest.raises(TypeError, match=r"expected a \(key, value\) pair"):
+        driver.send("in", "a", 0)
+
+
 def test_function_without_return_is_reported_before_the_start(caplog):
     def enrich(customer):
         customer["tier"] = "gold"
