@@ -17,11 +17,11 @@ from pathlib import Path
 
 from harness.cluster import Cluster
 from harness.environment import VLTAVA
-from harness.expectations import expect, expect_in
+from harness.expectations import expect
 from harness.server import Server, write_properties
 from harness.topics import Reader
 from harness.waiting import wait_for
-from mirrors.support import run, vltava
+from mirrors.support import vltava
 from recovery.jobs import Queue
 from streams.programs import Instance
 from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, Results, results
@@ -45,9 +45,6 @@ class Application:
         self.at_risk: set[str] = set()
         self.queue = Queue(folder)
         self.job: Instance | None = None
-        # Set after a loss, when the library may reject its state once.
-        self.may_reset = False
-        self.resets = 0
         (folder / "lines.txt").touch()
 
     def install(self, nodes: Cluster, topic_configs: str = "") -> None:
@@ -115,10 +112,6 @@ class Application:
         first = len(self.queue.submitted)
         wait_for("the queue's worker", lambda: len(self.queue.done().keys() & self.queue.submitted[first:]) >= 10)
 
-    def note_loss(self, nodes: Cluster) -> None:
-        self.queue.note_loss(nodes)
-        self.may_reset = True
-
     def check_pipeline(self, nodes: Cluster) -> None:
         """Only lines at risk are missing or repeated, and the sink and the counts match the input topic."""
         self.write_lines(10)
@@ -136,27 +129,12 @@ class Application:
         words = Counter(" ".join(stored).encode().split())
         with Reader(nodes.brokers[0], "words.output", 1, nodes.client_settings) as output:
             def counted() -> Results:
-                self.reset_streams_if_stopped(nodes)
+                assert self.job
+                self.job.check()
                 return results(output)
 
             wait_for("the counts", counted,
                      until=lambda found: all(found[word][-1:] == [count] for word, count in words.items()))
-        self.may_reset = False
-
-    def reset_streams_if_stopped(self, nodes: Cluster) -> None:
-        """Follows the library's error about state that does not fit the offsets."""
-        job = self.job
-        assert job and job.process
-        if job.process.poll() is None or not self.may_reset:
-            return job.check()
-        expect_in("kafka-streams-application-reset", job.log.read_text())
-        run(self.folder, VLTAVA, "kafka-streams-application-reset", "--bootstrap-server", nodes.bootstrap,
-            "--application-id", "words", "--input-topics", "words.input", "--force")
-        shutil.rmtree(job.state, ignore_errors=True)
-        self.may_reset = False
-        self.resets += 1
-        job.spawn()
-        return None
 
 
 def create_connector(address: str, name: str) -> None:

@@ -47,9 +47,9 @@ def terminal(folder, replacements):
 
 def await_groups(nodes):
     """Waits until the standby has some offsets of each part of the application, and the queue's configs."""
-    for group in ("workers", "words", "connect-copy"):
+    for group, topic in (("workers", "jobs"), ("words", "input"), ("words", "repartition"), ("connect-copy", "input")):
         wait_for(f"the offsets of {group}",
-                 lambda group=group: re.search(r"(jobs|input) +0 +\d+ ", vltava(nodes, f"groups describe {group}")),
+                 lambda name=group, row=rf"{topic} +0 +\d+ ": re.search(row, vltava(nodes, f"groups describe {name}")),
                  transient=(CheckError,))
     wait_for("the group's configs", lambda: "dlq.jobs" in vltava(nodes, "configs describe --group workers"))
 
@@ -104,12 +104,12 @@ def test_restore(folder):
         restore = next(it for it in steps("how-to/restore.md#restoring-a-cluster") if "--dry-run" in it.commands)
         printed = shell.run(Step(restore.commands))
         assert re.search(r"words-counts-changelog +0 +diskless", printed)
-        assert "kafka-streams-application-reset" in printed
+        assert "rolls the state back" in printed
         node.start()
         await_leaders(nodes, "jobs")
         wait_for("the registry", lambda: application.queue.stored(nodes), transient=(CheckError,))
         assert application.queue.done().keys() <= application.queue.stored(nodes).keys(), "committed jobs are lost"
-        application.note_loss(nodes)
+        application.queue.note_loss(nodes)
         check(application, nodes)
 
 
@@ -159,7 +159,7 @@ def test_failover_and_the_way_back(folder):
             printed = shell.run(fail_over)
             seconds = float(re.findall(r"accepted in the ([\d.]+) s before the switch", printed)[-1])
             assert "words-counts-changelog: the Streams state can be newer" in printed
-            application.note_loss(standby)
+            queue.note_loss(standby)
             survivors = queue.stored(standby)
             check(application, standby)
             shell.run(accept)
@@ -170,8 +170,6 @@ def test_failover_and_the_way_back(folder):
             lost = [it for job, it in accepted.items() if job not in survivors]
             # The command rounds its seconds.
             assert lost and all(it.appended_ms / 1000 >= before_switch - seconds - 1 for it in lost)
-            if application.resets:
-                vltava(primary, "topics delete words-counts-changelog words-counts-repartition")
             go_back, promote, resend, protect = steps(f"{RUNBOOK}#go-back")
             with promotion(application, standby, shell, promote):
                 shell.run(go_back)

@@ -85,7 +85,8 @@ pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec
             Some(StateTopic::Schemas) => "a schema that was not copied yet is lost, and new schemas skip its id",
             Some(StateTopic::Changelog) => {
                 "the Streams state can be newer than the group's offsets, so input is applied twice; with exactly-once, \
-                 Vltava's library stops instead, and `vltava kafka-streams-application-reset` rebuilds the state"
+                 Vltava's library rolls the state back and repeats the results, or stops and prints \
+                 `vltava kafka-streams-application-reset`"
             }
             Some(StateTopic::ConnectOffsets) => {
                 "source connectors can repeat records, or skip those that were not copied yet"

@@ -58,8 +58,8 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
         } else if kind == StateTopic::Changelog {
             lines.push(format!(
                 "the latest offsets that belong to {name}: the Streams application applies the input since the last \
-                 backup of its offsets to that state again; with exactly-once, Vltava's library stops instead, and \
-                 `vltava kafka-streams-application-reset` rebuilds the state"
+                 backup of its offsets to that state again; with exactly-once, Vltava's library rolls the state back \
+                 and repeats the results, or stops and prints `vltava kafka-streams-application-reset`"
             ));
         } else if kind == StateTopic::ConnectOffsets {
             lines.push(format!(

@@ -97,7 +97,8 @@ pub struct StreamsConfig {
     pub task_timeout: Duration,
     /// `state.cleanup.delay.ms`: how long the state of a task that has moved stays on disk, at least.
     pub state_cleanup_delay: Duration,
-    /// `repartition.purge.interval.ms`: how often processed records are deleted from repartition topics.
+    /// `repartition.purge.interval.ms`: how often processed records are deleted from repartition topics. With
+    /// exactly-once, they stay for five more intervals, which a rollback after a restore or a failover needs.
     pub purge_interval: Duration,
     /// Decides what happens to records that fail.
     pub error_handler: ErrorHandler,

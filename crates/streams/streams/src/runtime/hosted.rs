@@ -16,7 +16,7 @@ use super::monitor::Snapshot;
 use super::{Metrics, TaskState};
 use crate::codec::{CodecError, Fetch};
 use crate::store::StoreId;
-use crate::task::{Counters, InputOffset, Pause, RecordRef, Task};
+use crate::task::{Counters, InputOffset, Pause, RecordRef, Stamp, Task};
 use crate::{Headers, Stores, TaskError};
 
 /// A poll does not return when only a position or a lag has changed. A thread that waits for that checks this often.
@@ -212,7 +212,7 @@ pub(super) fn by_partition(records: &ConsumerRecords) -> impl Iterator<Item = (&
 #[inline(always)]
 fn borrow<'a>(record: &'a ConsumerRecord, headers: &'a mut Vec<u8>) -> RecordRef<'a> {
     headers.clear();
-    for header in &record.headers {
+    for header in record.headers.iter().filter(|header| header.key != Stamp::HEADER) {
         // The producer takes keys as text, and Java's consumer replaces invalid bytes in the same way.
         Headers::append(headers, String::from_utf8_lossy(&header.key).as_bytes(), header.value.as_deref());
     }

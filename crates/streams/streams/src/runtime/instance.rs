@@ -1,5 +1,6 @@
 //! What the threads of an instance share, and the supervisor thread that starts and stops them.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,6 +64,8 @@ pub(super) struct Instance {
     pub clock: Clock,
     pub stores: Stores,
     pub limits: Arc<OutputLimits>,
+    /// The `min.compaction.lag.ms` of each described topic, or `None` if it is not compacted.
+    pub compaction_lags: Mutex<BTreeMap<String, Option<i64>>>,
     pub snapshot: watch::Sender<Option<Snapshot>>,
     pub warnings: Mutex<Vec<KeyWarning>>,
     /// It is set before the stream threads start.
@@ -87,6 +90,7 @@ impl Instance {
             clock,
             stores: Stores::new(&plan.stores),
             limits: Arc::new(OutputLimits::new(producer_limit, plan.topics.len())),
+            compaction_lags: Mutex::default(),
             snapshot: watch::Sender::new(None),
             warnings: Mutex::default(),
             origin: OnceLock::new(),
@@ -173,6 +177,13 @@ impl Instance {
         let Some(origin) = self.moved_from(metadata) else { return self.saved_mark(metadata, topic) };
         let wanted = TopicMark::new(&origin.cluster_id, topic, [0; 16]).topic;
         TopicMark::read(metadata).find(|mark| mark.topic == wanted)
+    }
+
+    /// The least `min.compaction.lag.ms` of a sub-topology's compacted changelogs, or 0 if one is unknown.
+    pub fn compaction_lag_ms(&self, subtopology: usize) -> i64 {
+        let lags = self.compaction_lags.lock();
+        let changelogs = self.subtopologies[subtopology].changelog_topics.iter();
+        changelogs.filter_map(|topic| lags.get(&topic.name).copied().unwrap_or(Some(0))).min().unwrap_or(0)
     }
 
     /// The number of stream threads.
@@ -342,9 +353,9 @@ impl Supervisor<'_> {
         topics::warn_of_missing_outputs(&admin, &instance.plan).await;
         let describer = SupervisorAdmin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
         let cluster = describer.describe_cluster(false).await?;
+        monitor::read_configs(instance, &describer).await;
         let commits = moves::check(instance, &admin, &describer, cluster.cluster_id).await?;
         changed_stores::check_application(instance, &commits)?;
-        monitor::read_configs(instance, &describer).await;
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
         for preparation in instance.plan.prepare_codecs() {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;

@@ -21,7 +21,7 @@ use crate::topology::Definition;
 pub(super) type Commits = BTreeMap<TopicPartition, CommittedOffset>;
 
 /// The most offsets that markers take between a position's offset and its records. A coordinator can repeat a marker.
-const MAX_MARKERS: i64 = 8;
+pub(super) const MAX_MARKERS: i64 = 8;
 
 /// What is known about one partition of a store.
 struct Evidence<'a> {

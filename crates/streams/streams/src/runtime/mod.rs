@@ -42,6 +42,7 @@ mod monitor;
 mod moves;
 mod output;
 mod properties;
+mod rollback;
 mod routing;
 #[cfg(test)]
 mod simulation;

@@ -86,6 +86,8 @@ pub(super) async fn read_configs(instance: &Instance, admin: &SupervisorAdmin) {
         let max_bytes =
             values.get("max.message.bytes").filter(|_| config.producer.compression == CompressionType::None);
         let is_compacted = values.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        let lag = values.get("min.compaction.lag.ms").and_then(|it| it.parse().ok()).unwrap_or(0);
+        instance.compaction_lags.lock().insert(topic.name.to_string(), is_compacted.then_some(lag));
         instance.limits.set(
             TopicId(index),
             max_bytes.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX),

@@ -1,16 +1,15 @@
-//! Notices that the group's offsets come from another cluster, as after a restore or through a mirror, and checks that
-//! the repartition topics fit them. Each task checks its changelogs when it opens (`lost_state.rs`).
+//! Notices that the group's offsets come from another cluster, as after a restore or through a mirror.
 //!
-//! The topics and the offsets are copied at different moments. Records that were committed after the copy of the
-//! offsets would be written again. They cannot be rolled back: compaction may have removed the values that they
-//! replaced, and a repartition topic does not show which commit wrote a record.
+//! The topics and the offsets are copied at different moments, so records that were committed after the copy of the
+//! offsets would be written again. `rollback` removes their effects if it can. Otherwise this file checks that the
+//! repartition topics fit the offsets, and each task checks its changelogs when it opens (`lost_state.rs`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use tokio::time::Instant;
 use vltava_client::{
-    CommittedOffset, ConfigResource, DescribeConfigs, ErrorCode, IsolationLevel, OffsetReset, TopicPartition,
+    CommittedOffset, ConfigResource, DescribeConfigs, ErrorCode, IsolationLevel, OffsetReset, TopicPartition, murmur2,
 };
 
 use super::LostState;
@@ -19,6 +18,7 @@ use super::error::Fault;
 use super::hosted::POSITION_TICK;
 use super::instance::Instance;
 use super::lost_state::{Commits, stop};
+use super::rollback::{self, Outcome};
 use super::tasks::reader_config;
 use super::topics;
 use crate::task::{Origin, TopicMark};
@@ -42,7 +42,10 @@ pub(super) async fn check(
     let inputs: BTreeSet<&str> = instance.subtopologies.iter().flat_map(topics::inputs).map(String::as_str).collect();
     let own = || commits.iter().filter(|(input, _)| inputs.contains(&*input.topic));
     let origins: Vec<Origin> = own().filter_map(|(_, commit)| Origin::read(&commit.metadata)).collect();
-    let moves = origins.iter().map(|it| it.moves.saturating_add((it.cluster_id != cluster_id).into())).max();
+    // The loss id tells the local stores of a rehearsal from those of a later failover to the same cluster.
+    let step = 1 + loss_id.as_ref().map_or(0, |id| i64::from(murmur2(id.as_bytes())));
+    let moves =
+        origins.iter().map(|it| it.moves.saturating_add(if it.cluster_id == cluster_id { 0 } else { step })).max();
     // A commit in this cluster shows that an instance has passed these checks.
     let has_moved = !origins.is_empty() && origins.iter().all(|it| it.cluster_id != cluster_id);
     let is_exact = loss_id.as_ref().is_some_and(|id| origins.iter().all(|it| it.loss_id == *id));
@@ -59,7 +62,9 @@ pub(super) async fn check(
         );
     }
     if has_moved {
-        check_repartition_topics(instance, admin, describer, &commits, is_exact).await?;
+        if is_exact || !roll_back(instance).await? {
+            check_repartition_topics(instance, admin, describer, &commits, is_exact).await?;
+        }
         if !is_exact {
             tracing::warn!(
                 former_cluster = origins[0].cluster_id,
@@ -69,6 +74,23 @@ pub(super) async fn check(
         }
     }
     Ok(commits)
+}
+
+/// Returns whether the internal topics are now known to fit the offsets.
+async fn roll_back(instance: &Instance) -> Result<bool, Fault> {
+    match rollback::run(instance).await? {
+        Outcome::Done => Ok(true),
+        Outcome::Unknown => Ok(false),
+        Outcome::Impossible(cause) => {
+            let problem =
+                format!("the offsets come from another cluster, and the state cannot return to them: {cause}");
+            if instance.config.lost_state == LostState::Stop {
+                return Err(stop(instance, &problem));
+            }
+            tracing::warn!("{problem}; continuing as far as `state.lost.action` allows");
+            Ok(false)
+        }
+    }
 }
 
 fn internal_topics(instance: &Instance) -> impl Iterator<Item = &str> {

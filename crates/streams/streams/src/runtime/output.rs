@@ -15,7 +15,7 @@ use vltava_client::{
 use super::clients::Producer;
 use super::error::Fault;
 use super::instance::Signal;
-use crate::task::{self, Overflow, Task};
+use crate::task::{self, Overflow, Stamp, Task};
 use crate::topology::TopicId;
 
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -144,12 +144,19 @@ impl Output {
                 headers,
             });
         }
-        for (partition, records) in &runs {
-            let deliveries = self.producer.send_all(records).await?;
-            self.pending.push_back((*partition, Box::pin(deliveries.written())));
+        let count = runs.values().map(|records| records.len() as u64).sum();
+        for (partition, run) in runs {
+            let stamp = task.stamp(partition.0).map(Stamp::to_bytes);
+            let stamped = stamp.as_deref().map(|stamp| [run[0].headers, &[(Stamp::HEADER, Some(stamp))]].concat());
+            let mut records = run;
+            if let Some(headers) = &stamped {
+                records[0].headers = headers;
+            }
+            let deliveries = self.producer.send_all(&records).await?;
+            self.pending.push_back((partition, Box::pin(deliveries.written())));
         }
         self.settle(MAX_PENDING_SENDS).await?;
-        Ok(runs.values().map(|records| records.len() as u64).sum())
+        Ok(count)
     }
 
     async fn partition_count(&mut self, topic: &Arc<str>) -> Result<i32, Fault> {

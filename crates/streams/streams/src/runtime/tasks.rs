@@ -264,6 +264,7 @@ impl Tasks {
             is_stopping: self.instance.is_stopping.clone(),
             origin: self.instance.origin.get().cloned(),
             saves_positions: config.is_exactly_once(),
+            compaction_lag_ms: self.instance.compaction_lag_ms(id.subtopology),
         };
         let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {

@@ -1,6 +1,6 @@
 //! A stream thread: follows its assignment, processes its tasks in turn, and commits them together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -23,6 +23,9 @@ use crate::topology::TopicKind;
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// With exactly-once, a purge waits for this many intervals. A rollback needs the records after the offsets that a
+/// backup or a mirror has, and a backup saves them once a minute.
+const PURGE_DELAY_INTERVALS: u32 = 5;
 
 type Offsets = Vec<(TopicPartition, CommittedOffset)>;
 
@@ -50,6 +53,8 @@ pub(super) struct Worker {
     /// The committed offsets of repartition topics since the last purge.
     purgeable: BTreeMap<TopicPartition, i64>,
     next_purge: Instant,
+    /// The purges that wait, and since when.
+    delayed_purges: VecDeque<(Instant, BTreeMap<TopicPartition, i64>)>,
     /// When to look for new partitions of the input topics that have fewer than their sub-topology has tasks.
     next_input_check: Instant,
 }
@@ -101,6 +106,7 @@ impl Worker {
             failing: None,
             purgeable: BTreeMap::new(),
             next_purge: Instant::now() + instance.config.purge_interval,
+            delayed_purges: VecDeque::new(),
             next_input_check: Instant::now() + instance.config.consumer.client.metadata_max_age,
             instance,
             storage,
@@ -168,12 +174,24 @@ impl Worker {
                 _ => wait = self.commit().await.map(|()| Duration::ZERO)?,
             }
         }
-        if !self.purgeable.is_empty() && Instant::now() >= self.next_purge {
-            self.tasks.purge(std::mem::take(&mut self.purgeable), PURGE_TIMEOUT);
-            self.next_purge = Instant::now() + self.instance.config.purge_interval;
-        }
+        self.purge();
         self.report();
         if wait.is_zero() { Ok(()) } else { self.fetch(wait).await }
+    }
+
+    fn purge(&mut self) {
+        let config = &self.instance.config;
+        if !self.purgeable.is_empty() && Instant::now() >= self.next_purge {
+            self.delayed_purges.push_back((Instant::now(), std::mem::take(&mut self.purgeable)));
+            self.next_purge = Instant::now() + config.purge_interval;
+        }
+        let delay =
+            config.purge_interval.saturating_mul(if config.is_exactly_once() { PURGE_DELAY_INTERVALS } else { 0 });
+        let due = self.delayed_purges.iter().take_while(|(since, _)| since.elapsed() >= delay).count();
+        if due > 0 {
+            self.tasks
+                .purge(self.delayed_purges.drain(..due).flat_map(|(_, offsets)| offsets).collect(), PURGE_TIMEOUT);
+        }
     }
 
     /// Applies a new assignment. The member gives up revoked tasks only after this has committed and dropped them.
@@ -260,6 +278,7 @@ impl Worker {
         let (plan, now) = (&self.instance.plan, self.instance.clock.now_ms());
         let (mut offsets, mut purgeable, mut is_ready) = (Offsets::new(), Vec::new(), true);
         for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
+            hosted.task.set_compaction_lag(self.instance.compaction_lag_ms(id.subtopology));
             let prepared = hosted.task.prepare_commit(now)?;
             hosted.count(&mut self.metrics);
             self.metrics.produced += self.output.lock().await.send(&mut hosted.task).await?;

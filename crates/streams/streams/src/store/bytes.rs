@@ -150,6 +150,20 @@ impl ByteStore {
         Ok(())
     }
 
+    /// Applies a record of a rollback. The records that it undoes may have advanced the time, and expired this entry.
+    pub fn put_and_rewind(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: i64,
+        time: i64,
+    ) -> Result<(), StoreError> {
+        self.discarded_before = 0;
+        self.put(key, value, timestamp)?;
+        self.time = time;
+        Ok(())
+    }
+
     fn put_local(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
         let key_bytes = key.len() + WRITE_OVERHEAD;
         self.uncommitted_bytes += key_bytes + value.as_ref().map_or(0, Vec::len);

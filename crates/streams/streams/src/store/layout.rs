@@ -22,6 +22,9 @@ pub(crate) const CLUSTER_KEY: &[u8] = &[3];
 /// What the store was built for. It stands in for the group's record if the offsets have expired or were reset.
 pub(crate) const DEFINITION_KEY: &[u8] = &[4];
 
+/// The header of a changelog record that undoes a write to a timed store. It has the store's time before that write.
+pub(crate) const REWIND_HEADER: &str = "vltava.store.time";
+
 /// The kind of a store, which decides its changelog keys and topic configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
@@ -63,13 +66,18 @@ impl std::fmt::Display for Layout {
 }
 
 impl Layout {
-    pub(super) fn is_timed(self) -> bool {
+    pub fn is_timed(self) -> bool {
         !matches!(self, Layout::KeyValue | Layout::Suppress)
     }
 
     /// The headers of a changelog record with a value. Java recognizes a suppression buffer's format by `v` = 3.
     pub fn changelog_headers(self) -> Headers<'static> {
         Headers(if self == Layout::Suppress { b"\0\0\0\x01v\0\0\0\x01\x03" } else { &[] })
+    }
+
+    /// The time in the changelog key of a timed store.
+    pub fn time_of(self, key: &[u8], timestamp: i64) -> Option<i64> {
+        self.split(key, timestamp).filter(|_| self.is_timed()).map(|key| key.time)
     }
 
     /// The inverse of [`Layout::split`].

@@ -27,7 +27,7 @@ pub(crate) use backend::{Backend, BackendProvider};
 pub(crate) use backend::{Visitor, WriteBatch};
 pub(crate) use bytes::{ByteStore, TimedEntry};
 pub(crate) use disk::{Disk, StoreName};
-pub(crate) use layout::{CLUSTER_KEY, DEFINITION_KEY, Layout};
+pub(crate) use layout::{CLUSTER_KEY, DEFINITION_KEY, Layout, REWIND_HEADER};
 pub use materialized::Materialized;
 pub(crate) use memory::MemoryBackend;
 pub use query::{KeyValueQuery, QueryError, SessionQuery, Stores, WindowQuery};

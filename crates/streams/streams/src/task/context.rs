@@ -7,11 +7,11 @@ use std::task::Waker;
 
 use super::drops::DropLogs;
 use super::records::{Destination, Headers, RecordQueue, RecordRef, Route};
-use super::{Counters, TaskConfig};
+use super::{Counters, Stamp, TaskConfig};
 use crate::codec::CodecError;
 use crate::error::Flow;
 use crate::store::{ByteStore, StoreId};
-use crate::topology::{Plan, TopicId};
+use crate::topology::{Plan, TopicId, TopicKind};
 use crate::{BoxError, ErrorAction, Failure, FailureKind, RecordPart, StoreError, TaskError};
 
 /// The maximum number of topics that one task writes, including those that are chosen at run time.
@@ -120,6 +120,10 @@ pub(crate) struct Context {
     pub(super) needs_commit: bool,
     pub(super) stores: Vec<Option<ByteStore>>,
     pub(super) clocks: Vec<i64>,
+    /// Names the next commit.
+    pub(super) stamp: Stamp,
+    /// By [`TopicId`]: whether the records need the stamp.
+    is_stamped: Vec<bool>,
     topics: Vec<Arc<str>>,
     topic_ids: foldhash::HashMap<Arc<str>, TopicId>,
     slots: Vec<Option<Box<dyn Any + Send>>>,
@@ -129,7 +133,11 @@ pub(crate) struct Context {
 impl Context {
     pub(super) fn new(plan: &Plan, partition: i32, config: TaskConfig, stores: Vec<Option<ByteStore>>) -> Context {
         let topics: Vec<_> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
+        let is_stamped = |kind| config.saves_positions && matches!(kind, &TopicKind::Repartition { .. });
+        let is_stamped = plan.topics.iter().map(|topic| &topic.kind).map(is_stamped).collect();
         Context {
+            stamp: Stamp::default(),
+            is_stamped,
             config,
             partition,
             record: RecordContext::punctuation(0),
@@ -320,6 +328,11 @@ impl Context {
     /// The name of a topic in the output. Ids past [`Plan::topics`] are valid for this task only.
     pub fn topic_name(&self, topic: TopicId) -> &Arc<str> {
         &self.topics[topic.0]
+    }
+
+    /// The header for the first record of a run, if the topic needs one.
+    pub fn stamp(&self, topic: TopicId) -> Option<Stamp> {
+        (self.is_stamped.get(topic.0) == Some(&true)).then_some(self.stamp)
     }
 
     pub fn find_topic(&self, name: &str) -> Option<TopicId> {

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use batch::{BatchBuilder, HEADER_LENGTH};
 
-use super::{Context, RecordRef};
+use super::{Context, RecordRef, Stamp};
 use crate::codec::CodecError;
 use crate::topology::TopicId;
 
-/// More than the lengths and deltas of one record take.
+/// More than the lengths and deltas of one record take, with a [`Stamp`].
 const MAX_RECORD_OVERHEAD: usize = 64;
 
 /// What the output topics accept. The supervisor keeps it up to date.
@@ -67,6 +67,7 @@ impl Context {
         let headers: Vec<_> = record.headers.collect();
         let size =
             HEADER_LENGTH + BatchBuilder::new(0).size_of_record(0, record.key, record.value, headers.iter().copied());
+        let size = size + self.stamp(topic).map_or(0, |_| Stamp::BYTES + 1);
         if size <= limit {
             return Ok(());
         }

@@ -3,12 +3,16 @@
 //! A mark is a named number in the commit metadata, which Java and earlier versions ignore. The name is `#` and three
 //! hexadecimal numbers: the topic's hash, the hash of its id, and the start offset. The number is the end offset.
 //! A [`Position`] and an [`Origin`] are named numbers too, whose names start with `+` and `!`.
-//! The number `@` repeats the offset that the positions belong to.
+//! The number `@` repeats the offset that the positions belong to. `~` starts the name of a [`Stamp`], and `&` is the
+//! least `min.compaction.lag.ms` of the task's changelogs.
 
 use vltava_client::murmur2;
 
 use super::metadata::CommitMetadata;
+use crate::binary::Reader;
 use crate::store::StoreId;
+
+pub(crate) const COMPACTION_LAG: &str = "&";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TopicMark {
@@ -38,7 +42,7 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    pub(super) const INPUT_OFFSET: &str = "@";
+    pub const INPUT_OFFSET: &str = "@";
 
     fn prefix(store: &str) -> String {
         format!("+{:08x}", murmur2(store.as_bytes()))
@@ -59,6 +63,54 @@ impl Position {
     pub(super) fn entry(self, store: &str) -> (String, i64) {
         (format!("{}{:x}", Position::prefix(store), self.offset), self.records)
     }
+
+    /// Returns the metadata with this position for the store.
+    pub fn replace_in(self, metadata: &str, store: &str) -> String {
+        CommitMetadata::replace(metadata, &Position::prefix(store), &self.entry(store))
+    }
+}
+
+/// Names an exactly-once commit of a task. The first record of each run that the task sends to a repartition topic has
+/// it as a header. It applies to the later records of that producer too, so most records carry nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    /// The hash of the task's first input topic, and its partition. A sub-topology's number can change.
+    pub task: i64,
+    /// It rises with each commit. It starts at the wall-clock time, so it also rises across a reset of the offsets.
+    pub commit: i64,
+}
+
+impl Stamp {
+    pub const HEADER: &str = "vltava.commit";
+    /// The size of the header in a record.
+    pub const BYTES: usize = 2 + Stamp::HEADER.len() + 16;
+
+    pub(super) fn first(topic: &str, partition: i32) -> Stamp {
+        Stamp { task: (i64::from(murmur2(topic.as_bytes()) >> 1) << 32) + i64::from(partition), commit: 0 }
+    }
+
+    pub fn to_bytes(self) -> Vec<u8> {
+        [self.task.to_be_bytes(), self.commit.to_be_bytes()].concat()
+    }
+
+    pub fn parse(header: &[u8]) -> Option<Stamp> {
+        let mut reader = Reader(header);
+        Some(Stamp { task: reader.i64()?, commit: reader.i64()? })
+    }
+
+    pub fn read(metadata: &str) -> Option<Stamp> {
+        CommitMetadata::entries(metadata).find_map(|(name, commit)| {
+            Some(Stamp { task: i64::from_str_radix(name.strip_prefix('~')?, 16).ok()?, commit })
+        })
+    }
+
+    pub(super) fn entry(self) -> (String, i64) {
+        (format!("~{:x}", self.task), self.commit)
+    }
+
+    pub fn replace_in(self, metadata: &str) -> String {
+        CommitMetadata::replace(metadata, "~", &self.entry())
+    }
 }
 
 /// The cluster in which a commit was made.
@@ -67,7 +119,7 @@ pub(crate) struct Origin {
     pub cluster_id: String,
     /// `vltava.loss.id`, which changes with each restore and failover. It is empty before the first one.
     pub loss_id: String,
-    /// How often the application has moved to another cluster.
+    /// It rises whenever the application moves to another cluster.
     pub moves: i64,
 }
 

@@ -47,6 +47,18 @@ impl CommitMetadata {
         CommitMetadata::decode(text).into_iter().flat_map(|it| it.clocks)
     }
 
+    /// The number with this name.
+    pub fn number(text: &str, name: &str) -> Option<i64> {
+        CommitMetadata::entries(text).find_map(|(saved, number)| (saved == name).then_some(number))
+    }
+
+    /// Returns the metadata with `entry` in place of the number whose name starts with `prefix`.
+    pub fn replace(text: &str, prefix: &str, entry: &(String, i64)) -> String {
+        let Some(mut metadata) = CommitMetadata::decode(text) else { return text.to_owned() };
+        let entries = std::mem::take(&mut metadata.clocks).into_iter();
+        metadata.encode_with(entries.map(|old| if old.0.starts_with(prefix) { entry.clone() } else { old }))
+    }
+
     /// Returns `None` for metadata that another tool wrote, such as an offset reset.
     pub fn decode(text: &str) -> Option<CommitMetadata> {
         let bytes = STANDARD.decode(text).ok()?;

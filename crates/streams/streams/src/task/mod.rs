@@ -55,15 +55,16 @@ use std::task::Waker;
 pub(crate) use context::{Clock, Context, Overflow, RecordContext, Slot};
 use input::Input;
 pub(crate) use limits::OutputLimits;
-pub(crate) use marks::{Origin, Position, TopicMark, TopicUse};
+pub(crate) use marks::{COMPACTION_LAG, Origin, Position, Stamp, TopicMark, TopicUse};
 pub(crate) use metadata::CommitMetadata;
 pub use records::Headers;
 pub(crate) use records::{Destination, RecordRef, Route};
 
+use crate::binary::Reader;
 use crate::codec::Fetch;
 use crate::data::MAX_TIMESTAMP;
 use crate::error::Flow;
-use crate::store::{Backend, BackendProvider, ByteStore, StoreId, StoreInfo};
+use crate::store::{Backend, BackendProvider, ByteStore, REWIND_HEADER, StoreId, StoreInfo};
 use crate::topology::{Definition, Hook, Plan, Subtopology, TopicId};
 use crate::{ErrorHandler, FailureKind, Host, TaskError};
 
@@ -89,6 +90,8 @@ pub(crate) struct TaskConfig {
     pub origin: Option<Origin>,
     /// Whether commits save the positions of the changelogs, which only transactions keep exact.
     pub saves_positions: bool,
+    /// The least `min.compaction.lag.ms` of the task's compacted changelogs, which such commits save too.
+    pub compaction_lag_ms: i64,
 }
 
 /// Record counts since the task was created.
@@ -152,7 +155,9 @@ impl Task {
             stores.push(if is_used { Some(ByteStore::open(info.clone(), backends(info)?)?) } else { None });
         }
         let inputs = subtopology.sources.iter().map(|(topic, source)| Input::new(*topic, source.clone())).collect();
-        let cx = Context::new(plan, partition, config, stores);
+        let mut cx = Context::new(plan, partition, config, stores);
+        let first_input = subtopology.sources.iter().map(|(topic, _)| &*plan.topics[topic.0].name).min();
+        cx.stamp = Stamp::first(first_input.unwrap_or_default(), partition);
         Ok(Task { subtopology: subtopology.clone(), inputs, cx, marks: Vec::new(), has_failed: false })
     }
 
@@ -165,7 +170,13 @@ impl Task {
     /// Applies a changelog record to a store. A record without a key is ignored.
     pub fn restore(&mut self, store: StoreId, record: RecordRef<'_>) -> Flow {
         let Some(key) = record.key else { return Ok(()) };
-        Ok(self.cx.store(store)?.put(key, record.value, record.timestamp.clamp(0, MAX_TIMESTAMP))?)
+        let store = self.cx.store(store)?;
+        let timestamp = record.timestamp.clamp(0, MAX_TIMESTAMP);
+        let rewind = record.headers.into_iter().find(|(name, _)| *name == REWIND_HEADER.as_bytes());
+        Ok(match rewind.and_then(|(_, time)| Reader(time?).i64()) {
+            Some(time) => store.put_and_rewind(key, record.value, timestamp, time.clamp(-1, MAX_TIMESTAMP)),
+            None => store.put(key, record.value, timestamp),
+        }?)
     }
 
     /// Writes the restored records to the backend, and then the next offset to read from the changelog.
@@ -214,6 +225,12 @@ impl Task {
         let saved =
             CommitMetadata::entries(&committed.metadata).filter(|(name, _)| name.starts_with(['!', '#', '+', '=']));
         self.cx.needs_commit |= self.evidence(committed.input).ne(saved);
+        if self.cx.config.saves_positions {
+            let stamp = Stamp::read(&committed.metadata);
+            let lag = CommitMetadata::number(&committed.metadata, COMPACTION_LAG).unwrap_or(0);
+            self.cx.needs_commit |= stamp.is_none() || lag != self.cx.config.compaction_lag_ms;
+            self.cx.stamp.commit = self.cx.stamp.commit.max(stamp.map_or(0, |it| it.commit.saturating_add(1)));
+        }
         let input = &mut self.inputs[committed.input];
         input.position = Some(committed.offset);
         // An offset without metadata may come from `auto.offset.reset`. A restart must not apply `latest` again.
@@ -233,6 +250,7 @@ impl Task {
     /// calls in `process` and `prepare_commit`, so those must run in the context of the runtime that the calls use.
     pub fn start(&mut self, now: i64, waker: Waker) -> Flow {
         self.cx.waker = waker;
+        self.cx.stamp.commit = self.cx.stamp.commit.max(now);
         self.in_host(now, |task| task.run(Hook::Start))
     }
 
@@ -408,8 +426,13 @@ impl Task {
         let offset = |(index, input): (usize, &Input)| {
             let metadata = CommitMetadata { partition_time: input.time, clocks: clocks.clone() };
             let offset = input.next_offset()?;
-            let repeated = self.cx.config.saves_positions.then(|| (Position::INPUT_OFFSET.to_owned(), offset));
-            let metadata = metadata.encode_with(repeated.into_iter().chain(self.evidence(index)));
+            let mut exact = Vec::new();
+            if self.cx.config.saves_positions {
+                let lag = self.cx.config.compaction_lag_ms;
+                exact.extend([(Position::INPUT_OFFSET.to_owned(), offset), self.cx.stamp.entry()]);
+                exact.extend((lag > 0).then(|| (COMPACTION_LAG.to_owned(), lag)));
+            }
+            let metadata = metadata.encode_with(exact.into_iter().chain(self.evidence(index)));
             Some(InputOffset { input: index, offset, metadata })
         };
         self.inputs.iter().enumerate().filter_map(offset).collect()
@@ -430,6 +453,7 @@ impl Task {
                 store.commit(offset.map(|offset| (partition, offset)))?;
             }
             task.cx.needs_commit = false;
+            task.cx.stamp.commit = task.cx.stamp.commit.saturating_add(1);
             Ok(())
         })
     }
@@ -448,6 +472,11 @@ impl Task {
     #[cfg(test)]
     pub fn cache_bytes(&self) -> usize {
         self.cx.cache_bytes
+    }
+
+    /// Updates [`TaskConfig::compaction_lag_ms`].
+    pub fn set_compaction_lag(&mut self, lag_ms: i64) {
+        self.cx.config.compaction_lag_ms = lag_ms;
     }
 
     /// Changes the limit of the caches, for example when the number of tasks changes. It cannot enable or disable them.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_client::{
-    AdminConfig, AdminError, ClientConfig, CommittedOffset, ConfigChange, ConfigError, ConfigResource,
-    CoordinatorError, ErrorCode, Execution, IsolationLevel, NewTopic, OffsetSpec, TopicPartition, Uuid,
+    AdminConfig, AdminError, ClientConfig, CommittedOffset, ConfigChange, ConfigError, ConfigResource, ConsumerError,
+    ConsumerRecord, CoordinatorError, ErrorCode, Execution, FetchedBatch, IsolationLevel, NewTopic, OffsetSpec,
+    TopicPartition, Uuid,
 };
 use wire::offset_commit_response::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, Request, StreamsGroupDescribeRequest};
@@ -24,6 +25,25 @@ pub struct TopicDescription {
 
 pub struct ListedOffset {
     pub offset: Option<i64>,
+}
+
+/// The maximum number of offsets in a response of `fetch_records`.
+const MAX_FETCH: i64 = 200;
+
+pub struct FetchedRecords(Vec<FetchedBatch>, std::vec::IntoIter<ConsumerRecord>);
+
+impl FetchedRecords {
+    pub fn batches(&self) -> Vec<FetchedBatch> {
+        self.0.clone()
+    }
+}
+
+impl Iterator for FetchedRecords {
+    type Item = Result<ConsumerRecord, ConsumerError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.1.next().map(Ok)
+    }
 }
 
 #[derive(Clone)]
@@ -54,6 +74,19 @@ impl Admin {
             (partition.clone(), Ok(ListedOffset { offset: Some(offset) }))
         };
         self.0.retry(|cluster| Some(requests.iter().map(|request| list(cluster, request)).collect())).await
+    }
+
+    pub async fn fetch_records(
+        &self,
+        offsets: &[(TopicPartition, i64)],
+        _: usize,
+        isolation: IsolationLevel,
+    ) -> Each<TopicPartition, FetchedRecords> {
+        let fetch = |cluster: &Cluster, (partition, from): &(TopicPartition, i64)| {
+            let (records, to) = cluster.read(partition, *from, MAX_FETCH, isolation);
+            (partition.clone(), Ok(FetchedRecords(cluster.logs[partition].batches(*from..to), records.into_iter())))
+        };
+        self.0.retry(|cluster| Some(offsets.iter().map(|request| fetch(cluster, request)).collect())).await
     }
 
     pub async fn delete_records(&self, before: BTreeMap<TopicPartition, i64>) -> Each<TopicPartition, ()> {

@@ -3,11 +3,12 @@
 //! A transaction ends in steps. After its decision, each partition and the offsets get their markers separately.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_client::{
-    CommittedOffset, ConsumerGroupMetadata, ConsumerRecord, ErrorCode, IsolationLevel, TopicPartition,
+    CommittedOffset, ConsumerGroupMetadata, ConsumerRecord, ErrorCode, FetchedBatch, IsolationLevel, TopicPartition,
 };
 
 use super::coordinator::Coordinator;
@@ -22,10 +23,13 @@ pub type Offsets = Vec<(TopicPartition, CommittedOffset)>;
 #[derive(Default)]
 pub struct Log {
     pub start: i64,
-    /// Records with the numbers of their transactions. `None` is a marker.
+    /// Records with the numbers of their transactions. `None` is a marker, or what compaction has removed.
     entries: Vec<Option<(ConsumerRecord, Option<usize>)>>,
     /// The first offset of each transaction without a marker.
     open: BTreeMap<usize, i64>,
+    /// The offset of each transaction's marker.
+    markers: BTreeMap<usize, i64>,
+    compacted: BTreeSet<i64>,
 }
 
 impl Log {
@@ -33,6 +37,31 @@ impl Log {
         let first_open = self.open.values().min().filter(|_| isolation == IsolationLevel::ReadCommitted);
         first_open.copied().unwrap_or(self.entries.len() as i64)
     }
+
+    /// Each entry is a batch, and each transaction has its own producer id. A last batch is never removed.
+    pub fn batches(&self, range: Range<i64>) -> Vec<FetchedBatch> {
+        let last = range.end - 1;
+        let batch = |offset: i64| {
+            let entry = &self.entries[offset as usize];
+            let number = entry.as_ref().and_then(|(_, number)| *number);
+            let is_removed = self.compacted.contains(&offset);
+            FetchedBatch {
+                offsets: offset..offset + 1,
+                record_count: (!is_removed).into(),
+                producer: (number.map_or(-1, |number| number as i64), 0),
+                is_control: entry.is_none() && !is_removed,
+            }
+        };
+        range.filter(|offset| *offset == last || !self.compacted.contains(offset)).map(batch).collect()
+    }
+}
+
+/// What a backup or a mirror has read at one moment.
+pub struct Backup {
+    offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    ends: BTreeMap<TopicPartition, i64>,
+    /// The transactions whose offsets it has.
+    included: BTreeSet<usize>,
 }
 
 struct Transaction {
@@ -132,7 +161,9 @@ impl Cluster {
         member: &ConsumerGroupMetadata,
     ) -> Result<(), ErrorCode> {
         let number = self.begin(producer)?;
-        self.coordinator.check_commit(&member.member_id, member.generation_id)?;
+        if member.generation_id >= 0 {
+            self.coordinator.check_commit(&member.member_id, member.generation_id)?;
+        }
         self.transactions[number].pending_offsets.extend(offsets.iter().cloned());
         Ok(())
     }
@@ -160,6 +191,71 @@ impl Cluster {
                 let producer = transaction.producer.clone();
                 self.bump_epoch(&producer);
             }
+        }
+    }
+
+    pub fn back_up(&self) -> Backup {
+        let is_included = |it: &Transaction| it.commits == Some(true) && it.pending_offsets.is_empty();
+        Backup {
+            offsets: self.offsets.clone(),
+            ends: self.logs.iter().map(|(partition, log)| (partition.clone(), log.entries.len() as i64)).collect(),
+            included: (0..self.transactions.len()).filter(|number| is_included(&self.transactions[*number])).collect(),
+        }
+    }
+
+    /// Becomes the copy that a restore or a failover leaves: the backup's offsets, and topics that end anywhere
+    /// after the transactions that the backup has seen. The input stays whole. The `outputs` lose exactly the later
+    /// transactions, so that results which are written again can be compared with those of an undisturbed run.
+    pub fn fail_over(&mut self, backup: Backup, outputs: &[&str]) {
+        for id in Vec::from_iter(self.epochs.keys().cloned()) {
+            self.init_producer(&id);
+        }
+        let aborted = self.transactions.len();
+        let (unmarked, pending_offsets) = Default::default();
+        let producer = String::new();
+        self.transactions.push(Transaction {
+            producer,
+            started: Instant::now(),
+            commits: Some(false),
+            unmarked,
+            pending_offsets,
+        });
+        self.offsets = backup.offsets;
+        for (partition, log) in self.logs.iter_mut().filter(|(_, log)| !log.markers.is_empty()) {
+            let seen =
+                log.entries[..backup.ends[partition] as usize].iter().flatten().filter_map(|(_, number)| *number);
+            let stable = seen.filter_map(|number| log.markers.get(&number)).max().map_or(0, |marker| marker + 1);
+            let least = stable.max(backup.ends[partition]).max(log.start) as usize;
+            let end = least + self.dice.below(log.entries.len() - least + 1);
+            log.entries.truncate(end);
+            log.markers.retain(|_, marker| *marker < end as i64);
+            let is_output = outputs.contains(&&*partition.topic);
+            for number in log.entries.iter_mut().flatten().filter_map(|(_, number)| number.as_mut()) {
+                if !log.markers.contains_key(number) || (is_output && !backup.included.contains(number)) {
+                    *number = aborted;
+                }
+            }
+        }
+        // A switch appends a marker, and moves the offsets of idle groups past it.
+        for (partition, log) in &mut self.logs {
+            if let Some(commit) = self.offsets.get_mut(partition).filter(|it| it.offset == log.entries.len() as i64) {
+                commit.offset += 1;
+            }
+            log.entries.push(None);
+        }
+    }
+
+    /// Runs the log cleaner with the keys up to a random offset, and interrupts it at a random offset before that.
+    pub fn compact(&mut self, partition: &TopicPartition) {
+        let length = self.logs[partition].entries.len();
+        let end = length - self.dice.below(length + 1) * self.dice.below(2);
+        let reached = self.dice.below(end + 1) as i64;
+        let records = self.read(partition, 0, end as i64, IsolationLevel::ReadCommitted).0;
+        let latest: BTreeMap<_, _> = records.iter().map(|it| (&it.key, it.offset)).collect();
+        let log = self.logs.get_mut(partition).unwrap();
+        for record in records.iter().filter(|it| it.offset < reached.min(latest[&it.key])) {
+            log.entries[record.offset as usize] = None;
+            log.compacted.insert(record.offset);
         }
     }
 
@@ -204,6 +300,7 @@ impl Cluster {
             transaction.unmarked.remove(&partition);
             let log = self.logs.get_mut(&partition).unwrap();
             log.open.remove(&number);
+            log.markers.insert(number, log.entries.len() as i64);
             log.entries.push(None);
         } else {
             let commits = transaction.commits == Some(true);

@@ -14,6 +14,7 @@ mod admin;
 mod cluster;
 mod consumer;
 mod coordinator;
+mod failover;
 mod process;
 mod producer;
 mod workload;
@@ -40,7 +41,8 @@ use workload::{INPUT, OUTPUTS, PARTITIONS, Results};
 use super::instance::{Instance, Signal};
 use super::storage::Storage;
 use super::worker::Worker;
-use super::{Guarantee, Metrics, State, StreamsConfig, TaskState, topics};
+use super::{Guarantee, Metrics, State, StreamsConfig, TaskState, rollback, topics};
+use crate::task::Origin;
 use crate::topology::Plan;
 
 const TICK: Duration = Duration::from_millis(20);
@@ -92,6 +94,9 @@ struct Simulation {
     config: StreamsConfig,
     machines: Vec<Machine>,
     starts: usize,
+    /// Set in the runs with failovers.
+    origin: Option<Origin>,
+    compaction_lags: BTreeMap<String, Option<i64>>,
     /// The first error that stopped a thread of a live process.
     failure: Arc<Mutex<Option<String>>>,
 }
@@ -116,7 +121,8 @@ impl Simulation {
         let world = Arc::new(World { cluster: Mutex::new(cluster), dice: dice.clone(), down_until, lossy_until });
         let machine = |threads| Machine { threads, process_id: String::new(), journal: Arc::default(), running: None };
         let (machines, clock) = (MACHINES.map(machine).into(), Clock::manual(0));
-        Simulation { world, dice, clock, plan, config, machines, starts: 0, failure: Arc::default() }
+        let (origin, compaction_lags, failure) = Default::default();
+        Simulation { world, dice, clock, plan, config, machines, starts: 0, origin, compaction_lags, failure }
     }
 
     /// Starts an instance on a machine that has none.
@@ -147,10 +153,25 @@ impl Simulation {
         let (storage, stop) = (Arc::new(Storage::new(Some(Arc::new(directory)))), watch::Sender::new(Signal::Run));
         let instance =
             Instance::new("app".into(), machine.process_id.clone(), self.plan.clone(), config, self.clock.clone());
+        if let Some(origin) = &self.origin {
+            instance.origin.get_or_init(|| origin.clone());
+        }
+        instance.compaction_lags.lock().clone_from(&self.compaction_lags);
+        let has_moved = self.origin.as_ref().is_some_and(|it| it.moves > 0);
         // This is the report of the global tables.
         instance.report(machine.threads, State::Running, &mut Metrics::default());
         let threads = (0..machine.threads).map(|thread| {
             let worker = Worker::run(instance.clone(), storage.clone(), thread, stop.subscribe());
+            let instance = instance.clone();
+            let worker = async move {
+                if has_moved {
+                    match rollback::run(&instance).await? {
+                        rollback::Outcome::Done => {}
+                        outcome => return Err(super::error::Fault::rejected(&format!("{outcome:?}"))),
+                    }
+                }
+                worker.await
+            };
             let (process, failure, stop) = (process.clone(), self.failure.clone(), stop.subscribe());
             tokio::task::spawn_local(async move {
                 // The last commit of a closing instance may fail.

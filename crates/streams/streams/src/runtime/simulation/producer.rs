@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 use vltava_client::{
-    CommittedOffset, ConfigError, ConsumerGroupMetadata, ConsumerRecord, ErrorCode, ProducerConfig, ProducerRecord,
-    RecordMetadata, SendError, TimestampType, TopicPartition, TransactionError,
+    CommittedOffset, ConfigError, ConsumerGroupMetadata, ConsumerRecord, ErrorCode, Header, ProducerConfig,
+    ProducerRecord, RecordMetadata, SendError, TimestampType, TopicPartition, TransactionError,
 };
 
 use super::cluster::{Cluster, ProducerId};
@@ -44,8 +44,12 @@ pub struct Producer {
     is_sending: watch::Sender<bool>,
 }
 
-/// Converts a record whose partition is set. The simulation has no headers.
+/// Converts a record whose partition is set.
 pub fn stored(record: &ProducerRecord<'_>) -> ConsumerRecord {
+    let header = |(key, value): &(&str, Option<&[u8]>)| Header {
+        key: key.as_bytes().to_vec().into(),
+        value: value.map(|value| value.to_vec().into()),
+    };
     ConsumerRecord {
         partition: TopicPartition::new(record.topic, record.partition.unwrap()),
         offset: 0,
@@ -54,7 +58,7 @@ pub fn stored(record: &ProducerRecord<'_>) -> ConsumerRecord {
         leader_epoch: None,
         key: record.key.map(|key| key.to_vec().into()),
         value: record.value.map(|value| value.to_vec().into()),
-        headers: Vec::new(),
+        headers: record.headers.iter().map(header).collect(),
     }
 }
 

@@ -1,0 +1,175 @@
+//! Finds the records that return a changelog to the position of a commit.
+//!
+//! Compaction may have removed a key's earlier value because of a later one. The value that the log shows is certain
+//! if no offset is missing after it, or if `min.compaction.lag.ms` has kept the later records from the log cleaner.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use vltava_client::ConsumerRecord;
+
+use super::Obstacle;
+use super::log::{Budget, Entry, Log, Record, header};
+use crate::binary::Reader;
+use crate::runtime::instance::Instance;
+use crate::runtime::lost_state::MAX_MARKERS;
+use crate::store::{Layout, REWIND_HEADER, StoreInfo};
+use crate::task::{COMPACTION_LAG, CommitMetadata, Position};
+
+/// The part of `min.compaction.lag.ms` that is not relied on, because clocks differ.
+const CLOCK_MARGIN: i64 = 10;
+/// A store keeps its entries a little longer than its retention.
+const EXPIRY_MARGIN_MS: i64 = 2;
+
+/// The records after the commit.
+struct Tail {
+    /// The offset and the timestamp of the first one.
+    offset: i64,
+    timestamp: i64,
+    /// For each key: the record that restores it, and the offset of the original. It starts as a tombstone.
+    rows: BTreeMap<Vec<u8>, (Record, Option<i64>)>,
+    /// The largest time in a key, or -1.
+    time: i64,
+}
+
+/// Returns the records to append. `metadata` is that of the task's commit.
+pub(super) async fn undo(
+    instance: &Instance,
+    log: &Log<'_>,
+    store: &StoreInfo,
+    metadata: &str,
+    budget: &mut Budget,
+) -> Result<Vec<Record>, Obstacle> {
+    let position = match Position::read(metadata, &store.name) {
+        Some(position) if position.offset.saturating_add(position.records) <= log.range.end => position,
+        None if log.range.is_empty() => return Ok(Vec::new()),
+        _ => return Err(Obstacle::Unknown),
+    };
+    let Some(mut tail) = read_tail(log, store, position, budget).await? else { return Ok(Vec::new()) };
+    if store.layout == Layout::Versioned {
+        return Err(impossible(log, "has later records, and a versioned store cannot delete a version"));
+    }
+    let mut intact_from = None;
+    let mut newest = tail.timestamp;
+    let mut time = -1;
+    log.scan(log.range.start..tail.offset, |entry| {
+        match entry {
+            Entry::Gap(end) => intact_from = Some(end),
+            Entry::Marker(_) => {}
+            Entry::Record(record, _) => {
+                newest = newest.max(record.timestamp_ms);
+                let rewound = header(record, REWIND_HEADER).and_then(|it| Reader(it).i64());
+                time = rewound.unwrap_or(time.max(time_of(store, record)));
+                if record.key.as_deref().is_some_and(|key| tail.rows.contains_key(key)) {
+                    tail.set(Record::copy(record), Some(record.offset), budget)?;
+                }
+            }
+        }
+        Ok(())
+    })
+    .await?;
+    // The cleaner stops at the first segment with a young record. The lag must have applied in both clusters.
+    let current_lag = instance.compaction_lags.lock().get(&*log.partition.topic).copied().flatten();
+    let lag = current_lag.min(CommitMetadata::number(metadata, COMPACTION_LAG)).unwrap_or(0);
+    let is_protected = lag > 0 && instance.clock.now_ms().saturating_sub(newest) < lag - lag / CLOCK_MARGIN;
+    if !is_protected && tail.rows.values().any(|(_, original)| *original < intact_from) {
+        return Err(impossible(
+            log,
+            "has later records, and compaction may have removed the values that they replaced",
+        ));
+    }
+    if tail.time > time {
+        // A restoration that passes the tail expires these entries, so they are written again.
+        let oldest = |time: i64| time.saturating_sub(store.retention);
+        let expired = oldest(time).saturating_sub(EXPIRY_MARGIN_MS)..=oldest(tail.time);
+        add_times(log, store, expired, &mut tail, budget).await?;
+    }
+    let rewind = store.layout.is_timed().then(|| (REWIND_HEADER.to_owned(), Some(time.to_be_bytes().to_vec())));
+    let mut records: Vec<_> = tail.rows.into_values().map(|(record, _)| record).collect();
+    for record in &mut records {
+        record.headers.extend(rewind.clone());
+    }
+    Ok(records)
+}
+
+impl Tail {
+    fn set(&mut self, record: Record, original: Option<i64>, budget: &mut Budget) -> Result<(), Obstacle> {
+        let Some(key) = record.key.clone() else { return Ok(()) };
+        budget.add(&record)?;
+        if let Some((replaced, _)) = self.rows.insert(key, (record, original)) {
+            budget.remove(&replaced);
+        }
+        Ok(())
+    }
+}
+
+async fn read_tail(
+    log: &Log<'_>,
+    store: &StoreInfo,
+    position: Position,
+    budget: &mut Budget,
+) -> Result<Option<Tail>, Obstacle> {
+    let end = position.offset.saturating_add(position.records);
+    let mut tail = None;
+    let mut count = 0;
+    let mut has_gap = position.offset < log.range.start;
+    let mut has_ended = false;
+    log.scan(position.offset.max(log.range.start)..log.range.end, |entry| {
+        match entry {
+            Entry::Gap(_) => has_gap = true,
+            Entry::Marker(offset) => has_ended |= offset >= end,
+            // The count no longer shows where the commit ends. That matters only if there are later records.
+            Entry::Record(record, _) if has_gap => {
+                if has_ended || count >= position.records || record.offset >= end.saturating_add(MAX_MARKERS) {
+                    return Err(impossible(log, "has later records, and was compacted after the commit"));
+                }
+                count += 1;
+            }
+            Entry::Record(..) if count < position.records => count += 1,
+            Entry::Record(record, _) => {
+                let timestamp = record.timestamp_ms;
+                let tail =
+                    tail.get_or_insert(Tail { offset: record.offset, timestamp, rows: BTreeMap::new(), time: -1 });
+                tail.time = tail.time.max(time_of(store, record));
+                if let Some(key) = record.key.as_deref().filter(|key| !tail.rows.contains_key(*key)) {
+                    tail.set(
+                        Record { key: Some(key.to_vec()), value: None, timestamp, headers: Vec::new() },
+                        None,
+                        budget,
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    })
+    .await?;
+    if !has_gap && count < position.records {
+        return Err(impossible(log, "lacks the last commit"));
+    }
+    Ok(tail)
+}
+
+/// Adds the last record before the tail of each key with such a time.
+async fn add_times(
+    log: &Log<'_>,
+    store: &StoreInfo,
+    times: RangeInclusive<i64>,
+    tail: &mut Tail,
+    budget: &mut Budget,
+) -> Result<(), Obstacle> {
+    log.scan(log.range.start..tail.offset, |entry| match entry {
+        Entry::Record(record, _) if times.contains(&time_of(store, record)) => {
+            tail.set(Record::copy(record), Some(record.offset), budget)
+        }
+        _ => Ok(()),
+    })
+    .await
+}
+
+fn time_of(store: &StoreInfo, record: &ConsumerRecord) -> i64 {
+    record.key.as_deref().and_then(|key| store.layout.time_of(key, record.timestamp_ms)).unwrap_or(-1)
+}
+
+fn impossible(log: &Log<'_>, event: &str) -> Obstacle {
+    Obstacle::Impossible(format!("changelog {} {event}", log.partition))
+}

@@ -1,0 +1,253 @@
+//! After a restore or a failover, returns the internal topics of an exactly-once application to its committed offsets.
+//!
+//! The copied offsets are older than the copied topics. One transaction removes the effects of the later commits:
+//!
+//! | Topic | The transaction writes | The offsets then have |
+//! |---|---|---|
+//! | changelog | the earlier value of each key that a later commit has written | the position after those records |
+//! | repartition | the unread records of the earlier commits, once more | the offset of the first of those copies |
+//!
+//! So it only appends ordinary records, and a crash leaves nothing half done. The offsets keep their former origin, and
+//! look like those of a switch that has lost nothing. Each task still checks its changelogs when it opens.
+//!
+//! Instances that start together use one transactional id. Each plans first, then fences the others, and writes only
+//! if the offsets are still those of its plan.
+
+mod changelog;
+mod log;
+mod repartition;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use vltava_client::{ConsumerGroupMetadata, IsolationLevel, ProducerConfig, TopicPartition};
+
+use self::log::{Budget, Entry, Record};
+use super::clients::{Consumer, Producer, jitter};
+use super::error::Fault;
+use super::instance::Instance;
+use super::lost_state::Commits;
+use super::tasks::reader_config;
+use super::topics::{self, Topics};
+use crate::task::{CommitMetadata, Origin, Position, Stamp};
+use crate::topology::TopicKind;
+
+/// The application's own timeout is chosen for its commit interval, and may be too short for a large rollback.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_mins(1);
+const MAX_BACKOFF_MS: u64 = 1000;
+
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// The topics fit the offsets.
+    Done,
+    /// The commits have no positions and stamps, or a topic lacks so much that the other checks report it.
+    Unknown,
+    /// Nothing was written, for this reason.
+    Impossible(String),
+}
+
+/// Why there is no plan.
+enum Obstacle {
+    Unknown,
+    Impossible(String),
+    Fault(Fault),
+}
+
+impl From<Fault> for Obstacle {
+    fn from(fault: Fault) -> Obstacle {
+        Obstacle::Fault(fault)
+    }
+}
+
+/// A task's sub-topology, its partition, and its inputs.
+type TaskInputs = (usize, i32, Vec<TopicPartition>);
+
+#[derive(Default)]
+struct Plan<'a> {
+    changelogs: Vec<Undo<'a>>,
+    /// The repartition partitions with later records, and the unread records of the earlier commits.
+    repartitions: Vec<(TopicPartition, Vec<Record>)>,
+    /// A stamp that is later than any in the topics.
+    stamp: Stamp,
+}
+
+struct Undo<'a> {
+    store: &'a str,
+    changelog: TopicPartition,
+    inputs: &'a [TopicPartition],
+    records: Vec<Record>,
+}
+
+pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
+    let subtopologies = &instance.plan.subtopologies;
+    let is_read = |topic| subtopologies.iter().flat_map(|it| &it.sources).any(|(source, _)| *source == topic);
+    let mut sinks = subtopologies.iter().flat_map(|it| &it.sinks);
+    // The repeated results in such a topic would be repeated input.
+    let reads_own_output = sinks.any(|it| instance.plan.topics[it.0].kind == TopicKind::External && is_read(*it));
+    if !instance.config.is_exactly_once() || reads_own_output {
+        return Ok(Outcome::Unknown);
+    }
+    let mut failing_since = None;
+    loop {
+        match attempt(instance).await {
+            Err(Fault::Retry(reason))
+                if failing_since.get_or_insert_with(Instant::now).elapsed() < instance.config.task_timeout =>
+            {
+                tracing::info!(reason, "trying the rollback again");
+                sleep(Duration::from_millis(jitter() % MAX_BACKOFF_MS)).await;
+            }
+            Err(Fault::Fatal(error)) => return Ok(Outcome::Impossible(error.to_string())),
+            result => return result,
+        }
+    }
+}
+
+async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
+    let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
+    let consumer = Consumer::new(config.in_group(instance.id.clone()))?;
+    let names = topics::all_names(instance);
+    let topics = topics::look_up(consumer.admin(), names.clone(), |_| true).await?;
+    if topics.len() < names.len() {
+        return Ok(Outcome::Unknown);
+    }
+    let tasks = tasks(instance, &topics);
+    let inputs: Vec<_> = tasks.iter().flat_map(|(.., inputs)| inputs.clone()).collect();
+    let commits = consumer.committed(&inputs).await?;
+    // A commit in this cluster shows that an instance has passed these checks.
+    if commits.values().any(|it| Origin::read(&it.metadata).is_some() && instance.moved_from(&it.metadata).is_none()) {
+        return Ok(Outcome::Done);
+    }
+    let changed = || Fault::Retry("another instance has committed".to_owned());
+    let outcome = match plan(instance, &consumer, &tasks, &commits).await {
+        Ok(plan) if plan.changelogs.is_empty() && plan.repartitions.is_empty() => return Ok(Outcome::Done),
+        Ok(plan) => {
+            let mut config =
+                ProducerConfig { transaction_timeout: TRANSACTION_TIMEOUT, ..instance.config.producer.clone() };
+            config.transactional_id = Some(format!("{}-rollback", instance.id));
+            let producer = Producer::new(config)?;
+            producer.init_transactions().await?;
+            if consumer.committed(&inputs).await? != commits {
+                return Err(changed());
+            }
+            let written = write(instance, &producer, &plan, commits).await;
+            if written.is_err() {
+                // Otherwise the next attempt would wait for the transaction's timeout.
+                let _ = producer.abort_transaction().await;
+            }
+            written?;
+            // The markers follow the commit, and a task must not check its changelog before that has its marker.
+            for undo in &plan.changelogs {
+                log::Log::open(instance, consumer.admin(), &undo.changelog).await?.await_markers().await?;
+            }
+            return Ok(Outcome::Done);
+        }
+        Err(Obstacle::Unknown) => Outcome::Unknown,
+        Err(Obstacle::Impossible(cause)) => Outcome::Impossible(cause),
+        Err(Obstacle::Fault(fault)) => return Err(fault),
+    };
+    if consumer.committed(&inputs).await? == commits { Ok(outcome) } else { Err(changed()) }
+}
+
+fn tasks(instance: &Instance, topics: &Topics) -> Vec<TaskInputs> {
+    let mut tasks = Vec::new();
+    for (subtopology, described) in instance.subtopologies.iter().enumerate() {
+        let count = topics::inputs(described).map(|name| topics[name].partitions).max().unwrap_or(0);
+        for partition in 0..count {
+            let inputs = topics::task_inputs(instance, topics, streams_plan::TaskId { subtopology, partition });
+            tasks.push((subtopology, partition, inputs));
+        }
+    }
+    tasks
+}
+
+async fn plan<'a>(
+    instance: &'a Instance,
+    consumer: &Consumer,
+    tasks: &'a [TaskInputs],
+    commits: &Commits,
+) -> Result<Plan<'a>, Obstacle> {
+    let mut stamps = BTreeMap::new();
+    for input in tasks.iter().flat_map(|(.., inputs)| inputs) {
+        let commit = commits.get(input).ok_or(Obstacle::Unknown)?;
+        let stamp = Stamp::read(&commit.metadata).ok_or(Obstacle::Unknown)?;
+        let saved = saved_offset(&commit.metadata).ok_or(Obstacle::Unknown)?;
+        // A switch moves an idle group past its markers. An offset that has passed records comes from another program,
+        // such as Kafka Streams, which copies the metadata into its own commits.
+        if commit.offset > saved {
+            let log = log::Log::open(instance, consumer.admin(), input).await?;
+            if saved < log.range.start || commit.offset > log.range.end {
+                return Err(Obstacle::Unknown);
+            }
+            let only_markers =
+                |it: Entry<'_>| if matches!(it, Entry::Marker(_)) { Ok(()) } else { Err(Obstacle::Unknown) };
+            log.scan(saved..commit.offset, only_markers).await?;
+        }
+        stamps.insert(stamp.task, stamp.commit);
+    }
+    let mut plan = Plan::default();
+    let mut budget = Budget::default();
+    let mut latest = stamps.values().copied().max().unwrap_or(0);
+    for (subtopology, partition, inputs) in tasks {
+        let metadata = &commits[&inputs[0]].metadata;
+        for store in instance.plan.subtopologies[*subtopology].stores.iter().map(|it| &instance.plan.stores[it.0]) {
+            let Some(topic) = store.changelog else { continue };
+            let changelog = TopicPartition::new(instance.plan.topics[topic.0].name.clone(), *partition);
+            let log = log::Log::open(instance, consumer.admin(), &changelog).await?;
+            let records = changelog::undo(instance, &log, store, metadata, &mut budget).await?;
+            if !records.is_empty() {
+                plan.changelogs.push(Undo { store: &store.name, changelog, inputs, records });
+            }
+        }
+        let internal = &instance.subtopologies[*subtopology].repartition_source_topics;
+        for input in inputs.iter().filter(|input| internal.iter().any(|topic| *topic.name == *input.topic)) {
+            let log = log::Log::open(instance, consumer.admin(), input).await?;
+            let unread = repartition::unread(&log, &commits[input], &stamps, &mut latest, &mut budget).await?;
+            plan.repartitions.extend(unread.map(|records| (input.clone(), records)));
+        }
+    }
+    plan.stamp = Stamp { task: stamps.into_keys().next().unwrap_or(0), commit: latest.saturating_add(1) };
+    Ok(plan)
+}
+
+/// The offset that the task has committed.
+fn saved_offset(metadata: &str) -> Option<i64> {
+    CommitMetadata::number(metadata, Position::INPUT_OFFSET)
+}
+
+async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut commits: Commits) -> Result<(), Fault> {
+    producer.begin_transaction()?;
+    for Undo { store, changelog, inputs, records } in &plan.changelogs {
+        let position =
+            Position { offset: log::append(producer, changelog, records).await?, records: records.len() as i64 };
+        for (_, commit) in commits.iter_mut().filter(|(input, _)| inputs.contains(input)) {
+            commit.metadata = position.replace_in(&commit.metadata, store);
+        }
+    }
+    for (input, records) in &plan.repartitions {
+        // No task reads this record. Its stamp lets a second rollback tell the copies from their originals, and a
+        // standby that is not switched yet rejects it.
+        let headers = vec![(Stamp::HEADER.to_owned(), Some(plan.stamp.to_bytes()))];
+        let first = Record { key: None, value: None, timestamp: instance.clock.now_ms(), headers };
+        let offset = log::append(producer, input, &[first]).await? + 1;
+        if !records.is_empty() {
+            log::append(producer, input, records).await?;
+        }
+        let commit = commits.get_mut(input).expect("the plan has read the commit");
+        let entry = (Position::INPUT_OFFSET.to_owned(), offset);
+        commit.offset = offset;
+        commit.metadata = CommitMetadata::replace(&commit.metadata, Position::INPUT_OFFSET, &entry);
+    }
+    // The skipped records then count as earlier ones, and the tasks continue with later stamps.
+    for commit in commits.values_mut() {
+        let stamp = Stamp::read(&commit.metadata).expect("the plan has read the stamp");
+        commit.metadata = Stamp { commit: plan.stamp.commit, ..stamp }.replace_in(&commit.metadata);
+        commit.leader_epoch = None;
+    }
+    let group = ConsumerGroupMetadata::new(instance.id.clone());
+    producer.send_offsets_to_transaction(Vec::from_iter(commits), &group).await?;
+    producer.commit_transaction().await?;
+    let rows: usize = plan.changelogs.iter().map(|it| it.records.len()).sum();
+    tracing::warn!(rows, repartition_partitions = plan.repartitions.len(), "rolled the state back to the offsets");
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! Sorts the unread records of a repartition topic by their [`Stamp`]s. The tasks will send those of their later
+//! commits again, but not the others. The two kinds are interleaved if several threads write to the partition.
+
+use std::collections::BTreeMap;
+
+use vltava_client::CommittedOffset;
+
+use super::log::{Budget, Entry, Log, Record, header};
+use super::{Obstacle, saved_offset};
+use crate::task::Stamp;
+
+/// Returns the unread records of the earlier commits, or `None` if there are no later ones to skip. `committed` has
+/// each task's last commit. `latest` rises to the last commit that has written to the log.
+pub(super) async fn unread(
+    log: &Log<'_>,
+    commit: &CommittedOffset,
+    committed: &BTreeMap<i64, i64>,
+    latest: &mut i64,
+    budget: &mut Budget,
+) -> Result<Option<Vec<Record>>, Obstacle> {
+    let impossible = |event: &str| Obstacle::Impossible(format!("repartition topic {} {event}", log.partition));
+    let offset = commit.offset;
+    if saved_offset(&commit.metadata) > Some(offset.min(log.range.end)) {
+        return Err(impossible("ends before the committed offset"));
+    }
+    if offset < log.range.start {
+        return Err(impossible("was purged beyond the committed offset"));
+    }
+    // The epoch and the last stamp of each producer id.
+    let mut runs = BTreeMap::new();
+    let mut earlier = Vec::new();
+    let mut has_later = false;
+    log.scan(log.range.clone(), |entry| {
+        let (record, (id, epoch)) = match entry {
+            Entry::Record(record, producer) => (record, producer),
+            Entry::Gap(end) if end > offset => return Err(impossible("has lost unread records")),
+            _ => return Ok(()),
+        };
+        if let Some(stamp) = header(record, Stamp::HEADER).and_then(Stamp::parse) {
+            runs.insert(id, (epoch, stamp));
+            *latest = stamp.commit.max(*latest);
+        }
+        let stamp = runs.get(&id).filter(|(known, _)| *known == epoch).map(|(_, stamp)| stamp);
+        let is_later = stamp.and_then(|it| Some(it.commit > *committed.get(&it.task)?));
+        match (record.offset < offset, is_later) {
+            // The markers of a transaction arrive one by one, so its reader can commit before its offsets are visible.
+            (true, Some(true)) => return Err(impossible("was read beyond the offsets of its writer")),
+            (true, _) => {}
+            (false, None) => return Err(impossible("has records that do not show their commit")),
+            (false, Some(true)) => has_later = true,
+            (false, Some(false)) => {
+                let copy = Record::copy(record);
+                budget.add(&copy)?;
+                earlier.push(copy);
+            }
+        }
+        Ok(())
+    })
+    .await?;
+    if !has_later {
+        earlier.iter().for_each(|record| budget.remove(record));
+    }
+    Ok(has_later.then_some(earlier))
+}
