@@ -21,7 +21,7 @@ use super::monitor::{self, Snapshot};
 use super::routing::Routes;
 use super::storage::{StateDirectory, Storage};
 use super::worker::Worker;
-use super::{Metrics, State, StreamsConfig, StreamsError, changed_stores, key_warnings, moves, topics};
+use super::{Metrics, State, StreamsConfig, StreamsError, changed_stores, key_warnings, moves, rollback, topics};
 use crate::codec::CodecError;
 use crate::store::Disk;
 use crate::task::{Origin, OutputLimits, TopicMark};
@@ -356,6 +356,7 @@ impl Supervisor<'_> {
         monitor::read_configs(instance, &describer).await;
         let commits = moves::check(instance, &admin, &describer, cluster.cluster_id).await?;
         changed_stores::check_application(instance, &commits)?;
+        rollback::create_changelogs(instance, &describer, &planned.missing_topics).await;
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
         for preparation in instance.plan.prepare_codecs() {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;

@@ -14,7 +14,9 @@ use std::task::Waker;
 use std::time::Duration;
 
 use streams_plan::{Assignment, TaskId};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 use vltava_client::{
     CommittedOffset, ConsumerConfig, ConsumerError, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
 };
@@ -532,7 +534,7 @@ impl Tasks {
     }
 
     /// Deletes the records before these offsets in the background. The next purge covers a failure.
-    pub fn purge(&self, before: BTreeMap<TopicPartition, i64>, timeout: Duration) {
+    pub fn purge(&self, before: BTreeMap<TopicPartition, i64>, timeout: Duration) -> JoinHandle<Result<(), Elapsed>> {
         let admin = self.consumer.admin().clone();
         tokio::spawn(tokio::time::timeout(timeout, async move {
             for (partition, outcome) in admin.delete_records(before).await {
@@ -540,7 +542,7 @@ impl Tasks {
                     tracing::warn!(%partition, %error, "cannot purge the repartition topic");
                 }
             }
-        }));
+        }))
     }
 }
 

@@ -23,6 +23,7 @@ use crate::topology::TopicKind;
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+const CLOSING_PURGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// With exactly-once, a purge waits for this many intervals. A rollback needs the records after the offsets that a
 /// backup or a mirror has, and a backup saves them once a minute.
 const PURGE_DELAY_INTERVALS: u32 = 5;
@@ -55,6 +56,7 @@ pub(super) struct Worker {
     next_purge: Instant,
     /// The purges that wait, and since when.
     delayed_purges: VecDeque<(Instant, BTreeMap<TopicPartition, i64>)>,
+    has_purged: bool,
     /// When to look for new partitions of the input topics that have fewer than their sub-topology has tasks.
     next_input_check: Instant,
 }
@@ -72,6 +74,7 @@ impl Worker {
             return result;
         }
         worker.output.lock().await.abort().await;
+        worker.purge_after_short_run().await;
         worker.report();
         // A rebuild restarts the thread, which then continues its membership.
         if worker.storage.check().is_ok() && !matches!(result, Err(Fault::Corrupt(_))) {
@@ -107,6 +110,7 @@ impl Worker {
             purgeable: BTreeMap::new(),
             next_purge: Instant::now() + instance.config.purge_interval,
             delayed_purges: VecDeque::new(),
+            has_purged: false,
             next_input_check: Instant::now() + instance.config.consumer.client.metadata_max_age,
             instance,
             storage,
@@ -179,16 +183,31 @@ impl Worker {
         if wait.is_zero() { Ok(()) } else { self.fetch(wait).await }
     }
 
-    fn purge(&mut self) {
-        let config = &self.instance.config;
+    fn queue_purge(&mut self) {
         if !self.purgeable.is_empty() && Instant::now() >= self.next_purge {
             self.delayed_purges.push_back((Instant::now(), std::mem::take(&mut self.purgeable)));
-            self.next_purge = Instant::now() + config.purge_interval;
+            self.next_purge = Instant::now() + self.instance.config.purge_interval;
         }
+    }
+
+    /// Otherwise repartition topics would only grow if all runs are shorter than the delay.
+    async fn purge_after_short_run(&mut self) {
+        self.queue_purge();
+        if !self.has_purged
+            && let Some((_, offsets)) = self.delayed_purges.pop_front()
+        {
+            let _ = self.tasks.purge(offsets, CLOSING_PURGE_TIMEOUT).await;
+        }
+    }
+
+    fn purge(&mut self) {
+        self.queue_purge();
+        let config = &self.instance.config;
         let delay =
             config.purge_interval.saturating_mul(if config.is_exactly_once() { PURGE_DELAY_INTERVALS } else { 0 });
         let due = self.delayed_purges.iter().take_while(|(since, _)| since.elapsed() >= delay).count();
         if due > 0 {
+            self.has_purged = true;
             self.tasks
                 .purge(self.delayed_purges.drain(..due).flat_map(|(_, offsets)| offsets).collect(), PURGE_TIMEOUT);
         }

@@ -14,6 +14,7 @@
 //! if the offsets are still those of its plan.
 
 mod changelog;
+mod compaction_lag;
 mod log;
 mod repartition;
 
@@ -21,8 +22,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use vltava_client::{ConsumerGroupMetadata, IsolationLevel, ProducerConfig, TopicPartition};
+use vltava_client::{ConsumerGroupMetadata, ErrorCode, IsolationLevel, ProducerConfig, TopicPartition};
 
+pub(super) use self::compaction_lag::create_changelogs;
 use self::log::{Budget, Entry, Record};
 use super::clients::{Consumer, Producer, jitter};
 use super::error::Fault;
@@ -124,9 +126,17 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
         Ok(plan) => {
             let mut config =
                 ProducerConfig { transaction_timeout: TRANSACTION_TIMEOUT, ..instance.config.producer.clone() };
-            config.transactional_id = Some(format!("{}-rollback", instance.id));
+            let id = format!("{}-rollback", instance.id);
+            config.transactional_id = Some(id.clone());
             let producer = Producer::new(config)?;
-            producer.init_transactions().await?;
+            if let Err(error) = producer.init_transactions().await {
+                if error.code() != Some(ErrorCode::TransactionalIdAuthorizationFailed) {
+                    return Err(error.into());
+                }
+                return Ok(Outcome::Impossible(format!(
+                    "{error}. To keep the state exact, allow Write on the transactional id {id} and start again"
+                )));
+            }
             if consumer.committed(&inputs).await? != commits {
                 return Err(changed());
             }

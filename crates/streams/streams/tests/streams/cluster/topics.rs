@@ -248,6 +248,49 @@ async fn results_that_a_topic_would_reject_go_to_the_error_handler() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn exactly_once_changelogs_get_a_compaction_lag_unless_a_setting_excludes_it() {
+    const LAG: &str = "min.compaction.lag.ms";
+    for (setting, expected) in [(None, "7200000"), (Some(LAG), "5"), (Some("max.compaction.lag.ms"), "0")] {
+        let app = App::new().await;
+        app.create(&[("lines", 1), ("totals", 1)]).await;
+        let mut config = app.config("a").exactly_once();
+        config.topic_configs.extend(setting.map(|key| (key.to_owned(), "5".to_owned())));
+        let streams = Streams::start(app.word_count("counts".into()), config).await.unwrap();
+        streams.run_until(streams.running()).await.unwrap();
+        let resource = ConfigResource::topic(app.topic("counts-changelog"));
+        let entries =
+            app.admin().describe_configs([resource], DescribeConfigs::default()).await.pop_first().unwrap().1.unwrap();
+        assert_eq!(entries.iter().find(|entry| entry.name == LAG).unwrap().value.as_deref(), Some(expected));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn exactly_once_run_that_is_shorter_than_the_purge_delay_purges_when_it_closes() {
+    let app = App::new().await;
+    app.create(&[("lines", 1), ("totals", 1)]).await;
+    app.produce_lines(&["x"]).await;
+    let mut config = app.config("a").exactly_once();
+    config.purge_interval = Duration::from_secs(1);
+    let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
+    expect(&streams, "x").await;
+    tokio::time::sleep(config.purge_interval).await;
+    streams.close().await.unwrap();
+    // On a slow machine, the first purge may have an offset from before the record, so a further run may be needed.
+    eventually("the repartition topic is purged", async || {
+        let is_purged = app.read("counts-repartition", |_| true).await.iter().all(|it| it.offset > 0);
+        if !is_purged {
+            app.produce_lines(&["y"]).await;
+            let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
+            streams.run_until(streams.running()).await.unwrap();
+            tokio::time::sleep(2 * config.purge_interval).await;
+            streams.close().await.unwrap();
+        }
+        is_purged
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn topic_keys_override_defaults_or_are_reported() {
     let app = App::new().await;
     app.create(&[("lines", 1), ("totals", 1)]).await;
