@@ -116,6 +116,10 @@ async fn read_tail(
     let mut has_ended = false;
     log.scan(position.offset.max(log.range.start)..log.range.end, |entry| {
         match entry {
+            // Beyond the commit's own marker. The log cleaner removes old tombstones without a trace.
+            Entry::Gap(before) if before > end.saturating_add(1) => {
+                return Err(impossible(log, "may have had later records, and was compacted after the commit"));
+            }
             Entry::Gap(_) => has_gap = true,
             Entry::Marker(offset) => has_ended |= offset >= end,
             // The count no longer shows where the commit ends. That matters only if there are later records.

@@ -259,6 +259,15 @@ impl Cluster {
         }
     }
 
+    /// Appends what the log cleaner leaves of an old tombstone and its marker.
+    pub fn append_removed_tombstone(&mut self, partition: &TopicPartition) {
+        let log = self.logs.get_mut(partition).unwrap();
+        for _ in 0..2 {
+            log.compacted.insert(log.entries.len() as i64);
+            log.entries.push(None);
+        }
+    }
+
     fn bump_epoch(&mut self, id: &str) -> i32 {
         *self.epochs.entry(id.to_owned()).and_modify(|epoch| *epoch += 1).or_default()
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::task::LocalSet;
-use vltava_client::{AdminConfig, TopicPartition};
+use vltava_client::{AdminConfig, IsolationLevel, TopicPartition};
 
 use super::process::{Dice, Process};
 use super::workload::{self, OUTPUTS};
@@ -162,6 +162,32 @@ fn run_all(seeds: Range<u64>, wanted: &[&str]) {
 #[test]
 fn results_after_failovers_equal_those_of_an_undisturbed_run() {
     run_all(0..5, &["continued", "compacted", "continued with a compaction lag"]);
+}
+
+#[test]
+fn rollback_is_rejected_if_the_log_cleaner_has_removed_a_later_tombstone() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    LocalSet::new().block_on(&runtime, async {
+        let dice = Dice::new(0);
+        let mut simulation =
+            Simulation::new(workload::topology().plan().unwrap(), Guarantee::ExactlyOnce, dice.clone());
+        simulation.change_cluster();
+        for record in workload::input(&dice, 40) {
+            simulation.world.cluster.lock().append(&[record], None).unwrap();
+        }
+        simulation.recover().await;
+        simulation.kill_all().await;
+        for changelog in simulation.compacted_changelogs() {
+            let mut cluster = simulation.world.cluster.lock();
+            if cluster.logs[&changelog].end(IsolationLevel::ReadUncommitted) > 0 {
+                cluster.append_removed_tombstone(&changelog);
+            }
+        }
+        simulation.change_cluster();
+        let (outcome, has_written) = simulation.roll_back().await;
+        assert!(matches!(&outcome, Outcome::Impossible(cause) if cause.contains("may have had")), "{outcome:?}");
+        assert!(!has_written);
+    });
 }
 
 #[test]
