@@ -7,8 +7,10 @@ linked, with conda-forge's GCC, which brings the headers and libraries of a chos
 import re
 import sys
 import zipfile
+from collections.abc import Sequence
 from pathlib import Path
 
+import training
 from sources import MACHINE, ROOT, VERSION, commit, from_conda_forge, run
 
 TARGET = f"{MACHINE}-unknown-linux-gnu"
@@ -37,11 +39,25 @@ def environment(glibc: str) -> dict[str, str]:
     }
 
 
-def binary(glibc: str) -> Path:
+def compile_binary(variables: dict[str, str], flags: str, profile: str, features: Sequence[str]) -> Path:
+    # With a target, build scripts and macros do not get the flags.
+    run("cargo", "build", "--locked", "--profile", profile, "--target", TARGET, "--package", "vltava", *features,
+        env=variables | {"CARGO_ENCODED_RUSTFLAGS": flags})
+    return Path(variables["CARGO_TARGET_DIR"], TARGET, profile, "vltava")
+
+
+def binary(glibc: str, work: Path, profile: str = "dist",
+           features: Sequence[str] = ("--features", "all-connectors")) -> Path:
+    """Compiles twice: to record where a broker spends its time, and with that profile."""
     variables = environment(glibc)
-    run("cargo", "build", "--locked", "--profile", "dist", "--package", "vltava", "--features", "all-connectors",
-        env=variables)
-    return Path(variables["CARGO_TARGET_DIR"], "dist/vltava")
+    run("rustup", "component", "add", "llvm-tools")
+    profdata = Path(run("rustc", "--print", "target-libdir").strip()).parent / "bin/llvm-profdata"
+    instrumented = compile_binary(variables, "-Cprofile-generate", profile, features)
+    # Cargo compiles again when this path changes, and each run has its own.
+    merged = work / "merged.profdata"
+    # A sparse profile omits what the training did not run, such as Connect. That would be optimized for size otherwise.
+    run(profdata, "merge", "--sparse", "--output", merged, *training.train(instrumented, work))
+    return compile_binary(variables, f"-Cprofile-use={merged}", profile, features)
 
 
 def wheel(glibc: str, work: Path) -> Path:
