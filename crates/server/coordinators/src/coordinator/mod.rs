@@ -21,7 +21,7 @@ mod rebalances;
 mod remote_markers;
 mod share_state;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod topics;
 mod transactions;
 mod uncommitted;

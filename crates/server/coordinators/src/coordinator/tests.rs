@@ -85,7 +85,7 @@ impl World {
 }
 
 /// The only replica of a partition.
-pub(super) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: Durability) -> Arc<Partition> {
+pub(crate) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: Durability) -> Arc<Partition> {
     let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
     let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
     let context = PartitionContext {

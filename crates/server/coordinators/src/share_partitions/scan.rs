@@ -20,6 +20,10 @@ const SMALL_BATCH_BYTES: u32 = 2 * 1024;
 const CHUNK_BYTES: u32 = 16 * 1024;
 /// The size of a verified read. In a compacted log, one serves many batches.
 const VERIFIED_BYTES: usize = 64 * 1024;
+/// The log checks every header of a read, and a fetch usually wants far fewer records than its bytes allow. So the
+/// first read is small, and each further one is larger by a factor.
+const FIRST_READ_BYTES: u32 = 128 * 1024;
+const READ_GROWTH: u32 = 4;
 
 /// The batches of a read.
 pub(super) struct Scanned {
@@ -27,6 +31,8 @@ pub(super) struct Scanned {
     data: ReadData,
     /// Where each batch begins in the data, and where the last one ends.
     positions: Vec<u32>,
+    /// A larger read would add nothing that the fetch can use.
+    is_enough: bool,
 }
 
 impl Scanned {
@@ -84,6 +90,25 @@ pub(super) fn batches(
     is_redelivery: bool,
     isolation: Isolation,
 ) -> Result<Option<Scanned>, ErrorCode> {
+    let mut max_bytes = if partition.is_remote(from) { limits.max_bytes } else { FIRST_READ_BYTES };
+    loop {
+        max_bytes = max_bytes.min(limits.max_bytes);
+        let scanned = scan(partition, from, &FetchLimits { max_bytes, ..*limits }, is_redelivery, isolation)?;
+        if max_bytes == limits.max_bytes || scanned.as_ref().is_some_and(|it| it.is_enough) {
+            return Ok(scanned);
+        }
+        max_bytes = max_bytes.saturating_mul(READ_GROWTH);
+    }
+}
+
+/// The batches of one read.
+fn scan(
+    partition: &Partition,
+    from: Offset,
+    limits: &FetchLimits,
+    is_redelivery: bool,
+    isolation: Isolation,
+) -> Result<Option<Scanned>, ErrorCode> {
     let read = read(partition, from, limits.max_bytes, limits.at_least_one, isolation)?;
     let Some(mut data) = read.data else { return Ok(None) };
     if is_redelivery && let ReadData::Local(slice) = &mut data {
@@ -114,7 +139,8 @@ pub(super) fn batches(
         batches.push(LogBatch { first, end: next, timestamp: header.max_timestamp(), is_skipped });
         positions.push(headers.position);
     }
-    Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, data, positions }))
+    let is_enough = !read.is_cut || headers.position < data.length() || records >= limits.max_records;
+    Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, data, positions, is_enough }))
 }
 
 /// Checks that the log has no batch in this range.
@@ -247,5 +273,67 @@ impl<'s> Headers<'s> {
             self.partition.note_corruption(segment.start, Gaps::Allowed, reason);
         }
         ErrorCode::CorruptMessage
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use batch::BatchBuilder;
+    use replicas::partition::Durability;
+    use replication::LeaderView;
+    use runtime::{Clock, Disk};
+    use storage::{LogDirectory, LogOptions, Origin};
+    use types::{TopicPartition, Uuid};
+
+    use super::*;
+    use crate::coordinator::tests::replica;
+
+    /// A leader with 200 batches of one record of 10 KB.
+    fn backlog() -> Arc<Partition> {
+        let (disk, path, clock) = (Disk::memory(), Path::new("/d"), Clock::manual(1_000));
+        LogDirectory::format(&disk, path, "c", 1).unwrap();
+        let directory = LogDirectory::open(&disk, path, "c", 1, clock.clone()).unwrap();
+        let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::new(LogOptions::default()));
+        let partition = replica(log, Uuid::ZERO, &clock, Durability::Kafka);
+        partition.become_leader(LeaderView {
+            node: 1,
+            epoch: 0,
+            replicas: vec![1],
+            in_sync: vec![1],
+            partition_epoch: 0,
+            is_recovering: false,
+        });
+        for _ in 0..200 {
+            let mut builder = BatchBuilder::new(0);
+            builder.append(1, None, Some(&[0; 10_000]), &[]);
+            let origin = Origin::Coordinator { transaction_version: 0 };
+            partition.append_own(None, &builder.build().unwrap(), origin, None).unwrap();
+        }
+        partition
+    }
+
+    #[test]
+    fn a_fetch_gets_its_records_without_a_read_of_the_whole_backlog() {
+        let partition = backlog();
+        for (max_records, max_bytes, expected) in
+            [(5, u32::MAX, 5), (40, u32::MAX, 40), (500, u32::MAX, 200), (500, 305_000, 30)]
+        {
+            let limits = FetchLimits {
+                max_records,
+                batch_size: max_records,
+                is_exact: false,
+                max_bytes,
+                at_least_one: true,
+                arrived: Duration::ZERO,
+            };
+            let scanned = batches(&partition, 0, &limits, false, Isolation::Uncommitted).unwrap().unwrap();
+            assert_eq!(scanned.log.batches.len(), expected);
+            let used = *scanned.positions.last().unwrap();
+            assert!(scanned.data.length() <= FIRST_READ_BYTES.max(used * READ_GROWTH));
+        }
     }
 }
