@@ -5,6 +5,7 @@ are released once, so the stored state has gaps and delivery counts. With share.
 must have a dead letter, unless Apache Kafka has logged that it dropped one.
 """
 
+import itertools
 import threading
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -32,10 +33,11 @@ class ShareLoad:
         servers = ",".join(broker.address for broker in brokers)
         self.brokers, self.servers, self.has_dead_letters = brokers, servers, has_dead_letters
         self.client: dict[str, Any] = {"bootstrap.servers": servers, "log_level": 0, "reconnect.backoff.max.ms": 500}
-        self.produced: set[Position] = set()
+        # These two hold values, because librdkafka reports no offset for a batch that a later response confirms.
+        self.produced: set[bytes] = set()
+        self.finished: set[bytes] = set()
         self.delivered: set[Position] = set()
-        # The final acknowledgement was sent, and confirmed.
-        self.acknowledged: set[Position] = set()
+        # The broker confirmed the final acknowledgement.
         self.confirmed: set[Position] = set()
         self.create(TOPIC, PARTITIONS)
         self.configure("share.auto.offset.reset=earliest")
@@ -64,9 +66,10 @@ class ShareLoad:
         producer = Producer({**self.client, "enable.idempotence": True})
         with ShareConsumer({**self.client, "group.id": GROUP, "share.acknowledgement.mode": "explicit"}) as consumer:
             consumer.subscribe([TOPIC])
+            values = (f"job-{number}" for number in itertools.count())
             while not self.stopped.wait(ROUND_SECONDS):
                 for partition in range(PARTITIONS):
-                    producer.produce(TOPIC, b"job", partition=partition, on_delivery=self.on_delivery)
+                    producer.produce(TOPIC, next(values), partition=partition, on_delivery=self.on_delivery)
                 producer.poll(0)
                 try:
                     self.consume(consumer)
@@ -76,7 +79,7 @@ class ShareLoad:
 
     def on_delivery(self, error: object, message: Any) -> None:
         if error is None:
-            self.produced.add((message.partition(), message.offset()))
+            self.produced.add(message.value())
 
     def consume(self, consumer: Any) -> None:
         final = set()
@@ -91,8 +94,8 @@ class ShareLoad:
                 is_rejected = message.offset() % REJECT_EVERY == 0
                 consumer.acknowledge(message, AcknowledgeType.REJECT if is_rejected else AcknowledgeType.ACCEPT)
                 final.add(position)
+                self.finished.add(message.value())
             self.delivered.add(position)
-        self.acknowledged |= final
         committed = {it.partition for it, error in consumer.commit_sync(10).items() if error is None}
         self.confirmed |= {position for position in final if position[0] in committed}
 
@@ -100,11 +103,11 @@ class ShareLoad:
         """Waits for all records so far, and for a new confirmed acknowledgement in every partition."""
         produced, confirmed = self.produced.copy(), self.confirmed.copy()
 
-        def progress() -> tuple[int, set[Position]]:
+        def progress() -> tuple[int, set[bytes]]:
             if self.worker.done():
                 self.worker.result()
             advanced = {partition for partition, _ in self.confirmed.copy() - confirmed}
-            return len(advanced), produced - self.acknowledged.copy()
+            return len(advanced), produced - self.finished.copy()
 
         eventually("the share group's advancing partitions and missing records", progress, (PARTITIONS, set()))
 
@@ -133,7 +136,7 @@ class ShareLoad:
             self.expect_dead_letters()
         self.close()
         self.worker.result()
-        return f"the share group acknowledged {len(self.acknowledged)} records"
+        return f"the share group acknowledged {len(self.finished)} records"
 
     def close(self) -> None:
         self.stopped.set()
