@@ -354,6 +354,38 @@ fn producer_ids_are_given_in_blocks_that_never_repeat() {
 }
 
 #[test]
+fn after_a_mirror_the_producer_ids_differ_from_those_of_other_clusters() {
+    let mut firsts = std::collections::BTreeSet::new();
+    for seed in 1..=50 {
+        let mut cluster = Cluster::of(version("4.3"), 1);
+        let mut first_after_a_mirror = || {
+            for (expected_version, new_version) in [(0, 1), (1, 0)] {
+                let seed = Uuid::from_bytes([seed; 16]);
+                let update = wire::MirrorUpdate {
+                    mirror: "m".into(),
+                    expected_version,
+                    new_version,
+                    seed,
+                    ..Default::default()
+                };
+                assert_eq!(cluster.ask(Command::UpdateMirror(Box::new(update))), Answer::NoOp(Ok(())));
+            }
+            cluster.fail_over();
+            let command = AllocateProducerIds { broker_id: 1, broker_epoch: cluster.epoch(1) };
+            let Answer::AllocateProducerIds(Ok(block)) = cluster.ask(Command::AllocateProducerIds(command)) else {
+                panic!()
+            };
+            block.first
+        };
+        let first = first_after_a_mirror();
+        // Lower ids are those of any cluster, and higher ones mean a restore.
+        assert!((1 << 32..1 << 40).contains(&first), "{first}");
+        assert_eq!(first_after_a_mirror(), first + 1_000);
+        assert!(firsts.insert(first >> 20));
+    }
+}
+
+#[test]
 fn a_controller_registers_where_the_version_has_it() {
     let registration = RegisterController {
         controller_id: 7,

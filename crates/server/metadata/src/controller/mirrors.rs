@@ -8,6 +8,7 @@ use types::{ErrorCode, Str, Uuid};
 use wire::MirrorUpdate;
 use wire::mirror_update::Topic;
 
+use super::allocate_producer_ids::leave_common_range;
 use super::alter_configs::{self, check_value};
 use super::create_partitions::{self, MorePartitions};
 use super::create_topics::{self, MAX_PARTITIONS_PER_REQUEST, NewTopic};
@@ -50,6 +51,8 @@ fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
         groups.iter().for_each(|id| clear(draft, &group_resource(&update.mirror, id)));
         clear(draft, &acls_resource(&update.mirror));
         clear(draft, &resource);
+        // Apache Kafka may start on this cluster's nodes from now on.
+        leave_common_range(draft, &mut random);
     }
     Ok(())
 }

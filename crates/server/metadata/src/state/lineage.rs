@@ -18,7 +18,7 @@ pub const KEYS: [&str; 2] = [FORMER_IDS, LOSS_ID];
 pub const FAILED_OVER_MS: &str = "failed.over.ms";
 
 /// A restore raises the next producer id to a multiple of this number, which no cluster reaches by itself.
-const RESTORED_PRODUCER_IDS: i64 = 1 << 40;
+pub(crate) const RESTORED_PRODUCER_IDS: i64 = 1 << 40;
 const MAX_FORMER_IDS: usize = 32;
 
 /// Describes the topics of one request, and searches for the last failover only once.
