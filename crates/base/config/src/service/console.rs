@@ -19,6 +19,8 @@ const ROWS: &[Row] = rows! {
         "The key store of an `https` listener, with Kafka's `ssl.*` keys after this prefix."
     "registry.url" = Derived("this node's registry");
         "One URL of the Schema Registry."
+    "tables.url" = Derived("this node's service");
+        "One URL of the table service."
     "connect.url" = Derived("this node's worker");
         "One URL of Connect's REST API."
     "connect.NAME.url" = Unset;
