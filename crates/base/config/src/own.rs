@@ -27,6 +27,12 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.registry.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
         "The `host:port` or URL of a Schema Registry inside this node. An empty value disables it. Other keys that \
          begin with `vltava.registry.` are passed to the registry without that prefix."
+    "vltava.tables.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "The `host:port` or URL of the Iceberg table writer and catalog inside this node. An empty value disables it. \
+         Other keys that begin with `vltava.tables.` are passed to it without that prefix."
+    "vltava.proxy.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "The `host:port` or URL of a REST proxy inside this node. An empty value disables it. Other keys that begin \
+         with `vltava.proxy.` are passed to the proxy without that prefix."
     "vltava.console.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
         "The `host:port` or URL of the web console inside this node. An empty value disables it. Other keys that \
          begin with `vltava.console.` are passed to the console without that prefix."
@@ -92,6 +98,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The memory limit for the fetch responses of all mirrors on this broker, in bytes."
     "vltava.mirror.allowed.locations" List = Is(""), Any, Medium, ReadOnly, Yes;
         "The token endpoint URLs and the files on this broker that the settings of a mirror may name."
+    "vltava.acl.groups.claim" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "The OAuth token claim whose groups ACLs for `Group:NAME` apply to. An empty value disables this."
     "vltava.offset.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for committed offsets on this node, including their group ids, in bytes."
     "vltava.max.fetch.session.partitions" Int = Is("500000"), AtLeast(0), Medium, ReadOnly, Yes;

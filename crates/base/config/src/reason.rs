@@ -2,8 +2,6 @@
 
 use crate::key::Acted::{self, Inert, NotYet};
 
-pub(crate) const ASSERTIONS: Acted =
-    NotYet("JWT assertions are not supported; nodes get tokens with a client secret or from a file");
 pub(crate) const DIRECTORY_HANDLING: Acted =
     NotYet("brokers do not cordon log directories, and report a failed one without a timeout");
 pub(crate) const GROWING: Acted = NotYet("segments are not preallocated");

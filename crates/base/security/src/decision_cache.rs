@@ -1,6 +1,7 @@
 //! `DecisionCache`: what one connection may do, as far as it was decided, for as long as the rules stay as they are.
 //!
-//! A connection keeps its principal and its address for life, so a decision depends on operation and resource alone. The rules carry a
+//! A connection keeps its principal and its address for life, and gets a new cache when its groups change. So a decision
+//! depends on operation and resource alone. The rules carry a
 //! number ([`StandardAuthorizer::epoch`](crate::StandardAuthorizer::epoch)); under another number everything is forgotten. Denials are
 //! not remembered: clients could think of any number of names that they may not touch.
 

@@ -8,6 +8,7 @@
 //! | what a connection remembers of that | `decision_cache.rs` |
 //! | how a password is checked | `sasl/plain.rs`, `sasl/scram/server.rs` |
 //! | whom the token of an identity provider stands for | `jwt/mod.rs`, carried by `sasl/bearer.rs` |
+//! | what the options of Strimzi's OAuth classes mean | `strimzi.rs` |
 //! | what the secret of a delegation token is | `token.rs` |
 //! | what `sasl.jaas.config` says, or a file of logins | `jaas.rs` |
 //!
@@ -23,6 +24,7 @@ mod operation;
 mod principal;
 mod resource;
 pub mod sasl;
+pub mod strimzi;
 mod token;
 
 pub use acl::{Acl, AclFilter, AclHost, AclIndex, Granted, MalformedRange, PatternType, Permission, RawFilter};

@@ -1,13 +1,23 @@
 //! Who is on the other side of a connection.
 
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+/// The principal type of the ACLs that apply to the members of a group.
+const GROUP: &str = "Group";
+
 /// A user, as Kafka writes it: `User:alice`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+///
+/// It also carries the groups of the token that it authenticated with, so that every authorization sees them. They are
+/// no part of its identity: comparisons and hashes ignore them. Do not cache a decision under a principal alone.
+#[derive(Clone)]
 pub struct Principal {
     kind: Arc<str>,
     name: Arc<str>,
+    groups: Option<Arc<Vec<Principal>>>,
 }
 
 /// A text that names no principal.
@@ -18,12 +28,12 @@ pub struct MalformedPrincipal(pub String);
 impl Principal {
     /// A user of this name.
     pub fn user(name: &str) -> Principal {
-        Principal { kind: "User".into(), name: name.into() }
+        Principal::new("User", name)
     }
 
     /// A principal of this kind and name.
     pub fn new(kind: &str, name: &str) -> Principal {
-        Principal { kind: kind.into(), name: name.into() }
+        Principal { kind: kind.into(), name: name.into(), groups: None }
     }
 
     /// Whoever connects to a listener without authentication.
@@ -34,7 +44,7 @@ impl Principal {
     /// Reads `kind:name`; the name may have further colons.
     pub fn parse(text: &str) -> Result<Principal, MalformedPrincipal> {
         match text.split_once(':') {
-            Some((kind, name)) => Ok(Principal { kind: kind.into(), name: name.into() }),
+            Some((kind, name)) => Ok(Principal::new(kind, name)),
             None => Err(MalformedPrincipal(text.to_owned())),
         }
     }
@@ -52,6 +62,75 @@ impl Principal {
     /// In an access control entry: every principal there is, whatever its kind (`User:*`).
     pub fn is_everyone(&self) -> bool {
         &*self.kind == "User" && &*self.name == "*"
+    }
+
+    /// Whether this is `Group:NAME`.
+    pub fn is_group(&self) -> bool {
+        &*self.kind == GROUP
+    }
+
+    /// The same principal as a member of exactly these groups. ACLs for `Group:NAME` then apply to it.
+    #[must_use]
+    pub fn with_groups<S: AsRef<str>>(self, names: &[S]) -> Principal {
+        let kind = Arc::<str>::from(GROUP);
+        let names: BTreeSet<&str> = names.iter().map(AsRef::as_ref).collect();
+        let group = |name: &str| Principal { kind: kind.clone(), name: name.into(), groups: None };
+        let groups = (!names.is_empty()).then(|| Arc::new(names.into_iter().map(group).collect()));
+        Principal { groups, ..self }
+    }
+
+    /// Its groups as `Group:NAME`, sorted.
+    pub fn groups(&self) -> &[Principal] {
+        self.groups.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// The names of its groups as a JSON array, which is how tagged fields carry them.
+    pub fn encode_groups(&self) -> String {
+        self.groups().iter().map(Principal::name).collect::<serde_json::Value>().to_string()
+    }
+
+    /// The same principal with the groups of [`Principal::encode_groups`]. `None` if they are malformed or too many.
+    pub fn with_encoded_groups(self, encoded: &[u8]) -> Option<Principal> {
+        // Escapes can make the names longer than they were in the token.
+        let encoded = Some(encoded).filter(|it| it.len() <= 2 * crate::jwt::MAX_TOKEN_BYTES)?;
+        let names: Vec<String> = serde_json::from_slice(encoded).ok()?;
+        (names.len() <= crate::jwt::MAX_GROUPS).then(|| self.with_groups(&names))
+    }
+
+    fn identity(&self) -> (&Arc<str>, &Arc<str>) {
+        (&self.kind, &self.name)
+    }
+}
+
+impl PartialEq for Principal {
+    fn eq(&self, other: &Principal) -> bool {
+        self.identity() == other.identity()
+    }
+}
+
+impl Eq for Principal {}
+
+impl Hash for Principal {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.identity().hash(state);
+    }
+}
+
+impl PartialOrd for Principal {
+    fn partial_cmp(&self, other: &Principal) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Principal {
+    fn cmp(&self, other: &Principal) -> Ordering {
+        self.identity().cmp(&other.identity())
+    }
+}
+
+impl fmt::Debug for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Principal").field("kind", &self.kind).field("name", &self.name).finish()
     }
 }
 

@@ -13,11 +13,12 @@ use bytes::Bytes;
 use hyper::Uri;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use reqwest::{Response, Url};
-use runtime::Disk;
+use runtime::{Clock, Disk};
 use tls::rustls::ClientConfig;
 use tls::{Choice, ClientKeys};
 use tokio::time::timeout;
 
+use crate::Field;
 use crate::proxy::Proxies;
 
 /// A longer response is rejected.
@@ -51,12 +52,17 @@ pub struct Endpoint {
     anonymous_tls: Option<Arc<ClientConfig>>,
     proxies: Proxies,
     times: EndpointTimes,
+    /// The scheme and the credentials of the Authorization header of GET requests.
+    pub(crate) login: Option<(&'static str, Field)>,
+    /// Some providers reject `Accept: application/json`.
+    pub(crate) accepts_only_json: bool,
 }
 
-/// A POST request's content.
-struct Form<'a> {
-    authorization: &'a str,
-    body: String,
+/// A request's content.
+struct Content<'a> {
+    authorization: Option<&'a str>,
+    /// The body of a POST request.
+    form: Option<String>,
 }
 
 impl fmt::Debug for Endpoint {
@@ -127,32 +133,42 @@ impl Endpoint {
         let tls = tls_with(true)?;
         let has_identity = tls.as_ref().is_some_and(|tls| tls.client_auth_cert_resolver.has_certs());
         let anonymous_tls = if has_identity { tls_with(false)? } else { tls.clone() };
-        Ok(Endpoint { uri: uri.clone(), url, tls, anonymous_tls, proxies: Proxies::of(options)?, times })
+        let proxies = Proxies::of(options)?;
+        Ok(Endpoint { uri: uri.clone(), url, tls, anonymous_tls, proxies, times, login: None, accepts_only_json: true })
     }
 
     /// Returns the body of a GET request.
-    pub(crate) async fn get(&self) -> Result<Bytes, EndpointError> {
-        self.request(None).await
+    pub(crate) async fn get(&self) -> Result<Bytes, String> {
+        let Some((scheme, field)) = &self.login else {
+            return self.request(Content { authorization: None, form: None }).await.map_err(|error| error.to_string());
+        };
+        let header = format!("{scheme} {}", field.value(Clock::system().now_ms()).await.map_err(|error| error.reason)?);
+        match self.request(Content { authorization: Some(&header), form: None }).await {
+            // The provider's description could quote the credentials.
+            Err(EndpointError::Refused { status, .. }) => Err(EndpointError::Refused { status, reason: String::new() }),
+            outcome => outcome,
+        }
+        .map_err(|error| error.to_string())
     }
 
     /// Posts a form with this Authorization header, and returns the body of the response.
-    pub(crate) async fn post(&self, authorization: &str, body: String) -> Result<Bytes, EndpointError> {
-        self.request(Some(Form { authorization, body })).await
+    pub(crate) async fn post(&self, authorization: Option<&str>, form: String) -> Result<Bytes, EndpointError> {
+        self.request(Content { authorization, form: Some(form) }).await
     }
 
-    async fn request(&self, form: Option<Form<'_>>) -> Result<Bytes, EndpointError> {
+    async fn request(&self, content: Content<'_>) -> Result<Bytes, EndpointError> {
         let limit = self.times.connect.saturating_add(self.times.read);
-        timeout(limit, self.follow_redirects(form.as_ref())).await.map_err(|_| EndpointError::Silent(limit))?
+        timeout(limit, self.follow_redirects(&content)).await.map_err(|_| EndpointError::Silent(limit))?
     }
 
-    async fn follow_redirects(&self, form: Option<&Form<'_>>) -> Result<Bytes, EndpointError> {
+    async fn follow_redirects(&self, content: &Content<'_>) -> Result<Bytes, EndpointError> {
         let (mut url, mut redirects) = (self.url.clone(), 0);
         loop {
-            let response = self.send(&url, form).await.map_err(|error| self.unreachable(&url, &error))?;
+            let response = self.send(&url, content).await.map_err(|error| self.unreachable(&url, &error))?;
             let Some(next) = redirect_target(&url, &response) else { return body_of(response).await };
             let reason = if url.scheme() == "https" && next.scheme() != "https" {
                 "a redirect from https must lead to https"
-            } else if form.is_some() && next.origin() != self.url.origin() {
+            } else if content.form.is_some() && next.origin() != self.url.origin() {
                 "the client secret is not sent to another origin; configure that URL if you trust it"
             } else if redirects == MAX_REDIRECTS {
                 "too many redirects"
@@ -165,19 +181,24 @@ impl Endpoint {
         }
     }
 
-    async fn send(&self, url: &Url, form: Option<&Form<'_>>) -> Result<Response, http_client::Error> {
-        let tls = if url.origin() == self.url.origin() { &self.tls } else { &self.anonymous_tls };
+    async fn send(&self, url: &Url, content: &Content<'_>) -> Result<Response, http_client::Error> {
+        let is_own_origin = url.origin() == self.url.origin();
+        let tls = if is_own_origin { &self.tls } else { &self.anonymous_tls };
         let builder = http_client::Builder::new(tls.clone()).proxy(self.proxies.for_url(url).cloned());
         let client = builder.connect_timeout(self.times.connect).build()?;
-        let request = match form {
+        let mut request = match &content.form {
             None => client.get(url.clone()),
-            Some(form) => client
-                .post(url.clone())
-                .header(AUTHORIZATION, form.authorization)
-                .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-                .body(form.body.clone()),
+            Some(form) => {
+                client.post(url.clone()).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.clone())
+            }
         };
-        Ok(request.header(ACCEPT, "application/json").header(CACHE_CONTROL, "no-cache").send().await?)
+        if let Some(authorization) = content.authorization.filter(|_| is_own_origin) {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        if self.accepts_only_json {
+            request = request.header(ACCEPT, "application/json");
+        }
+        Ok(request.header(CACHE_CONTROL, "no-cache").send().await?)
     }
 
     fn unreachable(&self, url: &Url, error: &http_client::Error) -> EndpointError {

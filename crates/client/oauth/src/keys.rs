@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use runtime::Random;
-use security::jwt::KeySet;
+use security::jwt::{KeySet, KeyUse};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use types::Backoff;
@@ -42,6 +42,10 @@ pub struct Keys {
     source: Source,
     times: KeyTimes,
     least_between: Duration,
+    pub(crate) key_use: KeyUse,
+    /// How long keys that cannot be refreshed remain fresh. `None` is without a limit.
+    pub(crate) expiry: Option<Duration>,
+    loaded_at: ArcSwap<Option<Instant>>,
     current: ArcSwap<KeySet>,
     /// Why the last attempt to read them failed.
     failure: ArcSwap<Option<String>>,
@@ -64,6 +68,9 @@ impl Keys {
             source,
             times,
             least_between: LEAST_BETWEEN,
+            key_use: KeyUse::default(),
+            expiry: None,
+            loaded_at: ArcSwap::default(),
             current: ArcSwap::default(),
             failure: ArcSwap::default(),
             wanted: Notify::new(),
@@ -80,6 +87,11 @@ impl Keys {
     /// The keys as they were read last.
     pub fn now(&self) -> Arc<KeySet> {
         self.current.load_full()
+    }
+
+    /// Whether the keys have not been refreshed for longer than their expiry allows.
+    pub fn are_stale(&self) -> bool {
+        self.expiry.zip(**self.loaded_at.load()).is_some_and(|(expiry, loaded_at)| loaded_at.elapsed() >= expiry)
     }
 
     /// Why [`keep_current`](Keys::keep_current) could not read the keys at its last attempt.
@@ -100,7 +112,8 @@ impl Keys {
     /// withdrawn them.
     pub async fn read(&self) -> Result<(), String> {
         let bytes = self.source.read().await?;
-        let keys = KeySet::parse_allowing_empty(&bytes).map_err(|error| error.to_string())?;
+        let keys = KeySet::parse_for(&bytes, self.key_use).map_err(|error| error.to_string())?;
+        self.loaded_at.store(Arc::new(Some(Instant::now())));
         if keys.is_empty() {
             self.current.store(Arc::new(keys));
             return Err("the key set has no signing key, so all tokens are rejected".to_owned());

@@ -91,7 +91,7 @@ impl Source {
     /// What is there now.
     pub(crate) async fn read(&self) -> Result<Bytes, String> {
         match self {
-            Source::Endpoint(endpoint) => endpoint.get().await.map_err(|error| error.to_string()),
+            Source::Endpoint(endpoint) => endpoint.get().await,
             Source::File(disk, path) => {
                 let (disk, path) = (disk.clone(), path.clone());
                 let read = tokio::task::spawn_blocking(move || disk.read_bounded(&path, config::MAX_FILE_BYTES)).await;

@@ -10,16 +10,20 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use runtime::{Clock, Random};
-use security::jwt::{expires_at_ms, unsecured_token};
+use security::jwt::{MAX_TOKEN_BYTES, expires_at_ms, unsecured_token};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use types::Backoff;
 
 use crate::endpoint::printable;
-use crate::{Endpoint, EndpointError, Source};
+use crate::field::{Unavailable, is_one_word};
+use crate::request::Form;
+use crate::{Endpoint, EndpointError, Field, Source, TokenRequest};
 
 /// After a renewal that failed, the old token is used for so long before the next attempt.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
+/// How long a token is used if neither it nor the provider states its lifetime.
+const UNKNOWN_LIFETIME_MS: i64 = 60_000;
 
 /// Who asks for tokens, as providers know it.
 #[derive(Clone)]
@@ -44,6 +48,10 @@ impl fmt::Debug for ClientCredentials {
 pub enum Grant {
     /// A provider is asked (RFC 6749 §4.4, `client_credentials`).
     Credentials(Endpoint, ClientCredentials),
+    /// A provider is sent any other request, such as one with an assertion.
+    Request(Endpoint, TokenRequest),
+    /// The token is a configured value, or the content of a file.
+    Given(Field),
     /// Somebody else puts them into a file.
     File(Source),
     /// They are written here, unsigned, from these options of the login module.
@@ -54,6 +62,8 @@ impl fmt::Debug for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Grant::Credentials(..) => "Credentials(hidden)",
+            Grant::Request(..) => "Request(hidden)",
+            Grant::Given(_) => "Given(hidden)",
             Grant::File(_) => "File",
             Grant::Unsecured(_) => "Unsecured(hidden)",
         })
@@ -93,6 +103,10 @@ pub struct Tokens {
     times: RenewalTimes,
     clock: Clock,
     random: Random,
+    /// Whether a token need not be a JWT.
+    pub(crate) allows_opaque: bool,
+    /// A token is renewed as if it lasted no longer than this.
+    pub(crate) max_lifetime: Option<Duration>,
     held: Mutex<Option<Held>>,
 }
 
@@ -111,7 +125,7 @@ impl fmt::Debug for Tokens {
 impl Tokens {
     /// None yet: one is asked for when it is needed.
     pub fn new(grant: Grant, times: RenewalTimes, clock: Clock, random: Random) -> Tokens {
-        Tokens { grant, times, clock, random, held: Mutex::default() }
+        Tokens { grant, times, clock, random, allows_opaque: false, max_lifetime: None, held: Mutex::default() }
     }
 
     /// A token that is valid.
@@ -136,42 +150,61 @@ impl Tokens {
     }
 
     async fn fetch(&self) -> Result<Held, NoToken> {
-        let token = match &self.grant {
-            Grant::Credentials(endpoint, credentials) => self.ask(endpoint, credentials).await?,
+        let (token, lifetime_ms) = match &self.grant {
+            Grant::Credentials(endpoint, credentials) => {
+                self.ask(endpoint, &TokenRequest::with_secret(credentials)).await?
+            }
+            Grant::Request(endpoint, request) => self.ask(endpoint, request).await?,
+            Grant::Given(field) => (field.value(self.clock.now_ms()).await.map_err(|it| self.unavailable(it))?, None),
             Grant::File(source) => {
                 let bytes = source.read().await.map_err(|reason| self.none(reason, false))?;
-                String::from_utf8_lossy(&bytes).trim().to_owned()
+                (String::from_utf8_lossy(&bytes).trim().to_owned(), None)
             }
             Grant::Unsecured(options) => {
-                unsecured_token(options, self.clock.now_ms()).map_err(|error| self.none(error.to_string(), true))?
+                let token = unsecured_token(options, self.clock.now_ms());
+                (token.map_err(|error| self.none(error.to_string(), true))?, None)
             }
         };
-        let end_ms = expires_at_ms(&token).map_err(|error| self.none(error.to_string(), true))?;
         let now_ms = self.clock.now_ms();
+        let end_ms = match expires_at_ms(&token) {
+            Ok(end_ms) => end_ms,
+            Err(_) if self.allows_opaque && token.len() <= MAX_TOKEN_BYTES && is_one_word(&token) => {
+                now_ms.saturating_add(lifetime_ms.unwrap_or(UNKNOWN_LIFETIME_MS))
+            }
+            Err(error) => return Err(self.none(error.to_string(), true)),
+        };
         if end_ms <= now_ms {
             return Err(self.none("the token has expired".to_owned(), false));
         }
-        Ok(Held { renew_ms: now_ms + self.times.use_for((end_ms - now_ms) as u64, self.chance()), end_ms, token })
+        let life_ms = self.max_lifetime.map_or(u64::MAX, |it| it.as_millis() as u64).min((end_ms - now_ms) as u64);
+        Ok(Held { renew_ms: now_ms + self.times.use_for(life_ms, self.chance()), end_ms, token })
     }
 
-    async fn ask(&self, endpoint: &Endpoint, credentials: &ClientCredentials) -> Result<String, NoToken> {
+    /// The provider's token, and the lifetime that the response states.
+    async fn ask(&self, endpoint: &Endpoint, request: &TokenRequest) -> Result<(String, Option<i64>), NoToken> {
         let until = Instant::now() + self.times.backoff_max;
         // As in Kafka, the maximum limits the time of all attempts together.
         let mut backoff = Backoff::new(self.times.backoff, Duration::MAX);
         loop {
-            let error = match endpoint.post(&credentials.authorization(), credentials.form()).await {
+            // Each attempt has a new assertion, because providers reject a `jti` that they have seen.
+            let form = request.form(self.clock.now_ms()).await.map_err(|error| self.unavailable(error))?;
+            let error = match endpoint.post(form.authorization.as_deref(), form.body.clone()).await {
                 Ok(answer) => {
-                    let token = token_in(&answer);
+                    let token = token_in(&answer).map(|token| (token, lifetime_in(&answer)));
                     return token.ok_or_else(|| self.none("its response contains no token".to_owned(), true));
                 }
                 Err(error) => error,
             };
             let pause = backoff.next_delay(self.random.next_u64());
             if error.is_final() || Instant::now() + pause >= until {
-                return Err(self.none(explained(&error, credentials), error.is_final()));
+                return Err(self.none(explained(&error, &form), error.is_final()));
             }
             sleep(pause).await;
         }
+    }
+
+    fn unavailable(&self, error: Unavailable) -> NoToken {
+        self.none(error.reason, error.is_final)
     }
 
     fn none(&self, reason: String, is_final: bool) -> NoToken {
@@ -180,9 +213,9 @@ impl Tokens {
 
     fn from(&self) -> String {
         match &self.grant {
-            Grant::Credentials(endpoint, _) => endpoint.to_string(),
+            Grant::Credentials(endpoint, _) | Grant::Request(endpoint, _) => endpoint.to_string(),
             Grant::File(source) => source.to_string(),
-            Grant::Unsecured(_) => "the options of the login module".to_owned(),
+            Grant::Given(_) | Grant::Unsecured(_) => "the options of the login module".to_owned(),
         }
     }
 
@@ -205,19 +238,20 @@ impl RenewalTimes {
 }
 
 /// The error with its remedy. A provider may quote the request in its description, so the secret is removed.
-fn explained(error: &EndpointError, credentials: &ClientCredentials) -> String {
+fn explained(error: &EndpointError, form: &Form) -> String {
     let EndpointError::Refused { status, reason } = error else { return error.to_string() };
     let code = reason.split(' ').next().unwrap_or_default();
     let remedy = match (status, code) {
         (_, "invalid_scope") => "; check sasl.oauthbearer.scope",
+        (401, _) | (_, "invalid_client" | "invalid_grant") if form.has_assertion => {
+            "; check the assertion's key and claims, and this machine's clock"
+        }
         (401, _) | (_, "invalid_client") => "; check the client id and secret",
         _ => "",
     };
-    let (header, encoded) = (credentials.authorization(), in_form(&credentials.secret));
-    let quoted = printable(&credentials.secret);
-    let secrets = [header.trim_start_matches("Basic "), encoded.as_str(), quoted.as_str()];
-    let secrets = secrets.into_iter().filter(|secret| !secret.trim().is_empty());
-    let reason = secrets.fold(reason.clone(), |text, secret| text.replace(secret, "[hidden]"));
+    let secrets = form.secrets.iter().flat_map(|secret| [in_form(secret), printable(secret)]);
+    let secrets = secrets.filter(|secret| !secret.trim().is_empty());
+    let reason = secrets.fold(reason.clone(), |text, secret| text.replace(&secret, "[hidden]"));
     format!("{}{remedy}", EndpointError::Refused { status: *status, reason })
 }
 
@@ -228,20 +262,23 @@ fn token_in(answer: &[u8]) -> Option<String> {
     text("access_token").or_else(|| text("id_token")).map(str::to_owned)
 }
 
-impl ClientCredentials {
-    fn authorization(&self) -> String {
-        let encode = |text: &str| if self.encodes_header { in_form(text) } else { text.to_owned() };
-        format!("Basic {}", STANDARD.encode(format!("{}:{}", encode(&self.id), encode(&self.secret))))
-    }
+/// `expires_in`, in milliseconds. Some providers send it as a string.
+fn lifetime_in(answer: &[u8]) -> Option<i64> {
+    let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
+    let seconds = answer.get("expires_in")?;
+    seconds.as_i64().or_else(|| seconds.as_str()?.parse().ok())?.checked_mul(1_000)
+}
 
-    fn form(&self) -> String {
-        let scope = self.scope.as_ref().map(|scope| format!("&scope={}", in_form(scope)));
-        format!("grant_type=client_credentials{}", scope.unwrap_or_default())
+impl ClientCredentials {
+    /// The credentials of a Basic Authorization header.
+    pub(crate) fn basic(&self) -> String {
+        let encode = |text: &str| if self.encodes_header { in_form(text) } else { text.to_owned() };
+        STANDARD.encode(format!("{}:{}", encode(&self.id), encode(&self.secret)))
     }
 }
 
 /// A text as it stands in a form (`application/x-www-form-urlencoded`).
-fn in_form(text: &str) -> String {
+pub(crate) fn in_form(text: &str) -> String {
     let written = text.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'*' => char::from(byte).to_string(),
         b' ' => "+".to_owned(),
@@ -273,8 +310,12 @@ mod tests {
         assert_eq!(eager.use_for(3_600_000, 0.0), 60_000);
     }
 
-    #[test]
-    fn forms_hold_any_text() {
+    async fn form(client: &ClientCredentials) -> Form {
+        TokenRequest::with_secret(client).form(0).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn forms_hold_any_text() {
         assert_eq!(in_form("read write:*&ä"), "read+write%3A*%26%C3%A4");
         let client = |encodes_header| ClientCredentials {
             id: "a b".to_owned(),
@@ -282,28 +323,28 @@ mod tests {
             scope: Some("x y".to_owned()),
             encodes_header,
         };
-        assert_eq!(client(false).authorization(), format!("Basic {}", STANDARD.encode("a b:c/d")));
-        assert_eq!(client(true).authorization(), format!("Basic {}", STANDARD.encode("a+b:c%2Fd")));
-        assert_eq!(client(false).form(), "grant_type=client_credentials&scope=x+y");
+        assert_eq!(client(false).basic(), STANDARD.encode("a b:c/d"));
+        assert_eq!(client(true).basic(), STANDARD.encode("a+b:c%2Fd"));
+        assert_eq!(form(&client(false)).await.body, "grant_type=client_credentials&scope=x+y");
         assert!(!format!("{:?}", client(false)).contains("c/d"));
     }
 
-    #[test]
-    fn error_shows_no_form_of_the_secret() {
+    #[tokio::test]
+    async fn error_shows_no_form_of_the_secret() {
         let client =
             ClientCredentials { id: "a".to_owned(), secret: "c/d".to_owned(), scope: None, encodes_header: false };
         for (reason, shown) in [
             ("c/d is wrong".to_owned(), "[hidden] is wrong"),
             ("denied (c%2Fd)".to_owned(), "denied ([hidden])"),
-            (format!("denied ({})", client.authorization()), "denied (Basic [hidden])"),
+            (format!("denied (Basic {})", client.basic()), "denied (Basic [hidden])"),
         ] {
-            let message = explained(&EndpointError::Refused { status: 400, reason }, &client);
+            let message = explained(&EndpointError::Refused { status: 400, reason }, &form(&client).await);
             assert_eq!(message, format!("it returned HTTP status 400: {shown}"));
         }
     }
 
-    #[test]
-    fn secret_that_is_truncated_or_not_ascii_is_hidden() {
+    #[tokio::test]
+    async fn secret_that_is_truncated_or_not_ascii_is_hidden() {
         let client = ClientCredentials {
             id: "a".to_owned(),
             secret: "tajné-heslo".to_owned(),
@@ -312,7 +353,7 @@ mod tests {
         };
         for padding in 180..200 {
             let reason = printable(&format!("{} tajné-heslo", "x".repeat(padding)));
-            let message = explained(&EndpointError::Refused { status: 400, reason }, &client);
+            let message = explained(&EndpointError::Refused { status: 400, reason }, &form(&client).await);
             assert!(message.ends_with(['x', ']']), "{message}");
         }
     }

@@ -65,7 +65,7 @@ pub const CLIENT_METRICS_TAG: u32 = 10_050;
 pub const GROUPS_OF_TOPIC_TAG: u32 = 10_051;
 /// DescribeActivityRequest: topics to leave out, separated by commas.
 pub const EXCLUDED_TOPICS_TAG: u32 = 10_052;
-/// DescribeActivityRequest: empty. The response: the caller's principal.
+/// DescribeActivityRequest and SaslAuthenticateRequest: empty. The response: the caller's principal.
 pub const PRINCIPAL_TAG: u32 = 10_053;
 /// DescribeActivityRequest: the subject whose conditions the caller wants, as JSON. The response: their listing, as JSON.
 pub const CONDITIONS_TAG: u32 = 10_054;
@@ -73,6 +73,8 @@ pub const CONDITIONS_TAG: u32 = 10_054;
 pub const CONDITIONS_REPORT_TAG: u32 = 10_055;
 /// DescribeActivityRequest: a query for graphs, lag or traffic, as JSON. The response: its result, as JSON.
 pub const TRAFFIC_TAG: u32 = 10_056;
+/// DefaultPrincipalData, and beside [`PRINCIPAL_TAG`] in a response: the principal's groups, as a JSON array of names.
+pub const PRINCIPAL_GROUPS_TAG: u32 = 10_057;
 
 /// RemoteLogSegmentMetadataRecord and its update: the writer's leader epoch, as an int64.
 pub const SEGMENT_LEADER_EPOCH_TAG: u32 = 10_100;

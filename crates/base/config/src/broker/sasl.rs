@@ -16,11 +16,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "sasl.client.callback.handler.class" Class = Null, Any, Medium, ReadOnly, JVM;
         "The SASL client callback handler class."
     "sasl.server.callback.handler.class" Class = Null, Any, Medium, ReadOnly, Yes;
-        "The SASL server callback handler. Only Kafka's own classes are recognized, including the OAUTHBEARER handler \
-         that accepts unsigned tokens."
+        "The SASL server callback handler. Only Kafka's own classes and Strimzi's OAUTHBEARER validator are recognized."
     "sasl.login.callback.handler.class" Class = Null, Any, Medium, ReadOnly, Yes;
-        "The OAUTHBEARER login callback handler for connections to other nodes. Only Kafka's own two classes are \
-         recognized: one fetches tokens from an identity provider, and one creates unsigned tokens."
+        "The OAUTHBEARER login callback handler for connections to other nodes. Only Kafka's own two classes and \
+         Strimzi's are recognized."
     "sasl.login.class" Class = Null, Any, Medium, ReadOnly, JVM;
         "The class that implements the SASL login."
     "sasl.server.max.receive.size" Int = Is("524288"), Any, Medium, ReadOnly, Yes;
@@ -80,8 +79,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms" Long = Is("10000"), Any, Low, ReadOnly, Yes;
         "The maximum backoff after a failed JWKS request, in milliseconds."
     "sasl.oauthbearer.jwt.retriever.class" Class =
-        Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"), Any, Medium, ReadOnly, JVM;
-        "The class that fetches tokens."
+        Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"), Any, Medium, ReadOnly, Yes;
+        "Which of Kafka's classes fetches tokens."
     "sasl.oauthbearer.jwt.validator.class" Class =
         Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"), Any, Medium, ReadOnly, Yes;
         "The class that validates tokens. Only Kafka's own classes are accepted."
@@ -90,26 +89,26 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "sasl.oauthbearer.client.credentials.client.secret" Password = Null, Any, Medium, ReadOnly, Yes;
         "The client secret used to fetch tokens."
     "sasl.oauthbearer.assertion.algorithm" Str = Is("RS256"), OneOfAnyCase(&["ES256", "RS256"]),
-        Medium, ReadOnly, ASSERTIONS;
+        Medium, ReadOnly, Yes;
         "The algorithm used to sign assertions."
-    "sasl.oauthbearer.assertion.claim.aud" Str = Null, Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.claim.aud" Str = Null, Any, Medium, ReadOnly, Yes;
         "The audience (`aud`) claim of an assertion."
-    "sasl.oauthbearer.assertion.claim.exp.seconds" Int = Is("300"), Between(0, 86400), Low, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.claim.exp.seconds" Int = Is("300"), Between(0, 86400), Low, ReadOnly, Yes;
         "How long an assertion is valid, in seconds."
-    "sasl.oauthbearer.assertion.claim.iss" Str = Null, Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.claim.iss" Str = Null, Any, Medium, ReadOnly, Yes;
         "The issuer (`iss`) claim of an assertion."
-    "sasl.oauthbearer.assertion.claim.jti.include" Bool = Is("false"), Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.claim.jti.include" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether each assertion includes a unique id (`jti`) claim."
-    "sasl.oauthbearer.assertion.claim.nbf.seconds" Int = Is("60"), Between(0, 3600), Low, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.claim.nbf.seconds" Int = Is("60"), Between(0, 3600), Low, ReadOnly, Yes;
         "How long before its creation an assertion becomes valid (`nbf`), in seconds."
-    "sasl.oauthbearer.assertion.claim.sub" Str = Null, Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.claim.sub" Str = Null, Any, Medium, ReadOnly, Yes;
         "The subject (`sub`) claim of an assertion."
-    "sasl.oauthbearer.assertion.file" Str = Null, Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.file" Str = Null, Any, Medium, ReadOnly, Yes;
         "A file that contains a pre-generated assertion."
-    "sasl.oauthbearer.assertion.private.key.file" Str = Null, Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.private.key.file" Str = Null, Any, Medium, ReadOnly, Yes;
         "The file with the private key that signs assertions."
-    "sasl.oauthbearer.assertion.private.key.passphrase" Password = Null, Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.private.key.passphrase" Password = Null, Any, Medium, ReadOnly, Yes;
         "The passphrase of the private key that signs assertions."
-    "sasl.oauthbearer.assertion.template.file" Str = Null, Any, Medium, ReadOnly, ASSERTIONS;
+    "sasl.oauthbearer.assertion.template.file" Str = Null, Any, Medium, ReadOnly, Yes;
         "A file with additional claims for assertions."
 };

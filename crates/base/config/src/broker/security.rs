@@ -12,8 +12,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "Whether all principals can access a resource that has no ACLs. Read by the authorizer."
     "principal.builder.class" Class = Is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
         Any, Medium, PerBroker, Yes;
-        "The class that builds the principal of a connection. The node does not start with a class other than Kafka's \
-         default."
+        "The class that builds the principal of a connection. Only Kafka's default and Strimzi's are recognized."
     "security.providers" Str = Null, Any, Low, ReadOnly, JVM;
         "Additional JVM security providers."
     "delegation.token.secret.key" Password = Null, Any, Medium, ReadOnly, Yes;

@@ -11,7 +11,7 @@
 
 use std::net::IpAddr;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 
 use super::{Acl, AclHost, Granted, PatternType, Permission, WILDCARD};
 use crate::{Operation, Principal, Resource, ResourceType};
@@ -32,6 +32,8 @@ pub(crate) enum Found<'a> {
 pub struct AclIndex {
     kinds: HashMap<ResourceType, Kind>,
     count: usize,
+    /// The groups that an ACL denies something.
+    denied_groups: HashSet<Principal>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -62,6 +64,7 @@ impl AclIndex {
         let mut index = AclIndex::default();
         for acl in acls {
             index.count += 1;
+            index.denied_groups.extend(acl.denied_group());
             index.kinds.entry(acl.kind).or_default().enter(acl);
         }
         index
@@ -75,6 +78,16 @@ impl AclIndex {
     /// Is there none?
     pub fn is_empty(&self) -> bool {
         self.count == 0
+    }
+
+    /// Whether any ACL denies a group something.
+    pub fn has_group_denials(&self) -> bool {
+        !self.denied_groups.is_empty()
+    }
+
+    /// A group of this principal that an ACL denies something. A node that ignores groups could allow it too much.
+    pub fn denied_group_of<'a>(&self, principal: &'a Principal) -> Option<&'a Principal> {
+        principal.groups().iter().find(|group| self.denied_groups.contains(*group))
     }
 
     /// What the entries say: one that denies comes before all that allow.
@@ -177,7 +190,8 @@ impl Bucket {
 
     fn rules_of(&self, principal: &Principal) -> impl Iterator<Item = &Rule> {
         let own = if self.by_principal.is_empty() { None } else { self.by_principal.get(principal) };
-        own.into_iter().flatten().chain(&self.everyone)
+        let of_groups = principal.groups().iter().filter_map(|group| self.by_principal.get(group));
+        own.into_iter().chain(of_groups).flatten().chain(&self.everyone)
     }
 }
 

@@ -131,6 +131,11 @@ impl Acl {
     pub fn principal(&self) -> Option<Principal> {
         Principal::parse(&self.principal).ok()
     }
+
+    /// The group that this ACL denies something, if it is such an ACL.
+    pub fn denied_group(&self) -> Option<Principal> {
+        (self.permission == Permission::Deny).then(|| self.principal()).flatten().filter(Principal::is_group)
+    }
 }
 
 /// As Kafka writes it in audit lines.

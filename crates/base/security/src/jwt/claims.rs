@@ -18,6 +18,10 @@ impl Claims {
         self.0.contains_key(name)
     }
 
+    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+        self.0.get(name)
+    }
+
     /// A text that is not blank. One with blanks around it is none: others could take it for the one without.
     pub(super) fn text(&self, name: &str) -> Result<&str, TokenError> {
         let text = self.0.get(name).and_then(Value::as_str);

@@ -41,6 +41,18 @@ const ALGORITHMS: &[Algorithm] = &[
 #[derive(Default, PartialEq, Eq)]
 pub struct KeySet(Vec<Key>);
 
+/// Which keys of a JWK Set verify tokens, by their `use`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyUse {
+    /// Those that are not marked for another use.
+    #[default]
+    NotOther,
+    /// Only those with `"use": "sig"`.
+    Signature,
+    /// All.
+    Any,
+}
+
 /// The answer of an identity provider holds no keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it is not a JWK Set with a usable signature verification key")]
@@ -74,9 +86,14 @@ impl KeySet {
 
     /// Like [`KeySet::parse`], but a set without a usable key is not an error.
     pub fn parse_allowing_empty(bytes: &[u8]) -> Result<KeySet, MalformedKeys> {
+        KeySet::parse_for(bytes, KeyUse::NotOther)
+    }
+
+    /// Like [`KeySet::parse_allowing_empty`], with another rule for `use`.
+    pub fn parse_for(bytes: &[u8], key_use: KeyUse) -> Result<KeySet, MalformedKeys> {
         let set = json::object(bytes).ok_or(MalformedKeys)?;
         let keys = set.get("keys").and_then(Value::as_array).ok_or(MalformedKeys)?;
-        Ok(KeySet(keys.iter().filter_map(Key::of).collect()))
+        Ok(KeySet(keys.iter().filter_map(|jwk| Key::of(jwk, key_use)).collect()))
     }
 
     /// Does it have no key?
@@ -129,13 +146,13 @@ impl KeySet {
 }
 
 impl Key {
-    fn of(jwk: &Value) -> Option<Key> {
+    fn of(jwk: &Value, key_use: KeyUse) -> Option<Key> {
         let text = |name: &str| jwk.get(name).and_then(Value::as_str);
         let bytes = |name: &str| decode_leniently(text(name)?);
         let is_for = |operation: &Value| operation == "verify";
-        let verifies = text("use").is_none_or(|purpose| purpose == "sig")
+        let verifies = text("use").map_or(key_use != KeyUse::Signature, |purpose| purpose == "sig")
             && jwk.get("key_ops").and_then(Value::as_array).is_none_or(|all| all.iter().any(is_for));
-        if !verifies {
+        if !verifies && key_use != KeyUse::Any {
             return None;
         }
         let public = match text("kty")? {

@@ -11,11 +11,18 @@
 //! | with which keys and algorithms signatures are checked | `keys.rs` |
 //! | Kafka's unsigned tokens, for development | `unsecured.rs` |
 //! | what a claim may look like | `claims.rs`, over `json.rs` |
+//! | where a nested claim is | `path.rs` |
+//! | which groups a token names | `groups.rs` |
+//! | which tokens Strimzi's validator accepts | `strimzi.rs`, with `claim_check.rs` |
 
+mod claim_check;
 mod claims;
+mod groups;
 mod json;
 mod keys;
+mod path;
 mod signed;
+mod strimzi;
 mod unsecured;
 
 use std::fmt;
@@ -25,8 +32,10 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use claims::Claims;
-pub use keys::{KeySet, MalformedKeys};
+pub use groups::{GroupsClaim, MAX_GROUPS};
+pub use keys::{KeySet, KeyUse, MalformedKeys};
 pub use signed::SignedRules;
+pub use strimzi::StrimziRules;
 pub use unsecured::{UnsecuredOption, UnsecuredRules, unsecured_token};
 
 /// The longest token that is read, in bytes.
@@ -74,6 +83,20 @@ pub enum TokenError {
     /// It does not reach as far as is asked for.
     #[error("the token lacks the scope `{0}`")]
     Scope(String),
+    /// It is no access token.
+    #[error(
+        "the token's claim `typ` is not `Bearer`; if the provider omits it, set oauth.check.access.token.type=false"
+    )]
+    Type,
+    /// It fails Strimzi's custom claim check.
+    #[error("the token does not match oauth.custom.claim.check")]
+    ClaimCheck,
+    /// It names more than `MAX_GROUPS` groups, or the provider has left them out because they are too many.
+    #[error("the token has more than {MAX_GROUPS} groups, or omits them; filter the groups at the identity provider")]
+    TooManyGroups,
+    /// The keys are older than Strimzi's options allow.
+    #[error("the identity provider's keys could not be refreshed within oauth.jwks.expiry.seconds")]
+    StaleKeys,
 }
 
 /// What an accepted token says.
@@ -125,6 +148,11 @@ impl Jwt<'_> {
 /// When a token ends, by its own words, in milliseconds since 1970. Its signature is not looked at: for those who only carry it.
 pub fn expires_at_ms(token: &str) -> Result<i64, TokenError> {
     Jwt::parse(token)?.claims.time_ms("exp")
+}
+
+/// Whether a text has the form of a JWT. Its signature and its claims are not checked.
+pub fn is_jwt(text: &str) -> bool {
+    Jwt::parse(text).is_ok()
 }
 
 /// A part of a token. One that holds a dot has too many parts, and does not pass here either.

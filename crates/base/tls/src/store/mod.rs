@@ -10,7 +10,7 @@ use std::fmt;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-pub use pem::{identity_of_pem, roots_of_pem};
+pub use pem::{identity_of_pem, private_key, roots_of_pem};
 
 /// The largest store that is read, in bytes.
 pub const MAX_STORE_BYTES: usize = 16 * 1024 * 1024;

@@ -58,7 +58,8 @@ fn rejected_usages(settings: &[u8]) -> Option<Vec<&[u8]>> {
     Some(usages)
 }
 
-fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
+/// The first private key of a text.
+pub fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
     let text = pem_blocks::normalized(text, "PRIVATE KEY")?;
     let text = text.as_bytes();
     if let Some(encrypted) = encrypted_key(text) {

@@ -8,6 +8,7 @@ use oauth::{ClientCredentials, Endpoint, EndpointTimes, Grant, Location, Renewal
 use runtime::{Clock, Disk, Random};
 use security::jaas::LoginModule;
 use security::sasl::{Mechanism, bearer_token};
+use security::strimzi;
 
 use super::{ClientConfig, Secret};
 
@@ -97,20 +98,25 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
     let handler = config.sasl_login_callback_handler_class.as_deref();
     let is_unsecured = match handler {
         Some(UNSECURED) => true,
-        Some(SECURED) => false,
+        Some(SECURED | strimzi::LOGIN) => false,
         Some(class) => {
             return Err(format!(
-                "`sasl.login.callback.handler.class` is {class}: Java classes cannot be loaded; use {SECURED} or \
-                 {UNSECURED}"
+                "`sasl.login.callback.handler.class` is {class}: Java classes cannot be loaded; use {SECURED}, \
+                 {UNSECURED} or {}",
+                strimzi::LOGIN
             ));
         }
         None => config.sasl_token_endpoint.is_none() && options.keys().any(|name| name.starts_with("unsecuredLogin")),
     };
-    let prefix = if is_unsecured { "unsecuredLoginExtension_" } else { "extension_" };
+    let is_strimzi = handler == Some(strimzi::LOGIN);
+    let prefix = match (is_strimzi, is_unsecured) {
+        (true, _) => strimzi::EXTENSION_PREFIX,
+        (_, true) => "unsecuredLoginExtension_",
+        _ => "extension_",
+    };
     let named = options.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
     let extensions: BTreeMap<String, String> = named.collect();
     bearer_token("", &extensions).map_err(|error| format!("`sasl.jaas.config`: {error}"))?;
-    let grant = if is_unsecured { Grant::Unsecured(options) } else { grant(config, &options)? };
     let times = RenewalTimes {
         window_factor: config.sasl_login_refresh_window_factor,
         window_jitter: config.sasl_login_refresh_window_jitter,
@@ -119,7 +125,13 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
         backoff: config.sasl_login_retry_backoff,
         backoff_max: config.sasl_login_retry_backoff_max,
     };
-    let tokens = Tokens::new(grant, times, Clock::system(), Random::system());
+    let tokens = if is_strimzi {
+        let tokens = oauth::strimzi::tokens(strimzi::Options(&options), times, &Disk::os());
+        tokens.map_err(|error| format!("`sasl.jaas.config`: {error}"))?
+    } else {
+        let grant = if is_unsecured { Grant::Unsecured(options) } else { grant(config, &options)? };
+        Tokens::new(grant, times, Clock::system(), Random::system())
+    };
     Ok(Credential::Bearer { tokens: Box::new(tokens), extensions })
 }
 
@@ -139,6 +151,12 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
         tracing::warn!(from = %location, "the token endpoint is not encrypted, so the client secret and tokens can be intercepted; use https");
     }
     let option = |name: &str| options.get(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
+    let endpoint = || Endpoint::new(uri, options, &Disk::os(), times).map_err(of_module);
+    let client_id = config.sasl_client_id.clone().or_else(|| option("clientId"));
+    let scope = config.sasl_scope.clone().or_else(|| option("scope"));
+    if let Some(request) = super::assertion::request(config, client_id.as_deref(), scope.as_deref())? {
+        return Ok(Grant::Request(endpoint()?, request));
+    }
     let needed = |set: Option<String>, key: &str, name: &str| {
         set.or_else(|| option(name)).ok_or_else(|| {
             format!("neither `sasl.oauthbearer.client.credentials.{key}` nor the login module option {name} is set")
@@ -146,11 +164,10 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     };
     let secret = config.sasl_client_secret.as_ref().map(|secret| Secret::reveal(secret).to_owned());
     let credentials = ClientCredentials {
-        id: needed(config.sasl_client_id.clone(), "client.id", "clientId")?,
+        id: needed(client_id, "client.id", "clientId")?,
         secret: needed(secret, "client.secret", "clientSecret")?,
-        scope: config.sasl_scope.clone().or_else(|| option("scope")),
+        scope,
         encodes_header: config.sasl_header_urlencode,
     };
-    let endpoint = Endpoint::new(uri, options, &Disk::os(), times).map_err(of_module)?;
-    Ok(Grant::Credentials(endpoint, credentials))
+    Ok(Grant::Credentials(endpoint()?, credentials))
 }

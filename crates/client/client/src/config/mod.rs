@@ -5,6 +5,7 @@
 //! in their field `client`.
 
 mod admin;
+mod assertion;
 mod client;
 mod consumer;
 mod librdkafka;

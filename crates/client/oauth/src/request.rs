@@ -1,0 +1,80 @@
+//! `TokenRequest`: what a client posts to a token endpoint (RFC 6749 §4, RFC 7523).
+
+use crate::field::Unavailable;
+use crate::tokens::in_form;
+use crate::{ClientCredentials, Field};
+
+pub(crate) const CLIENT_CREDENTIALS: &str = "client_credentials";
+pub(crate) const JWT_CLIENT_ASSERTION: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+const JWT_BEARER_GRANT: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
+
+/// The fields of a request, and the credentials of its Authorization header.
+#[derive(Clone, Debug)]
+pub struct TokenRequest {
+    pub(crate) client: Option<ClientCredentials>,
+    fields: Vec<(&'static str, Field)>,
+}
+
+/// One request with its values filled in.
+pub(crate) struct Form {
+    pub(crate) authorization: Option<String>,
+    pub(crate) body: String,
+    /// The values that an error must not show.
+    pub(crate) secrets: Vec<String>,
+    pub(crate) has_assertion: bool,
+}
+
+impl TokenRequest {
+    pub(crate) fn new(grant_type: &str) -> TokenRequest {
+        TokenRequest { client: None, fields: Vec::new() }.text("grant_type", Some(grant_type))
+    }
+
+    /// The grant `client_credentials`, with a client secret.
+    pub(crate) fn with_secret(client: &ClientCredentials) -> TokenRequest {
+        let request = TokenRequest::new(CLIENT_CREDENTIALS).text("scope", client.scope.as_deref());
+        TokenRequest { client: Some(client.clone()), ..request }
+    }
+
+    /// The grant `client_credentials`, with an assertion in place of a client secret (RFC 7523 §2.2).
+    pub fn with_client_assertion(assertion: Field, client_id: Option<&str>, scope: Option<&str>) -> TokenRequest {
+        TokenRequest::new(CLIENT_CREDENTIALS)
+            .text("client_assertion_type", Some(JWT_CLIENT_ASSERTION))
+            .field("client_assertion", assertion)
+            .text("client_id", client_id)
+            .text("scope", scope)
+    }
+
+    /// The grant `jwt-bearer` (RFC 7523 §2.1).
+    pub fn jwt_bearer(assertion: Field, scope: Option<&str>) -> TokenRequest {
+        TokenRequest::new(JWT_BEARER_GRANT).field("assertion", assertion).text("scope", scope)
+    }
+
+    pub(crate) fn field(mut self, name: &'static str, field: Field) -> TokenRequest {
+        self.fields.push((name, field));
+        self
+    }
+
+    /// Adds a field that is no secret, if it has a value.
+    pub(crate) fn text(mut self, name: &'static str, value: Option<&str>) -> TokenRequest {
+        self.fields.extend(value.map(|value| (name, Field::Text(value.to_owned()))));
+        self
+    }
+
+    pub(crate) async fn form(&self, now_ms: i64) -> Result<Form, Unavailable> {
+        let mut secrets: Vec<String> = self.client.iter().flat_map(|it| [it.basic(), it.secret.clone()]).collect();
+        let mut pairs = Vec::new();
+        for (name, field) in &self.fields {
+            let value = field.value(now_ms).await?;
+            pairs.push(format!("{name}={}", in_form(&value)));
+            if !matches!(field, Field::Text(_)) {
+                secrets.push(value);
+            }
+        }
+        Ok(Form {
+            authorization: self.client.as_ref().map(|client| format!("Basic {}", client.basic())),
+            body: pairs.join("&"),
+            secrets,
+            has_assertion: self.fields.iter().any(|(name, _)| name.ends_with("assertion")),
+        })
+    }
+}
