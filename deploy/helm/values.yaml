@@ -164,6 +164,22 @@ registry:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 512Mi}
 
+# A Deployment that writes topics to Iceberg tables, with their REST catalog behind the Service NAME-tables on port 8181.
+# It takes all values of `connect`, and its user is `tables`. With auth.enabled, give that user read and
+# describe-configs on the topics in auth.acls.
+tables:
+  enabled: false
+  replicas: 2
+  # The tables are in `tables` below store.url, unless this has store.url or catalog.uri.
+  config: {}
+  # A Secret like store.secretName, whose keys need access only to the tables. Empty: the identity of serviceAccountName.
+  storeSecretName: ""
+  # A Secret whose key `credential` is ID:SECRET for an external catalog.
+  catalogSecretName: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+
 serviceMonitor:
   enabled: false
   interval: 30s

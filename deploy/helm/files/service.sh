@@ -1,19 +1,35 @@
 #!/bin/bash
-# Starts the Connect worker or the registry of this pod. The argument is `connect`, `apache-connect` or `registry`.
+# Starts the service of this pod. The argument is its name, such as `connect`, `apache-connect`, `registry` or `tables`.
 set -euo pipefail
 : "${POD_IP:?}" "${PROPERTIES:?}"
 # shellcheck source=/dev/null
 source /etc/vltava/client.sh
 umask 077
 
+# secret KEY VALUE prints a line of a properties file, unless the value is empty. Google's key has several lines.
+secret() {
+  if [[ -n $2 ]]; then printf '%s=%s' "$1" "${2%$'\n'}" | sed -z -e 's/\\/\\\\/g' -e 's/\n/\\n/g' && echo; fi
+}
+
+table_secrets() {
+  secret store.access.key.id "${STORE_ACCESS_KEY_ID:-}"
+  secret store.secret.access.key "${STORE_SECRET_ACCESS_KEY:-}"
+  secret catalog.credential "${CATALOG_CREDENTIAL:-}"
+  if [[ -n ${HAS_OWN_REGISTRY:-} ]]; then
+    secret schema.registry.basic.auth.user.info "${SASL_PASSWORD:+${SASL_USER:?}:$SASL_PASSWORD}"
+  fi
+}
+
 host_key=host.name prefixes=(kafkastore.)
+if [[ $1 == tables ]]; then host_key="" prefixes=(""); fi
 if [[ $1 == *connect ]]; then host_key=rest.advertised.host.name prefixes=("" producer. consumer. admin.); fi
 host=$POD_IP
 if [[ -n ${POD_DOMAIN:-} ]]; then host=${POD_IP//[.:]/-}.$POD_DOMAIN; fi
 {
   echo "${prefixes[0]}bootstrap.servers=${BOOTSTRAP_SERVERS:?}"
-  echo "$host_key=$host"
+  if [[ -n $host_key ]]; then echo "$host_key=$host"; fi
   for prefix in "${prefixes[@]}"; do sed "s/^/$prefix/" /run/vltava/client.properties; done
+  if [[ $1 == tables ]]; then table_secrets; fi
   echo "$PROPERTIES"
 } >/run/vltava/service.properties
 if [[ $1 == apache-connect ]]; then

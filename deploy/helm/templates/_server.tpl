@@ -73,6 +73,9 @@ super.users: User:admin
 {{- if (.Values.connect).enabled }}
 vltava.console.connect.url: {{ printf $url "connect" }}
 {{- end }}
+{{- if (.Values.tables).enabled }}
+vltava.console.tables.url: {{ printf $url "tables" | replace ":8083" ":8181" }}
+{{- end }}
 {{- /* The console would send the password of each of its users to the JVM that runs the plug-ins. */}}
 {{- if and (.Values.apacheConnect).enabled (not .Values.auth.enabled) }}
 vltava.console.connect{{ if (.Values.connect).enabled }}.apache{{ end }}.url: {{ printf $url "apache-connect" }}

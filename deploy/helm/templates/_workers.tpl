@@ -1,10 +1,10 @@
 {{/*
-The enabled ones of Connect, Apache's Connect and the registry, as JSON by name. Each has its values, its port, its keys and
+The enabled ones of Connect, Apache's Connect and the other services, as JSON by name. Each has its values, its port, its keys and
 the arguments of `vltava acls add` for its own state. The defaults here apply after `--reuse-values` from an older chart.
 */}}
 {{- define "vltava.workers" -}}
 {{- $found := dict -}}
-{{- range $name, $port := dict "connect" 8083 "apache-connect" 8083 "registry" 8081 -}}
+{{- range $name, $port := dict "connect" 8083 "apache-connect" 8083 "registry" 8081 "tables" 8181 -}}
 {{- $isApache := eq $name "apache-connect" -}}
 {{- $section := ternary "apacheConnect" $name $isApache -}}
 {{- if (get $.Values $section | default dict).enabled -}}
@@ -12,7 +12,9 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
   {{- range $key, $value := get $.Values $section }}{{ $_ := set $own $key $value }}{{ end -}}
   {{- $replicas := min 3 $.Values.brokers.count -}}
   {{- $keys := dict "kafkastore.topic" "_schemas" "kafkastore.topic.replication.factor" $replicas -}}
-  {{- if ne $name "registry" -}}
+  {{- if eq $name "tables" -}}
+    {{- $keys = include "vltava.tableKeys" $ | fromYaml -}}
+  {{- else if ne $name "registry" -}}
     {{- $keys = dict "group.id" "connect-cluster" "vltava.allowed.directories" "/mnt" -}}
     {{- if $isApache -}}
       {{- $json := "org.apache.kafka.connect.json.JsonConverter" -}}
@@ -65,7 +67,9 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
   {{- range $key, $topic := pick $keys "kafkastore.topic" "config.storage.topic" "offset.storage.topic" "status.storage.topic" -}}
     {{- $acls = append $acls (print "--operation=create,read,write,describe-configs --topic=" (include "vltava.word" $topic)) -}}
   {{- end -}}
-  {{- if ne $name "registry" -}}
+  {{- if eq $name "tables" -}}
+    {{- $acls = append $acls (print "--operation=read --group=" (include "vltava.word" (get $keys "group.id"))) -}}
+  {{- else if ne $name "registry" -}}
     {{- $group := include "vltava.word" (get $keys "group.id") -}}
     {{- $acls = concat $acls (list (print "--operation=read --group=" $group) "--operation=read,delete --prefixed --group=connect-") -}}
     {{- $acls = concat $acls (list (print "--operation=write --transactional-id=connect-cluster-" $group) (print "--operation=write --prefixed --transactional-id=" $group "-")) -}}
@@ -165,6 +169,9 @@ spec:
         {{- include "vltava.password" (list (printf "REST_PASSWORD_%d" $index) $login.secretName) | nindent 8 }}
         {{- end }}
         {{- end }}
+        {{- if eq $name "tables" }}
+        {{- include "vltava.tableVariables" $root | nindent 8 }}
+        {{- end }}
       ports:
         - {name: rest, containerPort: {{ $own.port }}}
       {{- if $isApache }}
@@ -189,6 +196,9 @@ spec:
     - {name: plugins, emptyDir: {}}
     - {name: tmp, emptyDir: {}}
     {{- end }}
+    {{- if eq $name "tables" }}
+    - {name: state, emptyDir: {}}
+    {{- end }}
     {{- if $v.tls.enabled }}
     - name: https
       secret: {secretName: {{ $own.tlsSecretName | default (printf "%s-%s-tls" (include "vltava.name" $root) $name) | quote }}}
@@ -204,5 +214,8 @@ spec:
 {{- if eq (last .) "apache-connect" }}
 - {name: plugins, mountPath: /plugins}
 - {name: tmp, mountPath: /tmp}
+{{- end }}
+{{- if eq (last .) "tables" }}
+- {name: state, mountPath: /run/vltava-state}
 {{- end }}
 {{- end }}
