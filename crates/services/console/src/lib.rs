@@ -49,6 +49,7 @@ mod records;
 mod schemas;
 mod security;
 mod survey;
+mod tables;
 mod topics;
 
 use std::sync::Arc;

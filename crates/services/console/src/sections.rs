@@ -52,6 +52,13 @@ pub(crate) const SECTIONS: &[Section] = &[
         routes: crate::connect::routes,
     },
     Section {
+        group: "Data",
+        name: "Tables",
+        link: "tables",
+        icon: "M4 5h16v14H4zM4 10h16M4 14.5h16M10 5v14",
+        routes: crate::tables::routes,
+    },
+    Section {
         group: "Cluster",
         name: "Brokers",
         link: "brokers",

@@ -36,6 +36,7 @@ pub struct ConsoleConfig {
     /// Where the console looks for a worker if it has no `connect_url`.
     pub(crate) default_connect_url: Option<String>,
     pub(crate) registry_url: Option<String>,
+    pub(crate) tables_url: Option<String>,
     /// The `ssl.truststore.*` keys, for Connect and the registry. A certificate would be an identity of the console.
     pub(crate) trust: Properties,
     /// The names and URLs of further Connect clusters.
@@ -107,6 +108,7 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
         connect_url: service_url(keys, "connect.url")?,
         default_connect_url: None,
         registry_url: service_url(keys, "registry.url")?,
+        tables_url: service_url(keys, "tables.url")?,
         trust: keys.clone().into_iter().filter(|(key, _)| key.starts_with("ssl.truststore.")).collect(),
         connect_clusters: named_urls(keys, "connect.NAME.url")?,
         clusters: named_urls(keys, "cluster.NAME.url")?,

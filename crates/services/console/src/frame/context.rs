@@ -21,7 +21,7 @@ use vltava_http::{Body, json_response};
 use super::config::ConsoleConfig;
 use super::request::{CONNECT_SCOPE, Visit};
 use super::session::Session;
-use super::{Connect, Error, Form, Link, Outcome, layout, services};
+use super::{Connect, Error, Form, Link, Outcome, RestClient, layout, services};
 
 /// The time limit of a call that changes the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -160,6 +160,12 @@ impl Context {
     /// The session's client of the Schema Registry. `None` if no registry is configured.
     pub(crate) fn registry(&self) -> Result<Option<formats::client::Client>, Error> {
         services::registry(self.config(), &self.session)
+    }
+
+    /// The table service's API with the user's credentials. `None` if no service is configured.
+    pub(crate) fn tables(&self) -> Result<Option<RestClient>, Error> {
+        let client = |url| RestClient::named("the table service", url, &self.visit.shared, &self.session);
+        self.config().tables_url.as_deref().map(client).transpose()
     }
 
     /// The console's only value of a type, such as a semaphore. It must hold nothing that depends on permissions.

@@ -25,5 +25,5 @@ pub(crate) use error::{Error, Outcome};
 pub(crate) use form::Form;
 pub(crate) use listing::Listing;
 pub(crate) use router::Route;
-pub(crate) use services::Connect;
+pub(crate) use services::{Connect, RestClient};
 pub(crate) use url::Link;

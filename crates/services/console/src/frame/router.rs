@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     pub(crate) sessions: Sessions,
     pub(super) attempts: Attempts,
     pub(super) state: State,
-    /// The client for Connect's REST API.
+    /// The client for Connect and the table service.
     pub(super) http: OnceLock<Result<reqwest::Client, String>>,
     pub(super) clock: Clock,
     pub(super) is_https: bool,

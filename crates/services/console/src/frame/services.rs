@@ -1,4 +1,5 @@
-//! The clients of Connect and the Schema Registry. Their URLs come from the configuration, never from a request.
+//! The clients of Connect, the Schema Registry and the table service. Their URLs come from the configuration, never
+//! from a request.
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::Error;
 use super::config::ConsoleConfig;
 use super::router::Shared;
 use super::session::Session;
+use crate::findings::capitalized;
 
 /// Connect holds a change until its workers have rebalanced.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,21 +33,35 @@ pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Opti
     Ok(Some(client.clone()?))
 }
 
-/// Connect's REST API, called with the credentials of a session.
+/// Connect's REST API.
+pub(crate) type Connect = RestClient;
+
+/// A service's JSON API, called with the credentials of a session.
 #[derive(Clone)]
-pub(crate) struct Connect {
+pub(crate) struct RestClient {
+    /// The service, as it is called inside a sentence.
+    name: &'static str,
     http: reqwest::Client,
     pub(crate) url: String,
     credentials: Option<Credentials>,
     timeout: Duration,
 }
 
-impl Connect {
+impl RestClient {
     pub(super) fn at(url: &str, shared: &Shared, session: &Session) -> Result<Connect, Error> {
+        RestClient::named("Connect", url, shared, session)
+    }
+
+    pub(super) fn named(
+        name: &'static str,
+        url: &str,
+        shared: &Shared,
+        session: &Session,
+    ) -> Result<RestClient, Error> {
         let http = shared.http.get_or_init(|| connect_client(&shared.config)).clone();
-        let http =
-            http.map_err(|cause| Error::unavailable(format!("Cannot create the client for Connect: {cause}")))?;
-        Ok(Connect {
+        let http = http.map_err(|cause| Error::unavailable(format!("Cannot create the client for {name}: {cause}")))?;
+        Ok(RestClient {
+            name,
             http,
             url: url.to_owned(),
             credentials: session.credentials.clone(),
@@ -63,7 +79,8 @@ impl Connect {
     ) -> Result<Value, Error> {
         // A URL cannot hold these as names: the request would reach another resource.
         if segments.iter().any(|segment| matches!(*segment, "" | "." | "..")) {
-            return Err(Error::invalid("Connect's REST API cannot address a name that is empty, `.` or `..`."));
+            let name = capitalized(self.name);
+            return Err(Error::invalid(format!("{name}'s REST API cannot address a name that is empty, `.` or `..`.")));
         }
         let path: String = segments.iter().map(|it| format!("/{}", vltava_http::encode_segment(it))).collect();
         let url = format!("{}{path}{}{query}", self.url, if query.is_empty() { "" } else { "?" });
@@ -83,22 +100,23 @@ impl Connect {
     async fn read(&self, mut response: reqwest::Response) -> Result<Value, Error> {
         let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| self.failed(&it))?;
         let (status, value) = (response.status(), serde_json::from_slice::<Value>(&bytes));
+        let name = capitalized(self.name);
         if !status.is_success() {
             let message = value.ok().and_then(|value| value["message"].as_str().map(str::to_owned));
-            return Err(Error::of_service(status.as_u16(), message.unwrap_or(format!("Connect returned {status}."))));
+            return Err(Error::of_service(status.as_u16(), message.unwrap_or(format!("{name} returned {status}."))));
         }
         match value {
             Err(_) if bytes.is_empty() => Ok(Value::Null),
-            value => value.map_err(|error| Error::of_service(502, format!("Connect's response is not JSON: {error}"))),
+            value => value.map_err(|error| Error::of_service(502, format!("{name}'s response is not JSON: {error}"))),
         }
     }
 
     fn failed(&self, error: &http_client::Error) -> Error {
         match error {
             http_client::Error::TooLarge(max) => {
-                Error::of_service(502, format!("Connect's response exceeds {max} bytes."))
+                Error::of_service(502, format!("{}'s response exceeds {max} bytes.", capitalized(self.name)))
             }
-            _ => Error::unavailable(format!("Cannot reach Connect at {}: {error}", self.url)),
+            _ => Error::unavailable(format!("Cannot reach {} at {}: {error}", self.name, self.url)),
         }
     }
 }
@@ -126,7 +144,8 @@ pub(super) async fn discover_connect(shared: &Shared, session: &Session) -> Opti
 }
 
 fn connect_client(config: &ConsoleConfig) -> Result<reqwest::Client, String> {
-    let mut urls = config.connect_url.iter().chain(config.connect_clusters.iter().map(|(_, url)| url));
+    let further = config.connect_clusters.iter().map(|(_, url)| url);
+    let mut urls = config.connect_url.iter().chain(further).chain(&config.tables_url);
     let tls = urls
         .any(|url| url.starts_with("https:"))
         .then(|| vltava_http::peer_tls(&config.trust, http_client::system_roots));
