@@ -23,6 +23,8 @@ const LEVELS: &[(u8, &[&str])] = &[
             "store",
             "net",
             "oauth",
+            "aws",
+            "kerberos",
         ],
     ),
     (4, &["client", "http"]),

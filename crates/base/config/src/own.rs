@@ -97,7 +97,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.mirror.memory.bytes" Long = Is("268435456"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for the fetch responses of all mirrors on this broker, in bytes."
     "vltava.mirror.allowed.locations" List = Is(""), Any, Medium, ReadOnly, Yes;
-        "The token endpoint URLs and the files on this broker that the settings of a mirror may name."
+        "The token endpoint URLs and local files that a mirror may name, and the `host:port` addresses to which it may \
+         authenticate with this broker's AWS role or keytabs."
     "vltava.acl.groups.claim" Str = Is(""), Any, Medium, ReadOnly, Yes;
         "The OAuth token claim whose groups ACLs for `Group:NAME` apply to. An empty value disables this."
     "vltava.offset.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;

@@ -5,7 +5,6 @@ use crate::key::Acted::{self, Inert, NotYet};
 pub(crate) const DIRECTORY_HANDLING: Acted =
     NotYet("brokers do not cordon log directories, and report a failed one without a timeout");
 pub(crate) const GROWING: Acted = NotYet("segments are not preallocated");
-pub(crate) const KERBEROS: Acted = NotYet("Kerberos (GSSAPI) is not supported");
 pub(crate) const PLAIN_OFFSETS: Acted = NotYet("offsets are written without compression");
 pub(crate) const PLAIN_SHARE_STATE: Acted = NotYet("share group state is written without compression");
 pub(crate) const BUILT_IN_ASSIGNOR: Acted =
@@ -38,6 +37,7 @@ pub(crate) const WITH_RECOVERY_POINTS: Acted = Inert(
     "log start offsets are checkpointed together with recovery points, every `log.flush.offset.checkpoint.interval.ms`",
 );
 pub(crate) const JVM: Acted = Inert("it applies to the JVM, and Vltava does not run Java code");
+pub(crate) const KERBEROS: Acted = Inert("the Kerberos library renews tickets from the keytab");
 pub(crate) const LOADED: Acted = Inert("ACLs are loaded before any listener accepts requests");
 pub(crate) const METRICS: Acted = Inert("metrics are exposed in Prometheus format on `vltava.metrics.listener`");
 pub(crate) const NO_QUEUE: Acted =

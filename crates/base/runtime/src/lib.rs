@@ -9,6 +9,7 @@ mod buffered;
 mod clock;
 mod descriptors;
 mod disk;
+pub mod gss;
 pub mod heap;
 mod host;
 mod names;

@@ -16,6 +16,10 @@ pub const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.Pla
 pub const SCRAM_LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 /// Kafka's login module for OAUTHBEARER.
 pub const OAUTH_LOGIN_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+/// Java's login module for GSSAPI.
+pub const KERBEROS_LOGIN_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
+/// AWS's login module for AWS_MSK_IAM.
+pub const IAM_LOGIN_MODULE: &str = "software.amazon.msk.auth.iam.IAMLoginModule";
 
 /// One login module and its options.
 #[derive(Clone, PartialEq, Eq)]

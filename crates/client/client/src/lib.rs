@@ -74,7 +74,7 @@
 //!
 //! # What is not there
 //!
-//! Kerberos, interceptors and serializers: keys and values are bytes.
+//! Interceptors and serializers: keys and values are bytes.
 //!
 //! # Where to look
 //!

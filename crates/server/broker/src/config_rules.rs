@@ -88,6 +88,15 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
     }
 }
 
+fn check_name_rules(name: &str, value: &str) -> Result<(), Refusal> {
+    if !name.ends_with(crate::authentication::RULES_KEY) {
+        return Ok(());
+    }
+    let rules: Vec<&str> = value.split(',').map(str::trim).filter(|rule| !rule.is_empty()).collect();
+    let refused = |error| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {error}"));
+    kerberos::NameRules::parse(&rules).map(drop).map_err(refused)
+}
+
 /// The stored dismissal, if the new one is earlier. Each share coordinator prints a command with its own time, and an
 /// operator may run these in any order.
 fn later_dismissal(present: &Configs, configs: &Configs) -> Option<(Str, Str)> {
@@ -119,6 +128,7 @@ impl ConfigRules for KeyTable {
             }
             if scope == Scope::Broker {
                 check_login(name, value)?;
+                check_name_rules(name, value)?;
             }
         }
         if scope == Scope::Broker {

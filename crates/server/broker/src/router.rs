@@ -85,7 +85,7 @@ impl Service for Router {
         let started = self.node.clock.monotonic();
         let is_first = session.note_arrival();
         if session.authentication().takes_bare_tokens() {
-            return self.bare_token(session, &frame, started);
+            return self.bare_token(session, frame, started);
         }
         let bytes = frame.len();
         let (api, header, body) = match wire::frame::split_request(frame) {
@@ -191,25 +191,27 @@ impl Service for Router {
 
 impl Router {
     /// A token without header, as it follows SaslHandshake 0: its answer is a token too, and there is no word for a failure.
-    fn bare_token(&self, session: &Session, token: &[u8], now: Duration) -> Reply {
-        let heard = api::security::sasl_authenticate::hear(&self.node, session, token, now, false);
-        let answer = match heard {
-            Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } | Heard::Done { token, .. } => {
-                let mut frame = Vec::with_capacity(4 + token.len());
-                frame.extend_from_slice(&(token.len() as u32).to_be_bytes());
-                frame.extend_from_slice(&token);
-                Answer::Send(vec![Segment::Bytes(frame.into())])
-            }
-            Heard::Refused { .. } => {
-                let delay = session.door().failure_delay;
-                return Box::pin(async move {
-                    tokio::time::sleep(delay).await;
+    fn bare_token(&self, session: &Arc<Session>, token: Bytes, now: Duration) -> Reply {
+        let node = self.node.local();
+        let session = session.clone();
+        Box::pin(async move {
+            session.authentication().verify_ticket(session.door(), &token).await;
+            match api::security::sasl_authenticate::hear(&node, &session, &token, now, false) {
+                // GSSAPI ends without a last token, and its clients would read an empty one as their next response.
+                Heard::Done { .. } if session.authentication().uses_gssapi() => Answer::Nothing,
+                Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } | Heard::Done { token, .. } => {
+                    let mut frame = Vec::with_capacity(4 + token.len());
+                    frame.extend_from_slice(&(token.len() as u32).to_be_bytes());
+                    frame.extend_from_slice(&token);
+                    Answer::Send(vec![Segment::Bytes(frame.into())])
+                }
+                Heard::Refused { .. } | Heard::Retry { .. } => {
+                    tokio::time::sleep(session.door().failure_delay).await;
                     Answer::Close
-                });
+                }
+                Heard::OutOfPlace | Heard::NotNow => Answer::Close,
             }
-            Heard::OutOfPlace | Heard::NotNow => Answer::Close,
-        };
-        Box::pin(std::future::ready(answer))
+        })
     }
 }
 

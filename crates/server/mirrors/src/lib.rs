@@ -38,6 +38,7 @@ mod local_groups;
 mod not_carried;
 mod offsets;
 mod patterns;
+mod process_login;
 mod promote;
 mod rejoin;
 mod resets;
@@ -236,6 +237,7 @@ impl Mirrors {
 
     fn source(&self, name: &str, stored: &Configs) -> Result<Source> {
         let allowed = self.parts.logs.settings.get_list(settings::ALLOWED_LOCATIONS);
+        process_login::check(stored, allowed)?;
         Ok(Source::new(&self.parts.peers, MirrorSettings::parse(name, stored, allowed)?))
     }
 

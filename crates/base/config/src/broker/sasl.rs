@@ -11,7 +11,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "sasl.mechanism.controller.protocol" Str = Is("GSSAPI"), Any, High, ReadOnly, Yes;
         "The SASL mechanism used to connect to controllers."
     "sasl.jaas.config" Password = Null, Any, Medium, PerBroker, Yes;
-        "The login module and its options, as one JAAS entry. A dynamic update changes only the PLAIN users; \
+        "The login module and its options, as one JAAS entry. A dynamic update changes only PLAIN and GSSAPI; \
          OAUTHBEARER uses the value in the configuration file."
     "sasl.client.callback.handler.class" Class = Null, Any, Medium, ReadOnly, JVM;
         "The SASL client callback handler class."
@@ -44,10 +44,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The path of the kinit command."
     "sasl.kerberos.min.time.before.relogin" Long = Is("60000"), Any, Medium, PerBroker, KERBEROS;
         "The minimum time between two logins, in milliseconds."
-    "sasl.kerberos.principal.to.local.rules" List = Is("DEFAULT"), Any, Medium, PerBroker, KERBEROS;
+    "sasl.kerberos.principal.to.local.rules" List = Is("DEFAULT"), Any, Medium, PerBroker, Yes;
         "Rules that map a Kerberos principal to a user name."
-    "sasl.kerberos.service.name" Str = Null, Any, Medium, PerBroker, KERBEROS;
-        "The Kerberos principal name that the brokers run as."
+    "sasl.kerberos.service.name" Str = Null, Any, Medium, PerBroker, Yes;
+        "The first part of the other nodes' Kerberos principals, such as `kafka`."
     "sasl.kerberos.ticket.renew.jitter" Double = Is("0.05"), Any, Medium, PerBroker, KERBEROS;
         "The random jitter added to the ticket renewal time."
     "sasl.kerberos.ticket.renew.window.factor" Double = Is("0.8"), Any, Medium, PerBroker, KERBEROS;

@@ -17,7 +17,9 @@ pub use scram::{
     ScramServer,
 };
 
-use crate::jaas::{OAUTH_LOGIN_MODULE, PLAIN_LOGIN_MODULE, SCRAM_LOGIN_MODULE};
+use crate::jaas::{
+    IAM_LOGIN_MODULE, KERBEROS_LOGIN_MODULE, OAUTH_LOGIN_MODULE, PLAIN_LOGIN_MODULE, SCRAM_LOGIN_MODULE,
+};
 use crate::jwt::{Accepted, TokenError};
 
 /// A mechanism that is served.
@@ -29,20 +31,35 @@ pub enum Mechanism {
     Scram(ScramHash),
     /// A token of an identity provider (RFC 7628): for encrypted connections.
     OAuthBearer,
+    /// A Kerberos ticket (RFC 4752). The crate `kerberos` has its exchange.
+    Gssapi,
+    /// A request that is signed with AWS credentials. Only clients support it, because only AWS can verify it.
+    AwsMskIam,
 }
 
 impl Mechanism {
     /// Every mechanism that is served.
-    pub const ALL: [Mechanism; 4] = [
+    pub const ALL: [Mechanism; 5] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramHash::Sha256),
         Mechanism::Scram(ScramHash::Sha512),
         Mechanism::OAuthBearer,
+        Mechanism::Gssapi,
     ];
 
     /// The mechanism with this registered name.
     pub fn parse(name: &str) -> Option<Mechanism> {
         Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+    }
+
+    /// The same, including the mechanisms that only clients support.
+    pub fn parse_for_client(name: &str) -> Option<Mechanism> {
+        Mechanism::parse(name).or((name == Mechanism::AwsMskIam.name()).then_some(Mechanism::AwsMskIam))
+    }
+
+    /// True if a user name and a password are its credentials.
+    pub const fn takes_password(self) -> bool {
+        matches!(self, Mechanism::Plain | Mechanism::Scram(_))
     }
 
     /// Its registered name.
@@ -52,6 +69,8 @@ impl Mechanism {
             Mechanism::Scram(ScramHash::Sha256) => "SCRAM-SHA-256",
             Mechanism::Scram(ScramHash::Sha512) => "SCRAM-SHA-512",
             Mechanism::OAuthBearer => "OAUTHBEARER",
+            Mechanism::Gssapi => "GSSAPI",
+            Mechanism::AwsMskIam => "AWS_MSK_IAM",
         }
     }
 
@@ -61,6 +80,8 @@ impl Mechanism {
             Mechanism::Plain => PLAIN_LOGIN_MODULE,
             Mechanism::Scram(_) => SCRAM_LOGIN_MODULE,
             Mechanism::OAuthBearer => OAUTH_LOGIN_MODULE,
+            Mechanism::Gssapi => KERBEROS_LOGIN_MODULE,
+            Mechanism::AwsMskIam => IAM_LOGIN_MODULE,
         }
     }
 }

@@ -101,7 +101,7 @@ settings! {
         "receive.buffer.bytes" receive_buffer: Option<usize> = None;
         /// How connections are secured.
         "security.protocol" security_protocol: SecurityProtocol = SecurityProtocol::Plaintext;
-        /// How the client shows who it is: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER.
+        /// The SASL mechanism: GSSAPI, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM.
         "sasl.mechanism" sasl_mechanism: String = "GSSAPI".to_owned();
         /// A login module as Java writes it: with `username` and `password`, or for OAUTHBEARER with `clientId` and `clientSecret`.
         "sasl.jaas.config" sasl_jaas_config: Option<Secret> = None;
@@ -109,6 +109,12 @@ settings! {
         "sasl.username" sasl_username: Option<String> = None;
         /// The password of that user. The key is librdkafka's.
         "sasl.password" sasl_password: Option<Secret> = None;
+        /// The first part of the brokers' Kerberos principals, such as `kafka`.
+        "sasl.kerberos.service.name" sasl_kerberos_service_name: Option<String> = None;
+        /// The keytab for GSSAPI, unless `sasl.jaas.config` is set. The key is librdkafka's.
+        "sasl.kerberos.keytab" sasl_kerberos_keytab: Option<String> = None;
+        /// The client's principal in that keytab. The key is librdkafka's.
+        "sasl.kerberos.principal" sasl_kerberos_principal: Option<String> = None;
         /// The class that OAUTHBEARER follows, such as Kafka's for identity providers or for unsigned tokens, or Strimzi's.
         "sasl.login.callback.handler.class" sasl_login_callback_handler_class: Option<String> = None;
         /// Where tokens are fetched: `https://…`, or a file that somebody keeps up to date, `file:///…`.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use oauth::{ClientCredentials, Endpoint, EndpointTimes, Grant, Location, RenewalTimes, Source, Tokens, shown};
@@ -10,7 +11,7 @@ use security::jaas::LoginModule;
 use security::sasl::{Mechanism, bearer_token};
 use security::strimzi;
 
-use super::{ClientConfig, Secret};
+use super::{ClientConfig, Secret, identity};
 
 /// Kafka's class that writes unsigned tokens.
 const UNSECURED: &str =
@@ -39,6 +40,8 @@ pub(crate) enum Credential {
     },
     /// The value of `sasl.oauthbearer.token`.
     Token(Secret),
+    Kerberos(Arc<kerberos::Initiator>),
+    Msk(Arc<aws::MskLogin>),
 }
 
 impl fmt::Debug for Login {
@@ -47,6 +50,7 @@ impl fmt::Debug for Login {
             Credential::Password { user, .. } => write!(f, "Login({} as {user})", self.mechanism),
             Credential::Bearer { tokens, .. } => write!(f, "Login({} with {tokens:?})", self.mechanism),
             Credential::Token(_) => write!(f, "Login({} with a fixed token)", self.mechanism),
+            Credential::Kerberos(_) | Credential::Msk(_) => write!(f, "Login({})", self.mechanism),
         }
     }
 }
@@ -55,11 +59,20 @@ impl Login {
     /// The error says which key does not fit.
     pub(super) fn of(config: &ClientConfig) -> Result<Login, String> {
         let name = config.sasl_mechanism.as_str();
-        let mechanism = Mechanism::parse(name).ok_or_else(|| {
-            format!("`sasl.mechanism` is {name}: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER are supported")
+        let mechanism = Mechanism::parse_for_client(name).ok_or_else(|| {
+            format!(
+                "`sasl.mechanism` is {name}: GSSAPI, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and \
+                 AWS_MSK_IAM are supported"
+            )
         })?;
         if let (Mechanism::OAuthBearer, Some(token)) = (mechanism, &config.sasl_token) {
             return Ok(Login { mechanism, credential: Credential::Token(token.clone()) });
+        }
+        if let Some(form) = identity::msk_form(config) {
+            return Ok(Login { mechanism, credential: Credential::Msk(identity::msk(config, form)?) });
+        }
+        if mechanism == Mechanism::Gssapi {
+            return Ok(Login { mechanism, credential: Credential::Kerberos(identity::kerberos(config)?) });
         }
         let modules = match &config.sasl_jaas_config {
             Some(text) => LoginModule::parse(text.reveal()).map_err(|error| format!("`sasl.jaas.config`: {error}"))?,
@@ -80,7 +93,7 @@ impl Login {
         let options = modules.into_iter().flat_map(|module| module.options).collect();
         let credential = match mechanism {
             Mechanism::OAuthBearer => bearer(config, options)?,
-            Mechanism::Plain | Mechanism::Scram(_) => password(options)?,
+            _ => password(options)?,
         };
         Ok(Login { mechanism, credential })
     }

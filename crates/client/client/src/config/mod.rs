@@ -8,6 +8,7 @@ mod admin;
 mod assertion;
 mod client;
 mod consumer;
+mod identity;
 mod librdkafka;
 mod login;
 mod producer;
@@ -19,6 +20,7 @@ pub use admin::AdminConfig;
 pub(crate) use client::without_scheme;
 pub use client::{ClientConfig, RecoveryStrategy, SecurityProtocol};
 pub use consumer::{AssignmentStrategy, ConsumerConfig, GroupProtocol, OffsetReset};
+pub use identity::{ProcessLogin, kerberos_file};
 pub use librdkafka::with_java_names;
 pub(crate) use login::{Credential, Login};
 pub use producer::{Acks, CompressionType, Partitioner, ProducerConfig};
@@ -139,7 +141,7 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
     let mut warnings = Vec::new();
     for (key, value) in with_java_names(pairs) {
         let (key, value) = (key.as_str(), value.trim());
-        if !table.set(key, value)? {
+        if !table.set(key, value)? && !identity::is_aws_handler(key, value) {
             warnings.push(warning(table, key));
         }
     }

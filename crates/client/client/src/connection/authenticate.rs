@@ -65,9 +65,9 @@ pub(super) async fn authenticate(
         let code = ErrorCode::from_code(answer.error_code);
         if !code.is_none() {
             let told = answer.error_message.map_or_else(|| code.name().to_owned(), |message| message.to_string());
-            return Err(ConnectFailure::Authentication(told));
+            return Err(exchange.rejected(told));
         }
-        match exchange.next(&answer.auth_bytes)? {
+        match exchange.next(&answer.auth_bytes).await? {
             Some(next) => token = next,
             None => {
                 let lifetime = u64::try_from(answer.session_lifetime_ms).unwrap_or(0);

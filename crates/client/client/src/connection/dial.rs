@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 
 use super::authenticate::{Newcomer, authenticate};
 use super::error::{ConnectError, ConnectFailure, rounded};
-use super::exchange::Exchange;
+use super::exchange::{Exchange, host_of};
 use super::handshake::{SOFTWARE_NAME, handshake};
 use super::raw::{RawConnection, Stream};
 use super::renewal::Renewal;
@@ -96,7 +96,7 @@ impl Dialer {
     }
 
     async fn reach(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
-        let login = self.begin_login().await?;
+        let login = self.begin_login(&peer.address).await?;
         let stream = self.tcp(&peer.address, setup_timeout).await?;
         let stream = self.secure(stream, &peer.address).await?;
         open(stream, peer, self.kind, &self.config, login, self.failover.clone()).await
@@ -104,7 +104,7 @@ impl Dialer {
 
     /// Connects and authenticates, and leaves the stream to the caller.
     pub(super) async fn connect_raw(&self, address: &str, setup: Duration) -> Result<RawConnection, ConnectFailure> {
-        let exchange = self.begin_login().await?.map(|(_, exchange)| exchange);
+        let exchange = self.begin_login(address).await?.map(|(_, exchange)| exchange);
         let stream = self.tcp(address, setup).await?;
         self.half_open_limit
             .map_or(Ok(()), |limit| runtime::socket::fail_when_half_open(&stream, limit))
@@ -114,9 +114,9 @@ impl Dialer {
     }
 
     /// Fetches a token if the mechanism needs one. This comes first, so that no server waits for it.
-    async fn begin_login(&self) -> Result<Option<(Arc<Login>, Exchange)>, ConnectFailure> {
+    async fn begin_login(&self, address: &str) -> Result<Option<(Arc<Login>, Exchange)>, ConnectFailure> {
         match &self.security()?.login {
-            Some(login) => Ok(Some((login.clone(), login.begin().await?))),
+            Some(login) => Ok(Some((login.clone(), login.begin(address).await?))),
             None => Ok(None),
         }
     }
@@ -173,8 +173,9 @@ pub(super) async fn open(
     let (login, exchange) = login.unzip();
     let raw = greet(stream, kind, config, SOFTWARE_NAME, exchange).await?;
     let versions = Versions::new(&raw.api_versions);
-    let renewal =
-        login.zip(raw.session_lifetime).map(|(login, lifetime)| Renewal::new(login, &versions, config, lifetime));
+    let renewal = login
+        .zip(raw.session_lifetime)
+        .map(|(login, lifetime)| Renewal::new(login, &peer.address, &versions, config, lifetime));
     Ok(Connection::start(raw.stream, peer, versions, config, renewal, failover))
 }
 
@@ -219,7 +220,6 @@ pub(super) fn tls_failure(error: &io::Error) -> ConnectFailure {
 
 /// The name that a server's certificate must have: the host of `host:port`.
 fn server_name(address: &str) -> Result<ServerName<'static>, ConnectFailure> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    ServerName::try_from(host.to_owned())
+    ServerName::try_from(host_of(address).to_owned())
         .map_err(|_| ConnectFailure::UnknownHost("the host name is not a valid TLS server name".to_owned()))
 }

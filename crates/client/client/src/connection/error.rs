@@ -40,7 +40,7 @@ pub enum ConnectFailure {
     TlsHandshake(String),
     /// The server did not accept who this is, or could not show who it is.
     Authentication(String),
-    /// The identity provider has given no token to log in with.
+    /// The identity provider, the KDC or AWS has supplied no usable credentials. A retry may succeed.
     NoToken(String),
     /// Keys or files of the configuration do not fit.
     Configuration(String),

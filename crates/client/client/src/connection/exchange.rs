@@ -1,7 +1,9 @@
 //! The client's side of one SASL exchange.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use aws::{Form, MskLogin};
 use bytes::Bytes;
 use security::sasl::{BEARER_NOTED, Mechanism, ScramClient, ScramError, bearer_token, plain_token};
 
@@ -9,8 +11,8 @@ use super::error::ConnectFailure;
 use crate::config::{Credential, Login};
 
 impl Login {
-    /// A new exchange. Where it takes a token, one is asked for if there is none that is good.
-    pub(super) async fn begin(&self) -> Result<Exchange, ConnectFailure> {
+    /// A new exchange with the server at `address`. This fetches a token or a ticket if no valid one is cached.
+    pub(super) async fn begin(&self, address: &str) -> Result<Exchange, ConnectFailure> {
         let (first, expected) = match (&self.credential, self.mechanism) {
             (Credential::Password { user, password, by_token }, Mechanism::Scram(hash)) => {
                 let nonce: String = runtime::random_bytes::<24>().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -23,6 +25,19 @@ impl Login {
                 let first = bearer_token(&token.token(), &BTreeMap::new());
                 (first.map_err(|error| ConnectFailure::Authentication(error.to_string()))?, Expected::Acceptance)
             }
+            (Credential::Kerberos(initiator), _) => {
+                let (exchange, first) = initiator.begin(host_of(address)).await.map_err(kerberos_failure)?;
+                (first, Expected::Kerberos(exchange))
+            }
+            (Credential::Msk(login), _) => {
+                let token = login.token(host_of(address)).await.map_err(aws_failure)?;
+                if login.form() == Form::Json {
+                    (token.into_bytes(), Expected::MskResponse)
+                } else {
+                    let first = bearer_token(&token, &BTreeMap::new());
+                    (first.map_err(|error| ConnectFailure::Configuration(error.to_string()))?, Expected::Acceptance)
+                }
+            }
             (Credential::Bearer { tokens, extensions }, _) => {
                 let token = tokens.get().await.map_err(|error| match error.is_final {
                     true => ConnectFailure::Authentication(error.to_string()),
@@ -32,8 +47,26 @@ impl Login {
                 (first.map_err(|error| ConnectFailure::Configuration(error.to_string()))?, Expected::Acceptance)
             }
         };
-        Ok(Exchange { mechanism: self.mechanism, first: first.into(), expected })
+        let msk = if let Credential::Msk(login) = &self.credential { Some(login.clone()) } else { None };
+        Ok(Exchange { mechanism: self.mechanism, first: first.into(), expected, msk })
     }
+}
+
+/// The host of `host:port`.
+pub(super) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+fn failure(message: String, is_retriable: bool) -> ConnectFailure {
+    if is_retriable { ConnectFailure::NoToken(message) } else { ConnectFailure::Authentication(message) }
+}
+
+fn kerberos_failure(error: kerberos::ClientError) -> ConnectFailure {
+    failure(error.message, error.is_retriable)
+}
+
+fn aws_failure(error: aws::Error) -> ConnectFailure {
+    failure(error.message, error.is_retriable)
 }
 
 /// One exchange: what to say first, and what to each answer.
@@ -42,6 +75,7 @@ pub(super) struct Exchange {
     /// The first token.
     pub(super) first: Bytes,
     expected: Expected,
+    msk: Option<Arc<MskLogin>>,
 }
 
 /// What the server's next token must be.
@@ -56,11 +90,20 @@ enum Expected {
     Acceptance,
     /// The failure that was announced.
     Failure(String),
+    Kerberos(kerberos::ClientExchange),
+    /// The JSON with which MSK accepts a client.
+    MskResponse,
 }
 
 impl Exchange {
+    /// The failure for the server's error message. MSK also rejects logins that a retry corrects.
+    pub(super) fn rejected(&self, message: String) -> ConnectFailure {
+        let is_retriable = self.msk.as_ref().is_some_and(|login| login.note_rejection(&message));
+        failure(message, is_retriable)
+    }
+
     /// The next token, or none when the exchange is over.
-    pub(super) fn next(&mut self, heard: &[u8]) -> Result<Option<Bytes>, ConnectFailure> {
+    pub(super) async fn next(&mut self, heard: &[u8]) -> Result<Option<Bytes>, ConnectFailure> {
         let wrong = |error: ScramError| ConnectFailure::Authentication(error.to_string());
         let (next, expected) = match std::mem::replace(&mut self.expected, Expected::Nothing) {
             Expected::Challenge(mut scram) => {
@@ -71,7 +114,12 @@ impl Exchange {
             Expected::Acceptance if !heard.is_empty() => {
                 (Bytes::from_static(BEARER_NOTED), Expected::Failure(String::from_utf8_lossy(heard).into_owned()))
             }
-            Expected::Failure(told) => return Err(ConnectFailure::Authentication(told)),
+            Expected::Failure(told) => return Err(self.rejected(told)),
+            Expected::Kerberos(mut exchange) => match exchange.respond(heard).await.map_err(kerberos_failure)? {
+                Some(token) => (token.into(), Expected::Kerberos(exchange)),
+                None => return Ok(None),
+            },
+            Expected::MskResponse => return aws::check_response(heard).map(|()| None).map_err(aws_failure),
             Expected::Nothing | Expected::Acceptance => return Ok(None),
         };
         self.expected = expected;

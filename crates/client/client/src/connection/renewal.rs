@@ -30,6 +30,7 @@ const USED_LIFETIME: f64 = 0.85;
 /// What renews the session of a connection.
 pub(super) struct Renewal {
     login: Arc<Login>,
+    address: String,
     versions: Versions,
     client_id: String,
     timeout: Duration,
@@ -57,9 +58,16 @@ pub(super) enum Event {
 
 impl Renewal {
     /// For a session that lasts so long from now on.
-    pub(super) fn new(login: Arc<Login>, versions: &Versions, config: &ClientConfig, lifetime: Duration) -> Renewal {
+    pub(super) fn new(
+        login: Arc<Login>,
+        address: &str,
+        versions: &Versions,
+        config: &ClientConfig,
+        lifetime: Duration,
+    ) -> Renewal {
         Renewal {
             login,
+            address: address.to_owned(),
             versions: versions.clone(),
             client_id: config.client_id.clone(),
             timeout: config.request_timeout,
@@ -112,9 +120,10 @@ impl Renewal {
     fn begin(&mut self) {
         let (sender, requests) = mpsc::channel(1);
         let (login, versions) = (self.login.clone(), self.versions.clone());
+        let address = self.address.clone();
         let mut asker = Asker { client_id: self.client_id.clone(), timeout: self.timeout, requests: sender };
         let exchange = Box::pin(async move {
-            let exchange = login.begin().await?;
+            let exchange = login.begin(&address).await?;
             authenticate(&mut asker, &versions, exchange).await
         });
         self.work = Some(Work { exchange, requests, has_begun: false });

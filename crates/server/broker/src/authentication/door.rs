@@ -15,6 +15,7 @@ use types::Str;
 
 use super::bearer::{self, Bearer};
 use super::encryption::Encryption;
+use super::gssapi::Gssapi;
 
 /// What a listener asks of those who connect.
 #[derive(Debug)]
@@ -28,6 +29,8 @@ pub(crate) struct Door {
     plain_users: ArcSwap<PlainUsers>,
     /// Where OAUTHBEARER is enabled.
     bearer: Option<Bearer>,
+    /// Where GSSAPI is enabled.
+    gssapi: Option<Gssapi>,
     /// The TLS of the listener, if it has it.
     encryption: Option<Encryption>,
     mapping: MappingRules,
@@ -71,6 +74,7 @@ impl Door {
             mechanisms: Vec::new(),
             plain_users: ArcSwap::default(),
             bearer: None,
+            gssapi: None,
             decoy_secret: runtime::random_bytes(),
         };
         if protocol.has_sasl() {
@@ -96,20 +100,33 @@ impl Door {
             if mechanism == Mechanism::Plain {
                 self.plain_users.store(Arc::new(plain_users(settings, listener)?));
             }
+            if mechanism == Mechanism::Gssapi {
+                self.gssapi = Some(Gssapi::of(settings, listener, module.as_ref())?);
+            }
             self.mechanisms.push(Enabled { mechanism, lifetime });
         }
         Ok(())
     }
 
-    /// Takes up what can change at run time: the TLS, and who may log in with PLAIN. Whoever is logged in stays so. Waits for the disk.
+    /// Takes up what can change at run time: the TLS, Kerberos, and the PLAIN users. Whoever is logged in stays so. Waits for the disk.
     pub(crate) fn take_up(&self, settings: &Arc<Settings>) {
         if let Some(encryption) = &self.encryption {
             encryption.take_up(settings.clone());
         }
+        let listener = self.listener.as_str();
+        if let Some(gssapi) = &self.gssapi {
+            let module = login_module(settings, listener, Mechanism::Gssapi);
+            match module.and_then(|module| gssapi.reload(settings, listener, module.as_ref())) {
+                Ok(false) => {}
+                Ok(true) => tracing::info!(listener, "reloaded the Kerberos settings"),
+                Err(error) => {
+                    tracing::warn!(listener, %error, "cannot reload the Kerberos settings; keeping the current ones")
+                }
+            }
+        }
         if !self.mechanisms.iter().any(|enabled| enabled.mechanism == Mechanism::Plain) {
             return;
         }
-        let listener = self.listener.as_str();
         match plain_users(settings, listener) {
             Ok(users) if users == **self.plain_users.load() => {}
             Ok(users) => {
@@ -154,13 +171,19 @@ impl Door {
         self.mechanisms.iter().find(|enabled| enabled.mechanism == mechanism).and_then(|enabled| enabled.lifetime)
     }
 
-    /// A server for one exchange.
-    pub(super) fn server(&self, mechanism: Mechanism) -> SaslServer {
-        match mechanism {
+    /// A server for one exchange. `None` for GSSAPI, which uses the acceptor.
+    pub(super) fn server(&self, mechanism: Mechanism) -> Option<SaslServer> {
+        Some(match mechanism {
             Mechanism::Plain => SaslServer::Plain(PlainServer::new(self.plain_users.load_full())),
             Mechanism::Scram(hash) => SaslServer::Scram(Box::new(ScramServer::new(hash, nonce(), self.decoy_secret))),
             Mechanism::OAuthBearer => SaslServer::OAuthBearer,
-        }
+            Mechanism::Gssapi | Mechanism::AwsMskIam => return None,
+        })
+    }
+
+    /// Verifies Kerberos tickets, where GSSAPI is enabled.
+    pub(super) fn acceptor(&self) -> Option<Arc<kerberos::Acceptor>> {
+        self.gssapi.as_ref().map(Gssapi::acceptor)
     }
 
     /// Which tokens of identity providers are accepted, where OAUTHBEARER is enabled.
@@ -188,12 +211,12 @@ fn nonce() -> String {
 
 fn unserved(name: &str, listener: &str) -> String {
     match name {
-        "GSSAPI" => format!(
-            "sasl.enabled.mechanisms is GSSAPI (the default) for listener {listener}, and Kerberos is not supported: \
-             set it to SCRAM-SHA-512, SCRAM-SHA-256, OAUTHBEARER or PLAIN"
+        "AWS_MSK_IAM" => format!(
+            "sasl.enabled.mechanisms contains AWS_MSK_IAM for listener {listener}, and only AWS can verify it: give \
+             the clients SCRAM-SHA-512 or OAUTHBEARER"
         ),
         name => format!(
-            "sasl.enabled.mechanisms contains {name} for listener {listener}; the supported mechanisms are PLAIN, \
+            "sasl.enabled.mechanisms contains {name} for listener {listener}; the supported mechanisms are GSSAPI, PLAIN, \
              SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER"
         ),
     }
@@ -231,6 +254,9 @@ fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mecha
     let usual = match mechanism {
         Mechanism::Plain => "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
         Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
+        Mechanism::Gssapi | Mechanism::AwsMskIam => {
+            "org.apache.kafka.common.security.authenticator.SaslServerCallbackHandler"
+        }
         Mechanism::OAuthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
     };
     let class = settings.explicit(&key).map_or(usual, str::trim);

@@ -12,11 +12,13 @@
 mod bearer;
 mod door;
 mod encryption;
+mod gssapi;
 mod progress;
 mod tokens;
 
 pub(crate) use bearer::Bearer;
 pub(crate) use door::Door;
 pub(crate) use encryption::Encryption;
+pub(crate) use gssapi::RULES_KEY;
 pub(crate) use progress::{Authentication, Handshake, Heard, TokenOwner};
 pub(crate) use tokens::Tokens;

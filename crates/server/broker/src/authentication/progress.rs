@@ -4,15 +4,19 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use kerberos::{Rejection, ServerStep};
 use parking_lot::Mutex;
 use security::Principal;
 use security::jwt::{Accepted, TokenError};
 use security::sasl::{Mechanism, SaslServer, ScramCredential, ScramHash, ScramName, Step};
 
 use super::Door;
+use super::gssapi::GssapiExchange;
 
 /// A session that has just begun is not authenticated again (Kafka's rule).
 const LEAST_BETWEEN: Duration = Duration::from_secs(1);
+/// Characters of the Kerberos library's message that are logged. It may quote names from the token.
+const MAX_DETAIL_CHARS: usize = 500;
 /// In `expires_us`: never.
 const NEVER: u64 = u64::MAX;
 
@@ -45,9 +49,23 @@ enum Phase {
     Failed,
 }
 
+impl Phase {
+    /// The GSSAPI exchange, if it waits for its first token.
+    fn unverified(&mut self) -> Option<&mut GssapiExchange> {
+        let Phase::Exchanging(Exchange { server: Server::Gssapi(exchange), .. }) = self else { return None };
+        matches!(**exchange, GssapiExchange::Unverified).then_some(exchange)
+    }
+}
+
+#[derive(Debug)]
+enum Server {
+    Sasl(SaslServer),
+    Gssapi(Box<GssapiExchange>),
+}
+
 #[derive(Debug)]
 struct Exchange {
-    server: SaslServer,
+    server: Server,
     mechanism: Mechanism,
     /// The exchange cannot succeed: on an open connection another mechanism was asked for than the one it was opened with.
     other_mechanism: Option<Mechanism>,
@@ -100,6 +118,11 @@ pub(crate) enum Heard {
         /// For the log.
         reason: String,
     },
+    /// The connection ends without a response, so that the client tries again.
+    Retry {
+        /// For the log.
+        reason: String,
+    },
     /// No exchange is under way.
     OutOfPlace,
     /// The connection is open already.
@@ -140,6 +163,11 @@ impl Authentication {
         self.by_token.load(Ordering::Acquire)
     }
 
+    /// True if the connection has authenticated with Kerberos.
+    pub(crate) fn uses_gssapi(&self) -> bool {
+        matches!(*self.phase.lock(), Phase::Open { mechanism: Some(Mechanism::Gssapi), .. })
+    }
+
     /// May it ask for everything?
     pub(crate) fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire)
@@ -175,10 +203,20 @@ impl Authentication {
             return Handshake::Unsupported;
         };
         let other_mechanism = earlier.filter(|earlier| *earlier != mechanism);
-        let exchange = Exchange { server: door.server(mechanism), mechanism, other_mechanism };
+        let server = door.server(mechanism).map_or_else(|| Server::Gssapi(Box::default()), Server::Sasl);
+        let exchange = Exchange { server, mechanism, other_mechanism };
         self.bare.store(version == 0, Ordering::Release);
         self.enter(&mut phase, Phase::Exchanging(exchange));
         Handshake::Agreed
+    }
+
+    /// Verifies the token on a blocking thread, if it is the first of a GSSAPI exchange. `hear` uses the result.
+    pub(crate) async fn verify_ticket(&self, door: &Door, token: &[u8]) {
+        let Some(acceptor) = door.acceptor().filter(|_| self.phase.lock().unverified().is_some()) else { return };
+        let result = acceptor.accept(token).await;
+        if let Some(exchange) = self.phase.lock().unverified() {
+            *exchange = GssapiExchange::Verified(result);
+        }
     }
 
     /// The client sends a token. `credential` finds the SCRAM credential of a user or a delegation token, `owner` whom such a token stands for,
@@ -207,9 +245,13 @@ impl Authentication {
             }
         };
         let mechanism = exchange.mechanism;
-        let step = match exchange.other_mechanism {
-            None => exchange.server.respond(token, credential, judge),
-            Some(earlier) => {
+        let step = match (exchange.other_mechanism, &mut exchange.server) {
+            (None, Server::Sasl(server)) => server.respond(token, credential, judge),
+            (None, Server::Gssapi(exchange)) => {
+                let step = exchange.respond(token);
+                return self.conclude_gssapi(&mut phase, step, door, now);
+            }
+            (Some(earlier), _) => {
                 let told = format!(
                     "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of mechanism '{earlier}'"
                 );
@@ -250,6 +292,36 @@ impl Authentication {
                     )
                 };
                 self.refuse(&mut phase, told, format!("{mechanism}: {}", refused.reason))
+            }
+        }
+    }
+
+    fn conclude_gssapi(
+        &self,
+        phase: &mut Phase,
+        step: Option<Result<ServerStep, Rejection>>,
+        door: &Door,
+        now: Duration,
+    ) -> Heard {
+        let mechanism = Mechanism::Gssapi;
+        match step {
+            Some(Ok(ServerStep::Challenge(token))) => Heard::Challenge(token),
+            // As in Kafka, the session does not end with the ticket.
+            Some(Ok(ServerStep::Done(user))) => {
+                self.admit(phase, Vec::new(), Principal::user(&user), mechanism, door.lifetime(mechanism), now)
+            }
+            Some(Err(Rejection { cause, details, is_retriable })) => {
+                let details: String = details.chars().take(MAX_DETAIL_CHARS).collect();
+                let reason = format!("{mechanism}: {cause} ({details})");
+                if is_retriable {
+                    self.enter(phase, Phase::Failed);
+                    return Heard::Retry { reason };
+                }
+                self.refuse(phase, format!("Authentication failed: {cause}"), reason)
+            }
+            None => {
+                self.enter(phase, Phase::Failed);
+                Heard::OutOfPlace
             }
         }
     }

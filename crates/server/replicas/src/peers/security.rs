@@ -24,6 +24,7 @@ const TLS_KEYS: &[&str] = &[
 
 const SASL_KEYS: &[&str] = &[
     "sasl.jaas.config",
+    "sasl.kerberos.service.name",
     "sasl.login.callback.handler.class",
     "sasl.oauthbearer.token.endpoint.url",
     "sasl.oauthbearer.client.credentials.client.id",
@@ -83,11 +84,13 @@ pub(super) fn client_config(settings: &Settings, role: Role) -> Result<ClientCon
         pairs.extend(TLS_KEYS.iter().filter_map(|key| value(None, key)));
     }
     if protocol.has_sasl() {
-        let (key, mechanism) = (mechanism_key(role), settings.get_str(mechanism_key(role)));
-        if mechanism == "GSSAPI" {
+        let key = mechanism_key(role);
+        let mechanism = settings.get_str(key);
+        if mechanism == "GSSAPI" && value(Some(mechanism), "sasl.jaas.config").is_none() {
             return Err(format!(
-                "listener {name} uses SASL and {key} is GSSAPI, which is not supported: set it to PLAIN, \
-                 SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+                "listener {name} uses SASL and {key} is GSSAPI (the default), but the listener has no keytab: set \
+                 listener.name.{}.gssapi.sasl.jaas.config, or choose PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
+                name.to_lowercase()
             ));
         }
         pairs.push(("sasl.mechanism", mechanism.to_owned()));

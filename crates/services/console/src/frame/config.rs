@@ -165,7 +165,9 @@ fn login(keys: &Properties, protocol: SecurityProtocol) -> Result<Login, ConfigE
         return Ok(if is_required { Login::Impossible } else { Login::None });
     }
     let names = get(keys, "sasl.enabled.mechanisms").unwrap_or(DEFAULT_MECHANISMS);
-    let mechanisms: Vec<Mechanism> = names.split(',').filter_map(|name| Mechanism::parse(name.trim())).collect();
+    let mechanisms = names.split(',').filter_map(|name| Mechanism::parse(name.trim()));
+    // A browser has no ticket to pass on.
+    let mechanisms: Vec<Mechanism> = mechanisms.filter(|it| *it != Mechanism::Gssapi).collect();
     Ok(if mechanisms.is_empty() { Login::Impossible } else { Login::Sasl(mechanisms) })
 }
 

@@ -88,7 +88,7 @@ fn login(mechanism: Mechanism, own: Option<User<'_>>, clients: &[User<'_>]) -> O
             options.extend(accepted.map(|(name, password)| (format!("user_{name}"), password.to_owned())));
         }
         Mechanism::Scram(_) => {}
-        Mechanism::OAuthBearer => return None,
+        Mechanism::OAuthBearer | Mechanism::Gssapi | Mechanism::AwsMskIam => return None,
     }
     Some(LoginModule { class: mechanism.login_module().to_owned(), options }.to_text())
 }

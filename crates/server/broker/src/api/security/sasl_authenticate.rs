@@ -27,6 +27,7 @@ const LOOKED_AT: usize = 1_000;
 pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -> Outcome<SaslAuthenticateResponse> {
     let session = &context.session;
     session.door().prepare_for(&request.auth_bytes).await;
+    session.authentication().verify_ticket(session.door(), &request.auth_bytes).await;
     let now = context.node.clock.monotonic();
     match hear(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
@@ -36,6 +37,10 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
             "SaslAuthenticate request received after successful authentication".into(),
         )),
         Heard::OutOfPlace => Outcome::Close,
+        Heard::Retry { .. } => {
+            tokio::time::sleep(session.door().failure_delay).await;
+            Outcome::Close
+        }
         Heard::Refused { told, .. } => {
             tokio::time::sleep(session.door().failure_delay).await;
             Outcome::RespondLast(refusal(ErrorCode::SaslAuthenticationFailed, told.into()))
@@ -81,7 +86,9 @@ pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, 
                 tracing::debug!(connection = session.id(), %principal, "authenticated");
             }
         }
-        Heard::Refused { reason: Some(reason), .. } | Heard::RefusedByMechanism { reason, .. } => {
+        Heard::Refused { reason: Some(reason), .. }
+        | Heard::RefusedByMechanism { reason, .. }
+        | Heard::Retry { reason } => {
             note_failure(node, session, reason);
         }
         Heard::Refused { reason: None, .. } | Heard::Challenge(_) | Heard::OutOfPlace | Heard::NotNow => {}

@@ -1,0 +1,482 @@
+//! Kerberos through the GSS-API (RFC 2744) of the system's MIT library.
+//!
+//! The library is loaded at the first use, so a build needs no headers, and a process without Kerberos does not need the
+//! library. Only [`Context::wrap`], [`Context::unwrap`] and dropping a context do no I/O. All other calls may block on
+//! files, DNS or the KDC.
+#![allow(unsafe_code, reason = "calls into a C library")]
+
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::ptr::{null, null_mut};
+use std::sync::OnceLock;
+
+const LIBRARY: &CStr = c"libgssapi_krb5.so.2";
+
+/// 1.2.840.113554.1.2.2
+const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
+/// 1.2.840.113554.1.2.2.1
+const PRINCIPAL_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
+/// 1.2.840.113554.1.2.1.4
+const HOST_BASED_SERVICE: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
+
+const COMPLETE: u32 = 0;
+const CONTINUE_NEEDED: u32 = 1;
+const CREDENTIALS_EXPIRED: u32 = 11 << 16;
+const USAGE_INITIATE: c_int = 1;
+const USAGE_ACCEPT: c_int = 2;
+const STATUS_OF_GSS: c_int = 1;
+const STATUS_OF_MECHANISM: c_int = 2;
+/// Mutual authentication, sequence numbers and integrity, as RFC 4752 requires. Credentials are never delegated.
+const FLAGS: u32 = 2 | 8 | 32;
+/// The library's number for the error code 0 of RFC 4120.
+const ERROR_BASE: i32 = -1_765_328_384;
+/// KRB_AP_ERR_TKT_EXPIRED
+const TICKET_EXPIRED: u8 = 32;
+
+type Handle = *mut c_void;
+
+#[repr(C)]
+struct Buffer {
+    length: usize,
+    value: *mut c_void,
+}
+
+#[repr(C)]
+struct Oid {
+    length: u32,
+    elements: *const u8,
+}
+
+#[repr(C)]
+struct OidSet {
+    count: usize,
+    elements: *const Oid,
+}
+
+#[repr(C)]
+struct StoreEntry {
+    key: *const c_char,
+    value: *const c_char,
+}
+
+#[repr(C)]
+struct Store {
+    count: u32,
+    elements: *const StoreEntry,
+}
+
+macro_rules! functions {
+    ($($name:ident($($argument:ty),*) $(-> $result:ty)?;)*) => {
+        struct Library {
+            $($name: unsafe extern "C" fn($($argument),*) $(-> $result)?,)*
+        }
+
+        impl Library {
+            fn resolve(library: Handle) -> Result<Library, String> {
+                Ok(Library {
+                    $($name: {
+                        // SAFETY: the library is never closed, and the name ends with a NUL.
+                        let symbol = unsafe { libc::dlsym(library, concat!(stringify!($name), "\0").as_ptr().cast()) };
+                        if symbol.is_null() {
+                            return Err(format!("it has no function {}", stringify!($name)));
+                        }
+                        // SAFETY: the signature is that of gssapi.h, gssapi_ext.h or krb5.h.
+                        unsafe { std::mem::transmute::<Handle, unsafe extern "C" fn($($argument),*) $(-> $result)?>(symbol) }
+                    },)*
+                })
+            }
+        }
+    };
+}
+
+functions! {
+    gss_import_name(*mut u32, *const Buffer, *const Oid, *mut Handle) -> u32;
+    gss_display_name(*mut u32, Handle, *mut Buffer, *mut Handle) -> u32;
+    gss_release_name(*mut u32, *mut Handle) -> u32;
+    gss_acquire_cred_from(*mut u32, Handle, u32, *const OidSet, c_int, *const Store, *mut Handle, *mut Handle, *mut u32) -> u32;
+    gss_release_cred(*mut u32, *mut Handle) -> u32;
+    gss_init_sec_context(*mut u32, Handle, *mut Handle, Handle, *const Oid, u32, u32, Handle, *const Buffer, *mut Handle, *mut Buffer, *mut u32, *mut u32) -> u32;
+    gss_accept_sec_context(*mut u32, *mut Handle, Handle, *const Buffer, Handle, *mut Handle, *mut Handle, *mut Buffer, *mut u32, *mut u32, *mut Handle) -> u32;
+    gss_delete_sec_context(*mut u32, *mut Handle, *mut Buffer) -> u32;
+    gss_wrap(*mut u32, Handle, c_int, u32, *const Buffer, *mut c_int, *mut Buffer) -> u32;
+    gss_unwrap(*mut u32, Handle, *const Buffer, *mut Buffer, *mut c_int, *mut u32) -> u32;
+    gss_display_status(*mut u32, u32, c_int, *const Oid, *mut u32, *mut Buffer) -> u32;
+    gss_release_buffer(*mut u32, *mut Buffer) -> u32;
+    krb5_init_context(*mut Handle) -> i32;
+    krb5_free_context(Handle);
+    krb5_get_default_realm(Handle, *mut *mut c_char) -> i32;
+    krb5_free_default_realm(Handle, *mut c_char);
+    krb5_get_host_realm(Handle, *const c_char, *mut *mut *mut c_char) -> i32;
+    krb5_free_host_realm(Handle, *mut *mut c_char) -> i32;
+    krb5_kt_default_name(Handle, *mut c_char, c_int) -> i32;
+}
+
+/// A failed call. The text never has a key or a ticket.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct GssError {
+    /// The error code of RFC 4120, section 7.5.9. The library's own codes start at 128.
+    pub code: Option<u8>,
+    /// The library's message.
+    pub text: String,
+}
+
+impl GssError {
+    fn other(text: impl Into<String>) -> GssError {
+        GssError { code: None, text: text.into() }
+    }
+}
+
+/// Loads the library. The error names the package to install.
+pub fn load() -> Result<(), GssError> {
+    library().map(drop)
+}
+
+fn library() -> Result<&'static Library, GssError> {
+    static LOADED: OnceLock<Library> = OnceLock::new();
+    if let Some(library) = LOADED.get() {
+        return Ok(library);
+    }
+    // A failure is not remembered, so a running node finds a library that is installed later.
+    let library = open(LIBRARY)?;
+    Ok(LOADED.get_or_init(|| library))
+}
+
+fn open(name: &CStr) -> Result<Library, GssError> {
+    // SAFETY: the name ends with a NUL, and the library's initializers have no preconditions.
+    let handle = unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL) };
+    // SAFETY: `dlerror` returns NULL or a string that is valid until this thread's next call.
+    let opened = if handle.is_null() { Err(unsafe { text(libc::dlerror()) }) } else { Library::resolve(handle) };
+    opened.map_err(|cause| {
+        GssError::other(format!(
+            "GSSAPI needs the MIT Kerberos library, which cannot be loaded ({cause}): install libgssapi-krb5-2 on \
+             Debian and Ubuntu, or krb5-libs on Red Hat and Alpine, and use a dynamically linked Linux build"
+        ))
+    })
+}
+
+/// # Safety
+/// The pointer is NULL or points to a string that ends with a NUL.
+unsafe fn text(pointer: *const c_char) -> String {
+    if pointer.is_null() {
+        return String::new();
+    }
+    // SAFETY: see above.
+    unsafe { CStr::from_ptr(pointer) }.to_string_lossy().into_owned()
+}
+
+fn c_string(text: &str) -> Result<CString, GssError> {
+    CString::new(text).map_err(|_| GssError::other("a name or a path contains a NUL character"))
+}
+
+impl Oid {
+    fn of(bytes: &'static [u8]) -> Oid {
+        Oid { length: bytes.len() as u32, elements: bytes.as_ptr() }
+    }
+}
+
+impl Buffer {
+    /// An input. The library does not write to it.
+    fn of(bytes: &[u8]) -> Buffer {
+        Buffer { length: bytes.len(), value: bytes.as_ptr().cast_mut().cast() }
+    }
+}
+
+impl Library {
+    /// Makes a call that fills a buffer. Returns its major status, its minor status and the bytes.
+    fn output(&self, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> (u32, u32, Vec<u8>) {
+        let mut minor = 0;
+        let mut buffer = Buffer { length: 0, value: null_mut() };
+        let major = call(&mut minor, &mut buffer);
+        if buffer.value.is_null() {
+            return (major, minor, Vec::new());
+        }
+        // SAFETY: the library has allocated `length` bytes, which are released once.
+        unsafe {
+            let bytes = std::slice::from_raw_parts(buffer.value.cast::<u8>(), buffer.length).to_vec();
+            (self.gss_release_buffer)(&mut 0, &mut buffer);
+            (major, minor, bytes)
+        }
+    }
+
+    /// The same for a call that must end with the `expected` status.
+    fn expect(&self, expected: u32, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> Result<Vec<u8>, GssError> {
+        let (major, minor, bytes) = self.output(call);
+        if major == expected {
+            return Ok(bytes);
+        }
+        // The library keeps the details in thread-local storage, so they are read here.
+        let message = |status: u32, kind: c_int| {
+            // SAFETY: all pointers are valid during the call.
+            let (_, _, bytes) = self
+                .output(|minor, out| unsafe { (self.gss_display_status)(minor, status, kind, null(), &mut 0, out) });
+            String::from_utf8_lossy(&bytes).trim_end_matches('\0').to_owned()
+        };
+        let code = u8::try_from(minor.cast_signed().wrapping_sub(ERROR_BASE)).ok();
+        let details = Some(message(minor, STATUS_OF_MECHANISM))
+            .filter(|it| minor != 0 && !["", "Success"].contains(&it.as_str()));
+        Err(GssError {
+            code: code.or((major == CREDENTIALS_EXPIRED).then_some(TICKET_EXPIRED)),
+            text: details.unwrap_or_else(|| message(major, STATUS_OF_GSS)),
+        })
+    }
+
+    /// Calls `query` with a context that has read krb5.conf.
+    fn with_configuration<T>(&self, query: impl FnOnce(Handle) -> T) -> Result<T, GssError> {
+        let mut context = null_mut();
+        // SAFETY: the pointer is valid during the call.
+        let code = unsafe { (self.krb5_init_context)(&mut context) };
+        if code != 0 {
+            return Err(GssError::other(format!("cannot read krb5.conf (error {code}): check its syntax with klist")));
+        }
+        let result = query(context);
+        // SAFETY: the context is valid, and is freed once.
+        unsafe { (self.krb5_free_context)(context) };
+        Ok(result)
+    }
+}
+
+/// `default_realm` of krb5.conf.
+pub fn default_realm() -> Result<Option<String>, GssError> {
+    let library = library()?;
+    // SAFETY: after a successful call, `realm` is a string that is freed once.
+    library.with_configuration(|context| unsafe {
+        let mut realm = null_mut();
+        ((library.krb5_get_default_realm)(context, &mut realm) == 0).then(|| {
+            let name = text(realm);
+            (library.krb5_free_default_realm)(context, realm);
+            name
+        })
+    })
+}
+
+/// The realm that `[domain_realm]` of krb5.conf gives a host.
+pub fn realm_of_host(host: &str) -> Result<Option<String>, GssError> {
+    let library = library()?;
+    let host = c_string(host)?;
+    // SAFETY: after a successful call, `realms` is a list of strings that ends with NULL, and is freed once.
+    let realm = library.with_configuration(|context| unsafe {
+        let mut realms = null_mut();
+        ((library.krb5_get_host_realm)(context, host.as_ptr(), &mut realms) == 0).then(|| {
+            let name = text(*realms);
+            (library.krb5_free_host_realm)(context, realms);
+            name
+        })
+    })?;
+    Ok(realm.filter(|name| !name.is_empty()))
+}
+
+/// The name of the system's keytab, such as `FILE:/etc/krb5.keytab`.
+pub fn default_keytab() -> Result<String, GssError> {
+    let library = library()?;
+    let mut name: [c_char; 4096] = [0; 4096];
+    // SAFETY: the library writes at most the given length, so the last byte stays a NUL.
+    library.with_configuration(|context| unsafe {
+        (library.krb5_kt_default_name)(context, name.as_mut_ptr(), name.len() as c_int - 1);
+        text(name.as_ptr())
+    })
+}
+
+/// The name of a client or a service.
+pub struct Name(&'static Library, Handle);
+
+// SAFETY: the library's handles belong to no thread.
+unsafe impl Send for Name {}
+
+impl Name {
+    /// `primary/instance@REALM`, as it is.
+    pub fn principal(name: &str) -> Result<Name, GssError> {
+        Name::import(name, PRINCIPAL_NAME)
+    }
+
+    /// A service on a host. The library may canonicalize the host with DNS, as krb5.conf says.
+    pub fn service(service: &str, host: &str) -> Result<Name, GssError> {
+        Name::import(&format!("{service}@{host}"), HOST_BASED_SERVICE)
+    }
+
+    fn import(text: &str, kind: &'static [u8]) -> Result<Name, GssError> {
+        let library = library()?;
+        let text = c_string(text)?;
+        let mut name = Name(library, null_mut());
+        // SAFETY: all pointers are valid during the call, and the library copies the inputs.
+        library.expect(COMPLETE, |minor, _| unsafe {
+            (library.gss_import_name)(minor, &Buffer::of(text.as_bytes()), &Oid::of(kind), &mut name.1)
+        })?;
+        Ok(name)
+    }
+}
+
+impl Drop for Name {
+    fn drop(&mut self) {
+        // SAFETY: the handle is NULL or valid, and is released once.
+        unsafe { (self.0.gss_release_name)(&mut 0, &mut self.1) };
+    }
+}
+
+/// Keys or tickets of one principal.
+pub struct Credential(&'static Library, Handle);
+
+// SAFETY: the library's handles belong to no thread.
+unsafe impl Send for Credential {}
+// SAFETY: the library locks a credential while it uses it.
+unsafe impl Sync for Credential {}
+
+impl Credential {
+    /// For a service. The keytab must have a key of the principal, and is read again for each ticket.
+    pub fn to_accept(principal: &Name, keytab: &str) -> Result<Credential, GssError> {
+        Credential::acquire(Some(principal), USAGE_ACCEPT, &[(c"keytab", Some(keytab))])
+    }
+
+    /// For a client. With a keytab, the library fills the cache, and renews it after half of a ticket's lifetime.
+    pub fn to_initiate(
+        principal: Option<&Name>,
+        keytab: Option<&str>,
+        cache: Option<&str>,
+    ) -> Result<Credential, GssError> {
+        Credential::acquire(principal, USAGE_INITIATE, &[(c"client_keytab", keytab), (c"ccache", cache)])
+    }
+
+    fn acquire(name: Option<&Name>, usage: c_int, store: &[(&CStr, Option<&str>)]) -> Result<Credential, GssError> {
+        let library = library()?;
+        let given = store.iter().filter_map(|(key, value)| Some(c_string((*value)?).map(|value| (*key, value))));
+        let given = given.collect::<Result<Vec<_>, _>>()?;
+        let entries: Vec<_> =
+            given.iter().map(|(key, value)| StoreEntry { key: key.as_ptr(), value: value.as_ptr() }).collect();
+        let store = Store { count: entries.len() as u32, elements: entries.as_ptr() };
+        let store = if entries.is_empty() { null() } else { &raw const store };
+        // Only Kerberos: the library would also accept SPNEGO and the mechanisms of its plug-ins.
+        let kerberos = Oid::of(KERBEROS);
+        let only = OidSet { count: 1, elements: &kerberos };
+        let name = name.map_or(null_mut(), |name| name.1);
+        let mut credential = Credential(library, null_mut());
+        let handle = &mut credential.1;
+        // SAFETY: all pointers are valid during the call, and the optional outputs are NULL.
+        library.expect(COMPLETE, |minor, _| unsafe {
+            (library.gss_acquire_cred_from)(minor, name, u32::MAX, &only, usage, store, handle, null_mut(), null_mut())
+        })?;
+        Ok(credential)
+    }
+}
+
+impl Drop for Credential {
+    fn drop(&mut self) {
+        // SAFETY: the handle is NULL or valid, and is released once.
+        unsafe { (self.0.gss_release_cred)(&mut 0, &mut self.1) };
+    }
+}
+
+/// The security context of one authentication.
+pub struct Context(&'static Library, Handle);
+
+// SAFETY: the library's handles belong to no thread, and each use takes `&mut self`.
+unsafe impl Send for Context {}
+
+/// A ticket that the service has verified.
+pub struct Accepted {
+    /// The context with the session key.
+    pub context: Context,
+    /// The client's principal, in which a backslash escapes special characters.
+    pub principal: Vec<u8>,
+    /// The service's proof. Empty unless the client has requested mutual authentication.
+    pub response: Vec<u8>,
+}
+
+impl Context {
+    /// Gets a ticket for the service, and returns the token to send to it.
+    pub fn initiate(credential: &Credential, service: &Name) -> Result<(Context, Vec<u8>), GssError> {
+        let mut context = Context(credential.0, null_mut());
+        let token = context.step(CONTINUE_NEEDED, credential.1, service, &[])?;
+        Ok((context, token))
+    }
+
+    /// Verifies the service's response to the token of [`Context::initiate`].
+    pub fn verify_service(&mut self, service: &Name, response: &[u8]) -> Result<(), GssError> {
+        self.step(COMPLETE, null_mut(), service, response).map(drop)
+    }
+
+    fn step(&mut self, expected: u32, credential: Handle, service: &Name, input: &[u8]) -> Result<Vec<u8>, GssError> {
+        let library = self.0;
+        // SAFETY: all pointers are valid during the call, and the optional arguments are NULL.
+        library.expect(expected, |minor, output| unsafe {
+            (library.gss_init_sec_context)(
+                minor,
+                credential,
+                &mut self.1,
+                service.1,
+                &Oid::of(KERBEROS),
+                FLAGS,
+                0,
+                null_mut(),
+                &Buffer::of(input),
+                null_mut(),
+                output,
+                null_mut(),
+                null_mut(),
+            )
+        })
+    }
+
+    /// Verifies a client's first token, and records it in the replay cache. It needs no KDC.
+    pub fn accept(credential: &Credential, token: &[u8]) -> Result<Accepted, GssError> {
+        let library = credential.0;
+        let mut context = Context(library, null_mut());
+        let mut client = Name(library, null_mut());
+        // SAFETY: all pointers are valid during the call, and the optional arguments are NULL.
+        let response = library.expect(COMPLETE, |minor, output| unsafe {
+            (library.gss_accept_sec_context)(
+                minor,
+                &mut context.1,
+                credential.1,
+                &Buffer::of(token),
+                null_mut(),
+                &mut client.1,
+                null_mut(),
+                output,
+                null_mut(),
+                null_mut(),
+                null_mut(),
+            )
+        })?;
+        // SAFETY: the name is valid after a complete call.
+        let principal = library.expect(COMPLETE, |minor, output| unsafe {
+            (library.gss_display_name)(minor, client.1, output, null_mut())
+        })?;
+        Ok(Accepted { context, principal, response })
+    }
+
+    /// Protects the integrity of a message.
+    pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
+        // SAFETY: all pointers are valid during the call, and the library rejects an incomplete context.
+        self.0.expect(COMPLETE, |minor, output| unsafe {
+            (self.0.gss_wrap)(minor, self.1, 0, 0, &Buffer::of(message), null_mut(), output)
+        })
+    }
+
+    /// Verifies a token of the peer, and returns its message.
+    pub fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
+        // Some versions of the library decrypt in place.
+        let mut token = token.to_vec();
+        let input = Buffer { length: token.len(), value: token.as_mut_ptr().cast() };
+        // SAFETY: all pointers are valid during the call, and the library rejects an incomplete context.
+        self.0.expect(COMPLETE, |minor, output| unsafe {
+            (self.0.gss_unwrap)(minor, self.1, &input, output, null_mut(), null_mut())
+        })
+    }
+}
+
+impl Drop for Context {
+    fn drop(&mut self) {
+        // SAFETY: the handle is NULL or valid, and is deleted once.
+        unsafe { (self.0.gss_delete_sec_context)(&mut 0, &mut self.1, null_mut()) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_library_names_the_package() {
+        let error = open(c"libgssapi_absent.so.2").err().expect("no such library").text;
+        assert!(error.contains("libgssapi_absent") && error.contains("install libgssapi-krb5-2"), "{error}");
+    }
+}

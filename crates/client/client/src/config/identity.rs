@@ -1,0 +1,142 @@
+//! The logins that can use an identity of this process: Kerberos and MSK IAM.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use aws::{Environment, Form, MskLogin};
+use kerberos::Initiator;
+use runtime::Clock;
+use security::jaas::{KERBEROS_LOGIN_MODULE, LoginModule};
+use security::sasl::Mechanism;
+
+use super::{AdminConfig, ClientConfig, Table, with_java_names};
+
+/// The package of the classes in AWS's library.
+const AWS_PACKAGE: &str = "software.amazon.msk.auth.iam.";
+const AWS_BEARER_HANDLER: &str = "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
+const SERVICE_NAME: &str = "sasl.kerberos.service.name";
+
+/// What a configuration would do with the AWS role, a keytab or a ticket cache of this process. A program that takes
+/// client configurations from its users must check this, because a broker can reuse the token that it receives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProcessLogin {
+    /// The bootstrap addresses, as `host:port`.
+    pub servers: Vec<String>,
+    /// The keytab or the ticket cache, if the configuration names one.
+    pub file: Option<String>,
+    /// It uses the default keytab or ticket cache.
+    pub uses_default_file: bool,
+}
+
+impl ProcessLogin {
+    /// `None` if the keys use no identity of this process. It reads no file.
+    pub fn of<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Option<ProcessLogin> {
+        let mut admin = AdminConfig::default();
+        for (key, value) in with_java_names(pairs) {
+            // No client starts with an invalid value.
+            let _ = admin.set(&key, value.trim());
+        }
+        let config = Some(&admin.client).filter(|config| config.security_protocol.has_sasl())?;
+        let servers = config.bootstrap_servers.iter().chain(&admin.bootstrap_controllers);
+        let servers = servers.map(|address| super::without_scheme(address).to_owned()).collect();
+        if msk_form(config).is_some() {
+            let has_own_keys = aws::has_own_keys(&options(config).ok()?);
+            return (!has_own_keys).then_some(ProcessLogin { servers, file: None, uses_default_file: false });
+        }
+        if config.sasl_mechanism != Mechanism::Gssapi.name() {
+            return None;
+        }
+        let file = kerberos_login(config).ok()?.0.path().map(str::to_owned);
+        Some(ProcessLogin { servers, uses_default_file: file.is_none(), file })
+    }
+
+    /// The first bootstrap address that `allowed` has neither as `host:port` nor as `host`.
+    pub fn unlisted_server(&self, allowed: &[String]) -> Option<&str> {
+        let is_listed = |name: &str| allowed.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let is_allowed = |server: &str| is_listed(server) || server.rsplit_once(':').is_some_and(|it| is_listed(it.0));
+        self.servers.iter().map(String::as_str).find(|server| !is_allowed(server))
+    }
+}
+
+/// The keytab or the ticket cache that a client's key, or an option of its login module, names.
+#[doc(hidden)]
+pub fn kerberos_file<'a>(name: &str, value: &'a str) -> Option<&'a str> {
+    kerberos::option_file(if name.ends_with("sasl.kerberos.keytab") { "keyTab" } else { name }, value)
+}
+
+/// AWS's library needs this key, and it says nothing that the mechanism does not.
+pub(super) fn is_aws_handler(key: &str, value: &str) -> bool {
+    key == "sasl.client.callback.handler.class" && value.starts_with(AWS_PACKAGE)
+}
+
+fn modules(config: &ClientConfig) -> Result<Vec<LoginModule>, String> {
+    let Some(text) = &config.sasl_jaas_config else { return Ok(Vec::new()) };
+    LoginModule::parse(text.reveal()).map_err(of_module)
+}
+
+fn options(config: &ClientConfig) -> Result<BTreeMap<String, String>, String> {
+    Ok(modules(config)?.into_iter().flat_map(|module| module.options).collect())
+}
+
+fn of_module(error: impl std::fmt::Display) -> String {
+    format!("`sasl.jaas.config`: {error}")
+}
+
+pub(super) fn msk_form(config: &ClientConfig) -> Option<Form> {
+    let handler = config.sasl_login_callback_handler_class.as_deref();
+    match Mechanism::parse_for_client(&config.sasl_mechanism)? {
+        Mechanism::AwsMskIam => Some(Form::Json),
+        Mechanism::OAuthBearer if handler == Some(AWS_BEARER_HANDLER) => Some(Form::Bearer),
+        _ => None,
+    }
+}
+
+pub(super) fn msk(config: &ClientConfig, form: Form) -> Result<Arc<MskLogin>, String> {
+    MskLogin::new(form, &options(config)?, Environment::of_process(), Clock::system()).map(Arc::new).map_err(of_module)
+}
+
+pub(super) fn kerberos(config: &ClientConfig) -> Result<Arc<Initiator>, String> {
+    let (login, service) = kerberos_login(config)?;
+    Initiator::new(login, &service)
+}
+
+/// The login and the service name, from Java's login module or from librdkafka's keys.
+fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), String> {
+    let unless = |problem: &str| {
+        format!(
+            "`sasl.mechanism` is GSSAPI (the default), but {problem}: set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, \
+             OAUTHBEARER or AWS_MSK_IAM, or configure Kerberos with Krb5LoginModule and `{SERVICE_NAME}`"
+        )
+    };
+    // Otherwise a program that checks its users' passwords with a client would accept any password.
+    if config.sasl_username.is_some() || config.sasl_password.is_some() {
+        return Err(unless("a user name or a password is set"));
+    }
+    let modules = modules(config)?;
+    let service = config.sasl_kerberos_service_name.as_ref();
+    let Some(module) = modules.iter().find(|module| module.class == KERBEROS_LOGIN_MODULE) else {
+        let principal = config.sasl_kerberos_principal.clone();
+        let keytab = config.sasl_kerberos_keytab.as_deref().and_then(|path| kerberos::option_file("keyTab", path));
+        let login = match (keytab, principal) {
+            _ if !modules.is_empty() => return Err(unless("`sasl.jaas.config` has another login module")),
+            (Some(path), Some(principal)) => kerberos::Login::Keytab { principal, path: Some(path.to_owned()) },
+            (Some(_), None) => return Err("`sasl.kerberos.keytab` needs `sasl.kerberos.principal`".to_owned()),
+            (None, None) if service.is_none() => return Err(unless("no Kerberos key is set")),
+            (None, _) => kerberos::Login::TicketCache { principal: None, path: None },
+        };
+        return Ok((login, service.map_or("kafka", String::as_str).to_owned()));
+    };
+    let service = match (module.options.get("serviceName"), service) {
+        (Some(option), Some(key)) if option != key => {
+            return Err(format!(
+                "`{SERVICE_NAME}` is {key}, but the login module's serviceName is {option}: remove one"
+            ));
+        }
+        (Some(name), _) | (_, Some(name)) => name.clone(),
+        (None, None) => {
+            return Err(format!("`{SERVICE_NAME}` is not set: set it to the brokers' service, such as kafka"));
+        }
+    };
+    Ok((kerberos::Login::of(module).map_err(of_module)?, service))
+}

@@ -1,0 +1,161 @@
+//! `sasl.kerberos.principal.to.local.rules`, as Kafka's `KerberosShortNamer` applies them.
+//!
+//! `RULE:[n:format](pattern)s/from/to/g/L` applies to principals with n components. In the format, `$0` is the realm,
+//! and `$1` and `$2` are the components. `DEFAULT` gives the first component of a principal in the default realm.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use crate::java_pattern;
+
+/// Kafka's pattern for a rule.
+static SYNTAX: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"^RULE:\[([0-9]+):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?(L|U)?$").expect("valid")
+});
+
+/// The rules in their order. The first one that applies decides.
+#[derive(Clone, Debug)]
+pub struct NameRules(Vec<Rule>);
+
+#[derive(Clone, Debug)]
+enum Rule {
+    Default,
+    Pattern(PatternRule),
+}
+
+#[derive(Clone, Debug)]
+struct PatternRule {
+    components: usize,
+    format: String,
+    filter: Option<Regex>,
+    substitution: Option<(Regex, String)>,
+    replaces_all: bool,
+    change_case: fn(&str) -> String,
+}
+
+impl NameRules {
+    /// The error names the invalid rule.
+    pub fn parse(rules: &[impl AsRef<str>]) -> Result<NameRules, String> {
+        let parse = |text: &str| match text {
+            "DEFAULT" => Ok(Rule::Default),
+            _ => PatternRule::parse(text).map(Rule::Pattern).ok_or_else(|| {
+                format!(
+                    "the rule `{text}` is invalid: use DEFAULT or RULE:[n:format](pattern)s/from/to/ with an optional \
+                     g, /L or /U; patterns do not support look-around, back-references or possessive quantifiers"
+                )
+            }),
+        };
+        rules.iter().map(|text| parse(text.as_ref())).collect::<Result<_, _>>().map(NameRules)
+    }
+
+    /// The user name of a principal. The error says why it has none.
+    pub fn user_name(&self, principal: &str, default_realm: &str) -> Result<String, String> {
+        let malformed = || format!("the principal {principal:?} is not of the form name@REALM or name/host@REALM");
+        let (name, realm) = principal.split_once('@').ok_or_else(malformed)?;
+        let parts: Vec<&str> = [realm].into_iter().chain(name.split('/')).collect();
+        // Java and the library escape these characters differently, and Java's `.` does not match line separators.
+        let is_special = |it: char| it.is_control() || matches!(it, '\\' | '\u{2028}' | '\u{2029}');
+        if parts.len() > 3 || realm.contains(['/', '@']) || principal.contains(is_special) {
+            return Err(malformed());
+        }
+        for (index, rule) in self.0.iter().enumerate() {
+            let result = match rule {
+                Rule::Default => Ok((realm == default_realm).then(|| parts[1].to_owned())),
+                Rule::Pattern(rule) => rule.apply(&parts),
+            };
+            if let Some(name) = result.map_err(|cause| format!("rule {} fails for {principal}: {cause}", index + 1))? {
+                return Ok(name);
+            }
+        }
+        Err(format!("no rule applies to {principal}; the default realm is {default_realm:?}"))
+    }
+}
+
+impl PatternRule {
+    fn parse(text: &str) -> Option<PatternRule> {
+        let groups = SYNTAX.captures(text)?;
+        let group = |index| groups.get(index).map(|group| group.as_str());
+        Some(PatternRule {
+            components: group(1)?.parse().ok()?,
+            format: group(2)?.to_owned(),
+            filter: match group(3) {
+                Some(pattern) => Some(java_pattern::compile(pattern, true)?),
+                None => None,
+            },
+            substitution: match group(4) {
+                Some(pattern) => Some((java_pattern::compile(pattern, false)?, group(5)?.to_owned())),
+                None => None,
+            },
+            replaces_all: group(6).is_some(),
+            change_case: match group(7) {
+                Some("L") => str::to_lowercase,
+                Some(_) => str::to_uppercase,
+                None => str::to_owned,
+            },
+        })
+    }
+
+    /// `parts` are the realm and the components.
+    fn apply(&self, parts: &[&str]) -> Result<Option<String>, &'static str> {
+        if parts.len() - 1 != self.components {
+            return Ok(None);
+        }
+        let mut name = fill(&self.format, parts).ok_or("its format names a component that does not exist")?;
+        if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
+            return Ok(None);
+        }
+        if let Some((from, to)) = &self.substitution {
+            name = java_pattern::replace(from, &name, to, self.replaces_all).ok_or("its replacement is malformed")?;
+        }
+        if name.contains(['/', '@']) {
+            return Err("the result contains / or @");
+        }
+        Ok(Some((self.change_case)(&name)))
+    }
+}
+
+fn fill(format: &str, parts: &[&str]) -> Option<String> {
+    let mut pieces = format.split('$');
+    let mut filled = pieces.next()?.to_owned();
+    for piece in pieces {
+        let (number, text) = piece.split_at(piece.bytes().take_while(u8::is_ascii_digit).count());
+        filled.push_str(parts.get(number.parse::<usize>().ok()?)?);
+        filled.push_str(text);
+    }
+    Some(filled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(rules: &str, principal: &str) -> Option<String> {
+        NameRules::parse(&rules.split(',').collect::<Vec<_>>()).unwrap().user_name(principal, "HOME").ok()
+    }
+
+    #[test]
+    fn rules_apply_as_in_kafka() {
+        for (rules, principal, expected) in [
+            ("DEFAULT", "kafka/host@HOME", Some("kafka")),
+            ("DEFAULT", "alice@OTHER", None),
+            ("DEFAULT", "a/b/c@HOME", None),
+            ("DEFAULT", r"alice\@OTHER@HOME", None),
+            (r"RULE:[1:$1@$0](.*@OTHER)s/@.*///L,DEFAULT", "Alice@OTHER", Some("alice")),
+            (r"RULE:[1:$1@$0](.*@OTHER),DEFAULT", "alice@OTHER", None),
+            (r"RULE:[2:$2-$1](a|b-.*)s/(.)-(.*)/$2$1/U", "x/b@R", Some("XB")),
+            (r"RULE:[1:$1](\w+)", "jiří@HOME", None),
+            ("RULE:[1:$1]s/b*/-/g", "abc@HOME", Some("-a--c-")),
+            ("RULE:[1:$2],DEFAULT", "alice@HOME", None),
+        ] {
+            assert_eq!(name(rules, principal).as_deref(), expected, "{rules} {principal}");
+        }
+    }
+
+    #[test]
+    fn rules_that_would_match_differently_are_rejected() {
+        for rule in ["default", "RULE:[:$1]", "RULE:[1:$1]x", "RULE:[1:$1](a*+a)", "RULE:[1:$1]s/(?=a)//"] {
+            assert!(NameRules::parse(&[rule]).is_err_and(|error| error.contains(rule)), "{rule}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The server's side of the exchange. It needs no KDC.
+
+use std::fmt;
+use std::sync::Arc;
+
+use runtime::gss::{self, Context, Credential, GssError, Name};
+use tokio::sync::Semaphore;
+
+use crate::login::keytab_name;
+use crate::{Login, MAX_TOKEN_BYTES, NO_SECURITY_LAYER, NameRules, blocking, code};
+
+/// For each listener. The library locks the credential while it verifies a ticket, so more threads would only wait.
+const MAX_THREADS: usize = 2;
+
+/// Why a client is not authenticated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    /// What the client may learn. It names no file and no rule.
+    pub cause: &'static str,
+    /// For the log. It may contain names from the client's token.
+    pub details: String,
+    /// Kafka closes the connection without an error in these cases, so that the client retries with a new token.
+    pub is_retriable: bool,
+}
+
+impl Rejection {
+    fn new(cause: &'static str, details: impl Into<String>) -> Rejection {
+        Rejection { cause, details: details.into(), is_retriable: false }
+    }
+
+    fn of(error: GssError) -> Rejection {
+        let cause = match error.code {
+            Some(code::CLOCK_SKEW) => {
+                "the clock skew is too great; synchronize the clocks of the client and the broker"
+            }
+            Some(code::TICKET_EXPIRED) => "the ticket has expired",
+            Some(code::TICKET_NOT_YET_VALID) => "the ticket is not valid yet; synchronize the clocks",
+            Some(code::REPLAY) => "the token is a replay",
+            Some(code::NOT_FOR_US) => "the ticket is for another service principal",
+            Some(code::BAD_KEY_VERSION | code::NO_KEY) => {
+                "the broker's keytab lacks the key version of the ticket; get a new ticket, or update the keytab"
+            }
+            Some(code::BAD_INTEGRITY) => "the ticket is altered, or encrypted with another key",
+            _ => "the token cannot be verified",
+        };
+        let is_retriable = matches!(error.code, Some(code::REPLAY | code::TICKET_NOT_YET_VALID));
+        Rejection { cause, details: error.text, is_retriable }
+    }
+}
+
+fn check_size(token: &[u8]) -> Result<(), Rejection> {
+    if token.len() > MAX_TOKEN_BYTES {
+        let details = format!("it has {} bytes, and the limit is {MAX_TOKEN_BYTES}", token.len());
+        return Err(Rejection::new("the token is too large", details));
+    }
+    Ok(())
+}
+
+/// Verifies the tickets for one service principal.
+pub struct Acceptor {
+    credential: Credential,
+    rules: NameRules,
+    default_realm: String,
+    threads: Arc<Semaphore>,
+}
+
+impl Acceptor {
+    /// Loads the library, and reads krb5.conf and the keytab.
+    pub fn new(login: &Login, rules: NameRules) -> Result<Acceptor, String> {
+        let Login::Keytab { principal, path } = login else {
+            return Err("a listener needs useKeyTab=true with keyTab and principal".to_owned());
+        };
+        let default_realm = gss::default_realm().map_err(|error| error.text)?.unwrap_or_default();
+        let acquire = || Credential::to_accept(&Name::principal(principal)?, &keytab_name(path.as_deref())?);
+        let credential = acquire().map_err(|error| {
+            let keytab = path.as_deref().unwrap_or("the system's keytab");
+            format!("cannot use the key of {principal} in {keytab} ({error}): compare it with the output of klist -k")
+        })?;
+        Ok(Acceptor { credential, rules, default_realm, threads: Arc::new(Semaphore::new(MAX_THREADS)) })
+    }
+
+    /// Verifies a client's first token. Returns the rest of the exchange, and the token to respond with.
+    pub async fn accept(self: Arc<Self>, token: &[u8]) -> Result<(ServerExchange, Vec<u8>), Rejection> {
+        check_size(token)?;
+        let token = token.to_vec();
+        let threads = self.threads.clone();
+        let verified = blocking(&threads, move || self.verify(&token)).await;
+        verified.unwrap_or_else(|| Err(Rejection::new("the broker is shutting down", "")))
+    }
+
+    fn verify(&self, token: &[u8]) -> Result<(ServerExchange, Vec<u8>), Rejection> {
+        let gss::Accepted { mut context, principal, response } =
+            Context::accept(&self.credential, token).map_err(Rejection::of)?;
+        let unmapped =
+            |details| Rejection::new("sasl.kerberos.principal.to.local.rules rejects the principal", details);
+        // A lossy conversion would give two principals the same name.
+        let principal = String::from_utf8(principal).map_err(|_| unmapped("the principal is not UTF-8".to_owned()))?;
+        let user = self.rules.user_name(&principal, &self.default_realm).map_err(unmapped)?;
+        let offer = context.wrap(&NO_SECURITY_LAYER).map_err(Rejection::of)?;
+        let (response, offer) = if response.is_empty() { (offer, None) } else { (response, Some(offer)) };
+        Ok((ServerExchange { context, user, offer }, response))
+    }
+}
+
+impl fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Acceptor").field("default_realm", &self.default_realm).finish_non_exhaustive()
+    }
+}
+
+/// One authentication, after its ticket has been verified. It does no I/O.
+pub struct ServerExchange {
+    context: Context,
+    user: String,
+    /// The offer of security layers, until it is sent.
+    offer: Option<Vec<u8>>,
+}
+
+/// The server's response to a token.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ServerStep {
+    /// The exchange continues.
+    Challenge(Vec<u8>),
+    /// The client is this user.
+    Done(String),
+}
+
+impl ServerExchange {
+    /// Takes the client's next token.
+    pub fn respond(&mut self, token: &[u8]) -> Result<ServerStep, Rejection> {
+        check_size(token)?;
+        let malformed = |details: &str| Rejection::new("the client does not follow RFC 4752", details);
+        match self.offer.take() {
+            Some(offer) if token.is_empty() => Ok(ServerStep::Challenge(offer)),
+            Some(_) => Err(malformed("the token after the server's proof must be empty")),
+            // The authorization id after the first four bytes is ignored, as in Kafka: the ticket names the user.
+            None => match self.context.unwrap(token).map_err(Rejection::of)?[..] {
+                [layer, _, _, _, ..] if layer == NO_SECURITY_LAYER[0] => Ok(ServerStep::Done(self.user.clone())),
+                _ => Err(malformed("it has chosen a security layer that was not offered")),
+            },
+        }
+    }
+}
+
+impl fmt::Debug for ServerExchange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServerExchange").field("user", &self.user).finish_non_exhaustive()
+    }
+}
