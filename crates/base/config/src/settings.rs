@@ -408,7 +408,9 @@ fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<War
 
 /// A service inside the node checks its own keys.
 fn is_key_of_a_service(name: &str) -> bool {
-    ["vltava.connect.", "vltava.console.", "vltava.registry."].iter().any(|prefix| name.starts_with(prefix))
+    ["vltava.connect.", "vltava.console.", "vltava.proxy.", "vltava.registry.", "vltava.tables."]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
 }
 
 /// Keys that are handed to a plug-in have its prefix and no row.

@@ -12,9 +12,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::ErrorCode;
 use vltava_client::raw::{RawDialer, Stream};
 use vltava_client::{ClientConfig, ConnectFailure, SecurityProtocol};
-use vltava_http::HttpError;
+use vltava_http::{Credentials, HttpError};
 use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
-use wire::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
+use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
+use wire::{Api, Request, SaslAuthenticateRequest, SaslHandshakeRequest, UnknownTags, activity_tags};
 
 const SOFTWARE_NAME: &str = "vltava-access";
 /// The time that one broker gets before the next is tried.
@@ -47,7 +48,27 @@ impl Login {
         Login { client, uses_tls, password_mechanism }
     }
 
-    pub(crate) async fn with_password(&self, user: &str, password: &str) -> Result<(), HttpError> {
+    /// The settings of a client that authenticates with a caller's password or token.
+    pub(crate) fn client_of(&self, credentials: Credentials) -> Option<ClientConfig> {
+        let mut client = self.client.clone();
+        client.security_protocol =
+            if self.uses_tls { SecurityProtocol::SaslSsl } else { SecurityProtocol::SaslPlaintext };
+        match credentials {
+            Credentials::Basic { user, password } => {
+                client.sasl_mechanism = self.password_mechanism?.name().to_owned();
+                client.sasl_username = Some(user);
+                client.sasl_password = Some(password.as_str().into());
+            }
+            Credentials::Bearer(token) => {
+                client.sasl_mechanism = Mechanism::OAuthBearer.name().to_owned();
+                client.sasl_token = Some(token.as_str().into());
+            }
+            Credentials::Anonymous | Credentials::Certificate(_) => return None,
+        }
+        Some(client)
+    }
+
+    pub(crate) async fn with_password(&self, user: &str, password: &str) -> Result<Option<Principal>, HttpError> {
         let Some(mechanism) = self.password_mechanism else {
             return Err(HttpError::new(401, "passwords are not accepted: send a bearer token"));
         };
@@ -60,17 +81,18 @@ impl Login {
     }
 
     /// The client cannot be given a token, so this connects without SASL and sends the two SASL requests itself.
-    pub(crate) async fn with_token(&self, token: &str) -> Result<(), HttpError> {
+    /// Returns the token's principal with its groups, if the broker reports it. Apache Kafka does not.
+    pub(crate) async fn with_token(&self, token: &str) -> Result<Option<Principal>, HttpError> {
         let mut client = self.client.clone();
         client.security_protocol = if self.uses_tls { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext };
         self.try_brokers(Secret::Token(&RawDialer::for_brokers(client, SOFTWARE_NAME), token)).await
     }
 
-    async fn try_brokers(&self, secret: Secret<'_>) -> Result<(), HttpError> {
+    async fn try_brokers(&self, secret: Secret<'_>) -> Result<Option<Principal>, HttpError> {
         for server in &self.client.bootstrap_servers {
             let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
             let cause = match tokio::time::timeout(BROKER_TIMEOUT, attempt(address, &secret)).await {
-                Ok(Ok(())) => return Ok(()),
+                Ok(Ok(reported)) => return Ok(reported),
                 Ok(Err(Failure::Rejected)) => return Err(rejected()),
                 Ok(Err(Failure::Unavailable(cause))) => cause,
                 Err(_) => "timed out".to_owned(),
@@ -85,7 +107,7 @@ fn rejected() -> HttpError {
     HttpError::new(401, "authentication failed: the cluster rejected the credentials")
 }
 
-async fn attempt(address: &str, secret: &Secret<'_>) -> Result<(), Failure> {
+async fn attempt(address: &str, secret: &Secret<'_>) -> Result<Option<Principal>, Failure> {
     let (Secret::Password(dialer) | Secret::Token(dialer, _)) = secret;
     let mut connection = dialer.connect(address, BROKER_TIMEOUT).await.map_err(|error| match error.reason {
         ConnectFailure::Authentication(cause) => {
@@ -94,28 +116,41 @@ async fn attempt(address: &str, secret: &Secret<'_>) -> Result<(), Failure> {
         }
         _ => Failure::Unavailable(error.to_string()),
     })?;
-    let Secret::Token(_, token) = secret else { return Ok(()) };
+    let Secret::Token(_, token) = secret else { return Ok(None) };
     let handshake = SaslHandshakeRequest { mechanism: Mechanism::OAuthBearer.name().into() };
-    if !ErrorCode::from_code(call(&mut *connection.stream, &handshake).await?.error_code).is_none() {
+    if !ErrorCode::from_code(call(&mut *connection.stream, 1, &handshake).await?.error_code).is_none() {
         return Err(Failure::Rejected);
     }
     let auth_bytes = bearer_token(token, &BTreeMap::new()).map_err(|_| Failure::Rejected)?.into();
-    let request = SaslAuthenticateRequest { auth_bytes, ..SaslAuthenticateRequest::default() };
-    let response = call(&mut *connection.stream, &request).await?;
+    let mut request = SaslAuthenticateRequest { auth_bytes, ..SaslAuthenticateRequest::default() };
+    request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
+    let mut apis = connection.api_versions.api_keys.iter();
+    // Version 2 has tagged fields. Brokers have supported version 1 since Kafka 2.2.
+    let has_tags = apis.any(|api| api.api_key == Api::SaslAuthenticate.code() && api.max_version >= 2);
+    if !has_tags {
+        request.unknown_tags = Default::default();
+    }
+    let response = call(&mut *connection.stream, if has_tags { 2 } else { 1 }, &request).await?;
     // A broker reports a bad token as a challenge, without an error code (RFC 7628 §3.2.2).
     match ErrorCode::from_code(response.error_code).is_none() && response.auth_bytes.is_empty() {
-        true => Ok(()),
+        true => reported_principal(&response.unknown_tags),
         false => Err(Failure::Rejected),
     }
 }
 
-/// Sends version 1 of a SASL request, which brokers have supported since Kafka 2.2.
-async fn call<R: Request>(stream: &mut dyn Stream, request: &R) -> Result<R::Response, Failure> {
+fn reported_principal(tags: &UnknownTags) -> Result<Option<Principal>, Failure> {
+    let Some(name) = activity_tags::text(tags, PRINCIPAL_TAG) else { return Ok(None) };
+    let groups = activity_tags::text(tags, PRINCIPAL_GROUPS_TAG).unwrap_or("[]");
+    let principal = Principal::parse(name).ok().and_then(|it| it.with_encoded_groups(groups.as_bytes()));
+    principal.map(Some).ok_or_else(|| Failure::Unavailable("the response has an invalid principal".to_owned()))
+}
+
+async fn call<R: Request>(stream: &mut dyn Stream, version: i16, request: &R) -> Result<R::Response, Failure> {
     fn failed(error: impl std::fmt::Display) -> Failure {
         Failure::Unavailable(error.to_string())
     }
     let frame =
-        request_frame(0, Some(SOFTWARE_NAME), 1, request).and_then(wire::Encoded::into_bytes).map_err(failed)?;
+        request_frame(0, Some(SOFTWARE_NAME), version, request).and_then(wire::Encoded::into_bytes).map_err(failed)?;
     stream.write_all(&frame).await.map_err(failed)?;
     stream.flush().await.map_err(failed)?;
     let mut prefix = [0; LENGTH_SIZE];
@@ -123,7 +158,7 @@ async fn call<R: Request>(stream: &mut dyn Stream, request: &R) -> Result<R::Res
     let length = frame_length(prefix).ok().filter(|length| *length <= MAX_RESPONSE_BYTES);
     let mut frame = BytesMut::zeroed(length.ok_or_else(|| failed("the response has an invalid length"))?);
     stream.read_exact(&mut frame).await.map_err(failed)?;
-    Ok(decode_response::<R::Response>(frame.freeze(), R::API, 1).map_err(failed)?.1)
+    Ok(decode_response::<R::Response>(frame.freeze(), R::API, version).map_err(failed)?.1)
 }
 
 /// The principal of a token that the cluster has accepted.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use config::service::http::KEYS;
 use security::sasl::Mechanism;
 use vltava_client::{Admin, AdminConfig, ClientConfig, SecurityProtocol};
-use vltava_http::{Access, ConfigError, OpenAccess, Properties, ServerConfig};
+use vltava_http::{Access, ConfigError, Credentials, OpenAccess, Properties, ServerConfig};
 
 use crate::ClusterAccess;
 use crate::acls::{Acls, BrokerSettings};
@@ -83,6 +83,11 @@ impl HttpSettings {
             verifier: Verifier::new(settings.login, settings.login_cache),
             acls: Acls::new(admin, settings.acl_refresh, settings.fallback),
         }))
+    }
+
+    /// The settings of a Kafka client that acts as the caller. `None` unless the credentials are a password or a token.
+    pub fn client_of(&self, credentials: Credentials) -> Option<ClientConfig> {
+        self.authentication.as_ref()?.login.as_ref()?.client_of(credentials)
     }
 
     /// Creates the client with which the service calls its peers. It uses the stores of the service's listeners, and
@@ -167,6 +172,7 @@ fn login(properties: &Properties, cluster: &ClientConfig) -> Result<Option<Login
     let mechanism = match get(properties, LOGIN_MECHANISM) {
         Some(name) => Some(
             Mechanism::parse(name)
+                .filter(|it| *it != Mechanism::Gssapi)
                 .ok_or_else(|| invalid(LOGIN_MECHANISM, name, "PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"))?,
         ),
         None => Mechanism::parse(&cluster.sasl_mechanism),
@@ -175,5 +181,5 @@ fn login(properties: &Properties, cluster: &ClientConfig) -> Result<Option<Login
     if let Some(servers) = get(properties, LOGIN_SERVERS) {
         client.bootstrap_servers = ClientConfig::new(servers).bootstrap_servers;
     }
-    Ok(Some(Login::new(client, uses_tls, mechanism.filter(|it| *it != Mechanism::OAuthBearer))))
+    Ok(Some(Login::new(client, uses_tls, mechanism.filter(|it| it.takes_password()))))
 }

@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, Method, header};
 
 use crate::{HttpError, ServerConfig};
 
@@ -49,10 +49,39 @@ pub(crate) fn check_origin(headers: &HeaderMap, config: &ServerConfig) -> Result
     }
 }
 
-/// Adds the CORS headers for a configured origin. They never allow the browser's stored credentials.
-pub(crate) fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
-    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT, PATCH, DELETE"));
-    headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("Authorization, Content-Type"));
-    headers.append(header::VARY, HeaderValue::from_static("Origin"));
+/// What the pages of configured origins may send.
+#[derive(Clone, Debug)]
+pub struct Cors {
+    /// The methods, separated by commas.
+    pub methods: HeaderValue,
+    /// The names of request headers, separated by commas.
+    pub headers: HeaderValue,
+}
+
+impl Default for Cors {
+    fn default() -> Cors {
+        Cors {
+            methods: HeaderValue::from_static("GET, POST, PUT, PATCH, DELETE"),
+            headers: HeaderValue::from_static("Authorization, Content-Type"),
+        }
+    }
+}
+
+impl Cors {
+    /// A browser sends some GET and POST requests without asking first, so the server checks the method too.
+    pub(crate) fn allows(&self, method: &Method) -> bool {
+        let name = if method == Method::HEAD { "GET" } else { method.as_str() };
+        self.methods.to_str().unwrap_or_default().split(',').any(|it| it.trim().eq_ignore_ascii_case(name))
+    }
+
+    /// Adds the CORS headers for a configured origin. They never allow the browser's stored credentials.
+    pub(crate) fn allow_origin(&self, headers: &mut HeaderMap, origin: HeaderValue) {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, self.methods.clone());
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, self.headers.clone());
+        if headers.contains_key(header::RETRY_AFTER) {
+            headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
+        }
+        headers.append(header::VARY, HeaderValue::from_static("Origin"));
+    }
 }

@@ -80,6 +80,24 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// A caller that the service has authenticated itself: again during a long request, or as reported by a peer.
+    pub fn new(grant: Grant, address: IpAddr, authorization: Option<HeaderValue>) -> Caller {
+        Caller { grant, address, authorization }
+    }
+
+    /// The address to which the host of an ACL applies.
+    pub fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    /// What the request has presented, if the server requires authentication.
+    pub fn credentials(&self) -> Credentials {
+        match &self.authorization {
+            Some(value) => parse_authorization(value).unwrap_or(Credentials::Anonymous),
+            None => Credentials::Certificate(self.principal().clone()),
+        }
+    }
+
     /// The caller's principal.
     pub fn principal(&self) -> &Principal {
         &self.grant.principal

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use axum::http::{Extensions, HeaderValue, Method, Request, StatusCode, header};
@@ -21,8 +21,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
+use crate::delivery::{TrackedSocket, lock};
 use crate::server::Shared;
-use crate::{HttpError, Principal, browser};
+use crate::{HttpError, Principal, Tracker, browser};
 
 /// The value of `idle_since_ms` while a handler runs.
 const BUSY: u64 = u64::MAX;
@@ -38,6 +39,8 @@ pub(crate) struct Connection {
     pub(crate) server: Arc<Shared>,
     pub(crate) address: IpAddr,
     pub(crate) certificate: OnceLock<Principal>,
+    /// The tracker of the response that is being written.
+    pub(crate) sending: Mutex<Option<Tracker>>,
     checks_host: bool,
     idle_since_ms: AtomicU64,
 }
@@ -45,7 +48,14 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(server: Arc<Shared>, address: IpAddr, checks_host: bool) -> Connection {
         let idle_since_ms = AtomicU64::new(server.clock.monotonic().as_millis() as u64);
-        Connection { server, address, certificate: OnceLock::new(), checks_host, idle_since_ms }
+        Connection {
+            server,
+            address,
+            certificate: OnceLock::new(),
+            sending: Mutex::default(),
+            checks_host,
+            idle_since_ms,
+        }
     }
 
     pub(crate) fn of(extensions: &Extensions) -> Result<&Arc<Connection>, HttpError> {
@@ -78,6 +88,7 @@ impl Connection {
 pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_https: bool) {
     // Without it a response is only slower.
     let _ = socket.set_nodelay(true);
+    let socket = TrackedSocket::new(socket, connection.clone());
     let mut timed_out = pin!(connection.timed_out());
     let mut stopping = pin!(connection.server.stopping.cancelled());
     let stream: Box<dyn Stream> = match is_https {
@@ -101,7 +112,7 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
     let _ = requests.await;
 }
 
-async fn handshake(connection: &Connection, socket: TcpStream) -> Option<Box<dyn Stream>> {
+async fn handshake(connection: &Connection, socket: TrackedSocket) -> Option<Box<dyn Stream>> {
     let tls = connection.server.config.tls.as_ref()?;
     let stream = TlsAcceptor::from(tls.config.clone()).accept(socket).await;
     let stream =
@@ -122,6 +133,9 @@ async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Res
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     connection.restart_idle_time();
     if response.body().size_hint().exact().is_some() {
+        if let Some(tracker) = response.extensions_mut().remove() {
+            *lock(&connection.sending) = Some(tracker);
+        }
         return Ok(response);
     }
     // A streamed response, such as server-sent events, stays open while the client takes its parts.
@@ -145,13 +159,16 @@ async fn route(connection: &Arc<Connection>, mut request: Request<Incoming>) -> 
     let origin = browser::check_origin(request.headers(), &server.config)?;
     let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
         StatusCode::NO_CONTENT.into_response()
+    } else if origin.is_some() && !server.cors.allows(request.method()) {
+        let text = format!("the method {} is not in access.control.allow.methods", request.method());
+        HttpError::new(403, text).into_response()
     } else {
         request.extensions_mut().insert(connection.clone());
         let Ok(response) = TowerToHyperService::new(server.router.clone()).call(request).await;
         with_json_error(response)
     };
     if let Some(origin) = origin {
-        browser::allow_origin(response.headers_mut(), origin);
+        server.cors.allow_origin(response.headers_mut(), origin);
     }
     Ok(response)
 }

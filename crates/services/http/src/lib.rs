@@ -11,20 +11,23 @@
 //! | Which requests of browsers are rejected? | `browser.rs` |
 //! | Who is the caller, and what may it do? | `caller.rs` |
 //! | How are queries and bodies read? | `extract.rs` |
+//! | Has a response reached its client? | `delivery.rs` |
 
 mod browser;
 mod caller;
 mod config;
 mod connection;
+mod delivery;
 mod encryption;
 mod error;
 mod extract;
 mod server;
 
-pub use browser::check_host;
+pub use browser::{Cors, check_host};
 pub use caller::{Access, Caller, Credentials, Grant, OpenAccess};
 pub use config::{ConfigError, Limits, Listener, Properties, ServerConfig};
 pub use connection::client_address;
+pub use delivery::{Delivery, Outcome, Tracker};
 pub use encryption::{ServerTls, peer_tls};
 pub use error::HttpError;
 pub use extract::{Body, MAX_JSON_DEPTH, Query, encode_segment, json_response};

@@ -85,6 +85,18 @@ kinds! {
         )
         .after_seconds(5);
 
+    /// A REST proxy cannot deliver records, or cannot join the group in which proxies find each other.
+    PROXY_FAILING = Kind::error("proxy-failing")
+        .source(Service)
+        .problem("{reporter} cannot {key}")
+        .remedy("correct the proxy's address, credentials or ACLs, or what `vltava cluster health` finds");
+
+    /// A REST proxy has just rejected requests with status 429.
+    PROXY_AT_LIMIT = Kind::warning("proxy-at-limit")
+        .source(Service)
+        .problem("{reporter} has reached its limit {key}")
+        .remedy("raise {key} or add a proxy; `vltava groups list` shows the consumers and queues");
+
     /// Connect, the registry or the console is configured in a node, but could not start or has ended.
     SERVICE_STOPPED = Kind::error("service-stopped")
         .problem("node {node} runs without its {key} service")

@@ -6,8 +6,10 @@
 pub mod console;
 mod docs;
 pub mod http;
+pub mod proxy;
 pub mod registry;
 pub mod streams;
+pub mod tables;
 
 /// The keys of one service.
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +141,7 @@ mod tests {
 
     #[test]
     fn rows_have_unique_names_and_a_sentence() {
-        for table in [console::KEYS, http::KEYS, registry::KEYS, streams::KEYS] {
+        for table in [console::KEYS, http::KEYS, proxy::KEYS, registry::KEYS, streams::KEYS, tables::KEYS] {
             let mut seen = BTreeSet::new();
             for row in table.rows {
                 assert!(row.names().all(|name| seen.insert(name)), "{}", row.name);

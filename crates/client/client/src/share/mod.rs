@@ -35,6 +35,8 @@ use session::{Command, Fetch, FetchResult, Inbox};
 
 /// The timeout of `close` for leaving the group. After it, the member's session expires at the coordinator.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long `poll_one_leader` waits for a leader beyond `fetch.max.wait.ms` before it turns to the next.
+const SLOW_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic id and a partition index.
 type PartitionId = (Uuid, i32);
@@ -125,6 +127,17 @@ pub struct ShareConsumer {
     result_sender: mpsc::UnboundedSender<FetchResult>,
     /// An error that came together with records. The next poll returns it.
     error: Option<ConsumerError>,
+    rotation: Rotation,
+}
+
+/// The state of [`ShareConsumer::poll_one_leader`].
+#[derive(Debug, Default)]
+struct Rotation {
+    fetches: usize,
+    /// The number of empty fetches in a row.
+    empty: usize,
+    /// The deadline of the fetch in flight.
+    deadline: Option<Instant>,
 }
 
 impl ShareConsumer {
@@ -154,6 +167,7 @@ impl ShareConsumer {
             results,
             result_sender,
             error: None,
+            rotation: Rotation::default(),
         })
     }
 
@@ -208,6 +222,41 @@ impl ShareConsumer {
                 () = sleep(self.member.config.max_poll_interval / 2) => {}
             }
         }
+    }
+
+    /// Makes one fetch at the next leader in turn, and returns its records, which may be none. It is cancel safe.
+    ///
+    /// [`poll`](Self::poll) fetches from all leaders at once, and so acquires records that the caller has not asked for
+    /// yet. Each acquisition counts towards the delivery limit. This call is for callers that may never poll again.
+    pub async fn poll_one_leader(&mut self, max_records: usize) -> Result<Vec<ShareRecord>, ConsumerError> {
+        let now = Instant::now();
+        let max_wait = self.member.config.fetch_max_wait;
+        if now - std::mem::replace(&mut *self.member.last_poll.lock(), now) > 2 * max_wait {
+            self.rotation.empty = 0;
+        }
+        if let Some(error) = self.error.take() {
+            return Err(error);
+        }
+        if self.rotation.deadline.is_none() && self.results.is_empty() {
+            let mut leaders = self.partitions_by_leader()?;
+            leaders.retain(|node, _| !self.sessions.get(node).is_some_and(|session| session.is_fetching));
+            let count = leaders.len();
+            self.rotation.fetches = self.rotation.fetches.wrapping_add(1);
+            if let Some((node, partitions)) = leaders.into_iter().nth(self.rotation.fetches % count.max(1)) {
+                // A leader waits for records only after all have been found empty.
+                let wait = if self.rotation.empty < count { Duration::ZERO } else { max_wait };
+                self.start_fetch(node, partitions, max_records.clamp(1, self.member.config.max_poll_records), wait);
+                self.rotation.deadline = Some(now + max_wait + SLOW_LEADER_TIMEOUT);
+            }
+        }
+        let deadline = self.rotation.deadline.unwrap_or(now + max_wait);
+        let result = tokio::time::timeout_at(deadline, self.results.recv()).await;
+        self.rotation.deadline = None;
+        let Ok(Some(result)) = result else { return Ok(Vec::new()) };
+        self.sessions.entry(result.node).and_modify(|session| session.is_fetching = false);
+        self.rotation.empty = if result.records.is_empty() { self.rotation.empty.saturating_add(1) } else { 0 };
+        self.error = result.error;
+        self.error.take_if(|_| result.records.is_empty()).map_or(Ok(result.records), Err)
     }
 
     /// Waits until the brokers have stored all acknowledgements so far. Returns the failures since the last commit.
@@ -269,6 +318,13 @@ impl ShareConsumer {
 
     /// Starts a fetch at each leader that has none in flight.
     fn start_fetches(&mut self, max_records: usize) -> Result<(), ConsumerError> {
+        for (node, partitions) in self.partitions_by_leader()? {
+            self.start_fetch(node, partitions, max_records, self.member.config.fetch_max_wait);
+        }
+        Ok(())
+    }
+
+    fn partitions_by_leader(&mut self) -> Result<BTreeMap<NodeId, Partitions>, ConsumerError> {
         let metadata = self.metadata.borrow_and_update().clone();
         let mut by_leader: BTreeMap<NodeId, Partitions> = BTreeMap::new();
         for (id, partition) in self.assigned(&metadata)? {
@@ -277,18 +333,19 @@ impl ShareConsumer {
                 None => self.member.cluster.refresh(),
             }
         }
-        for (node, partitions) in by_leader {
-            let session = self.sessions.entry(node).or_insert_with(|| {
-                let (commands, received) = mpsc::unbounded_channel();
-                tokio::spawn(session::run(self.member.clone(), node, received, self.result_sender.clone()));
-                let inbox = Arc::new(Inbox { commands, acknowledged: AtomicU64::new(0) });
-                SessionHandle { inbox, committed: 0, is_fetching: false }
-            });
-            if !std::mem::replace(&mut session.is_fetching, true) {
-                let fetch = Fetch { partitions, max_records, inbox: session.inbox.clone() };
-                let _ = session.inbox.commands.send(Command::Fetch(fetch));
-            }
+        Ok(by_leader)
+    }
+
+    fn start_fetch(&mut self, node: NodeId, partitions: Partitions, max_records: usize, max_wait: Duration) {
+        let session = self.sessions.entry(node).or_insert_with(|| {
+            let (commands, received) = mpsc::unbounded_channel();
+            tokio::spawn(session::run(self.member.clone(), node, received, self.result_sender.clone()));
+            let inbox = Arc::new(Inbox { commands, acknowledged: AtomicU64::new(0) });
+            SessionHandle { inbox, committed: 0, is_fetching: false }
+        });
+        if !std::mem::replace(&mut session.is_fetching, true) {
+            let fetch = Fetch { partitions, max_records, max_wait, inbox: session.inbox.clone() };
+            let _ = session.inbox.commands.send(Command::Fetch(fetch));
         }
-        Ok(())
     }
 }

@@ -48,6 +48,14 @@ impl ShareRecord {
         self.acquisition.lock_timeout
     }
 
+    /// Moves the key, the value and the headers out, so that a record that stays locked holds no fetched bytes.
+    pub fn take_content(&mut self) -> ConsumerRecord {
+        let key = self.record.key.take();
+        let value = self.record.value.take();
+        let headers = std::mem::take(&mut self.record.headers);
+        ConsumerRecord { key, value, headers, ..self.record.clone() }
+    }
+
     /// Marks the record as processed.
     pub fn accept(mut self) {
         self.outcome = AcknowledgeType::Accept;

@@ -52,6 +52,7 @@ pub(super) struct Inbox {
 pub(super) struct Fetch {
     pub(super) partitions: Partitions,
     pub(super) max_records: usize,
+    pub(super) max_wait: Duration,
     /// Where the records send their acknowledgements.
     pub(super) inbox: Arc<Inbox>,
 }
@@ -251,7 +252,7 @@ impl Session {
             group_id: Some(self.member.group_id.clone()),
             member_id: Some(self.member.id.clone()),
             share_session_epoch: self.state.epoch,
-            max_wait_ms: i32::try_from(config.fetch_max_wait.as_millis()).unwrap_or(i32::MAX),
+            max_wait_ms: i32::try_from(fetch.max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: int32(config.fetch_min_bytes),
             max_bytes: int32(config.fetch_max_bytes),
             max_records: int32(fetch.max_records),
