@@ -29,7 +29,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     ),
     (4, &["client", "http"]),
     (5, &["formats", "access", "health", "redrive"]),
-    (6, &["replicas", "streams", "registry", "connect-api", "planner"]),
+    (6, &["iceberg", "replicas", "streams", "registry", "connect-api", "planner"]),
     (7, &["controller", "coordinators", "object-storage", "mirrors", "connect", "connector-support", "console"]),
     (8, &["broker", "change-capture"]),
     (9, &["connectors", "testkit", "terminal"]),
@@ -212,6 +212,7 @@ fn server_modules_import_from_lower_layers_only() {
 }
 
 const CONNECT: Layers = &[
+    &["process_login"],
     &["cause", "error", "files", "job", "plugins", "schema_cache", "secrets", "stall"],
     &["converters", "metrics", "providers", "stores"],
     &["offsets", "requests", "transforms"],
@@ -239,8 +240,9 @@ const TERMINAL: Layers = &[
     &["conditions", "exit", "parse"],
     &["input"],
     &["pairs", "password"],
+    &["strimzi_options"],
     &["login_file", "meta_properties", "profiles"],
-    &["config_file", "connect"],
+    &["config_file", "connect", "krb5_conf"],
 ];
 
 #[rustfmt::skip]

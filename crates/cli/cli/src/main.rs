@@ -64,6 +64,9 @@ enum Command {
 
 fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
+    if let Err(failure) = terminal::krb5_conf::apply(&words) {
+        return failure.report();
+    }
     if let Some(code) = kafka_tools::run(&words) {
         return code;
     }

@@ -1,4 +1,6 @@
-//! `vltava acls list|add|remove`: who may do what.
+//! `vltava acls list|add|remove|explain`: who may do what.
+
+mod explain;
 
 use std::process::ExitCode;
 
@@ -28,6 +30,7 @@ enum Verb {
     List(List),
     Add(Add),
     Remove(Remove),
+    Explain(explain::Explain),
 }
 
 /// List all ACLs, or those that match a resource or a principal.
@@ -193,6 +196,7 @@ impl Acls {
             Verb::List(verb) => verb.run(&admin).await,
             Verb::Add(verb) => verb.run(&admin).await,
             Verb::Remove(verb) => verb.run(&admin).await,
+            Verb::Explain(verb) => verb.run(&admin).await,
         })
     }
 }

@@ -45,12 +45,12 @@ pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings,
         let is_shown = |key: &str| written.iter().zip(&pairs).all(|(before, now)| before.0 != key || before == now);
         Failure::all(errors.into_iter().map(|error| if is_shown(error.key()) { error } else { error.without_value() }))
     })?;
-    let settings = match login_file::of_node(&settings)? {
-        logins if logins.is_empty() => settings,
-        logins => {
-            pairs.extend(logins);
-            Settings::from_properties(&pairs).map_err(Failure::all)?.0
-        }
+    let logins = login_file::of_node(&settings)?;
+    let has_logins = !logins.is_empty();
+    pairs.extend(logins);
+    let settings = match crate::strimzi_options::add(&mut pairs) || has_logins {
+        true => Settings::from_properties(&pairs).map_err(Failure::all)?.0,
+        false => settings,
     };
     Ok((settings, more))
 }

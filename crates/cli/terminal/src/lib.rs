@@ -5,6 +5,7 @@ pub mod config_file;
 pub mod connect;
 pub mod exit;
 pub mod input;
+pub mod krb5_conf;
 pub mod login_file;
 pub mod meta_properties;
 pub mod output;
@@ -14,6 +15,7 @@ pub mod password;
 pub mod profiles;
 mod screen;
 pub mod stop;
+mod strimzi_options;
 
 pub use screen::{
     append_escaped, bold, data, end_progress, error, inert, is_displayed, json, name, note, output_is_file, print,

@@ -22,14 +22,25 @@ const OPTION: &str = "-Djava.security.auth.login.config=";
 /// What the file adds to a node's settings.
 pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
     let mut missing = Vec::new();
-    for listener in settings.listeners().all.iter().filter(|listener| listener.security_protocol.has_sasl()) {
-        let listener = listener.name.to_lowercase();
-        let enabled = settings.listener_value(&listener, None, "sasl.enabled.mechanisms");
-        for mechanism in enabled.items().iter().filter_map(|name| Mechanism::parse(name)) {
-            let key = format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.name().to_lowercase());
-            if settings.explicit(&key).is_none() {
-                missing.push((key, format!("{listener}.KafkaServer"), mechanism));
-            }
+    let listeners = settings.listeners();
+    let mut used = Vec::new();
+    for listener in listeners.all.iter().filter(|listener| listener.security_protocol.has_sasl()) {
+        let enabled = settings.listener_value(&listener.name, None, "sasl.enabled.mechanisms");
+        used.extend(enabled.items().iter().filter_map(|name| Some((&listener.name, Mechanism::parse(name)?))));
+    }
+    // A broker connects to the controllers' listener without having it.
+    let of_controllers = listeners.controller_names.first();
+    let of_controllers = of_controllers.filter(|name| listeners.protocol_of(name).is_some_and(|it| it.has_sasl()));
+    let to_controllers = of_controllers.zip(Mechanism::parse(settings.get_str("sasl.mechanism.controller.protocol")));
+    used.extend(to_controllers.filter(|it| !used.contains(it)));
+    if used.iter().any(|(_, mechanism)| *mechanism == Mechanism::Gssapi) {
+        check_realm()?;
+    }
+    for (listener, mechanism) in used {
+        let listener = listener.to_lowercase();
+        let key = format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.name().to_lowercase());
+        if settings.explicit(&key).is_none() {
+            missing.push((key, format!("{listener}.KafkaServer"), mechanism));
         }
     }
     if missing.is_empty() {
@@ -43,17 +54,50 @@ pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
     found.collect()
 }
 
+/// In Java, this property overrides the default realm, which decides whom the name rule DEFAULT accepts.
+fn check_realm() -> Result<(), Failure> {
+    let Some(realm) = java_property("java.security.krb5.realm") else { return Ok(()) };
+    match runtime::gss::default_realm().map_err(|error| Failure::new(error.text))? {
+        Some(default) if default == realm => Ok(()),
+        _ => Err(Failure::new(format!(
+            "-Djava.security.krb5.realm in KAFKA_OPTS is not supported: set default_realm = {realm} and the realm's KDC \
+             in krb5.conf"
+        ))),
+    }
+}
+
 /// Adds the login of a client that has none in its settings. Where the command line adds settings to those of a file, that is looked at
 /// once more.
 pub fn add_to_client(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
+    add_from_file(pairs)?;
+    crate::strimzi_options::add(pairs);
+    Ok(())
+}
+
+fn add_from_file(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
     let value = |key: &str| pairs.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.trim());
     let has_sasl = value("security.protocol").is_some_and(|protocol| protocol.to_uppercase().starts_with("SASL_"));
-    let mechanism = value("sasl.mechanism").and_then(Mechanism::parse);
-    let own = value("sasl.jaas.config").or(value("sasl.username"));
+    let mechanism = value("sasl.mechanism").map_or(Some(Mechanism::Gssapi), Mechanism::parse_for_client);
+    let own = value("sasl.jaas.config").or(value("sasl.username")).or(value("sasl.kerberos.keytab"));
     let (true, None, Some(mechanism)) = (has_sasl, own, mechanism) else { return Ok(()) };
     let login = LoginFile::named()?.and_then(|file| file.login(&["KafkaClient"], mechanism)).transpose()?;
     pairs.extend(login.map(|login| ("sasl.jaas.config".to_owned(), login)));
     Ok(())
+}
+
+/// The same for the client whose keys start with `prefix`. With `inherits`, the keys without a prefix are its defaults.
+pub fn add_to_prefixed_client(pairs: &mut Vec<(String, String)>, prefix: &str, inherits: bool) -> Result<(), Failure> {
+    let mut own = if inherits { pairs.clone() } else { Vec::new() };
+    own.extend(pairs.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()))));
+    let given = own.len();
+    add_from_file(&mut own)?;
+    pairs.extend(own.drain(given..).map(|(key, value)| (format!("{prefix}{key}"), value)));
+    Ok(())
+}
+
+/// The value of `-Dname=` in `KAFKA_OPTS`.
+pub(crate) fn java_property(name: &str) -> Option<String> {
+    property(name, &String::from_utf8_lossy(&ask(Elsewhere::Variable(VARIABLE)).ok()?))
 }
 
 /// The JAAS file that the environment names, if it names one.

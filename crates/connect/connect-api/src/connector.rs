@@ -55,6 +55,15 @@ pub trait FileAccess: Send + Sync {
     /// Call this before each open. `key` is the configuration key that names the file.
     fn resolve(&self, key: &str, path: &str) -> Result<PathBuf, ConfigError>;
 
+    /// Checks that a Kafka client with these keys may use the worker's AWS role, a keytab or a ticket cache with its
+    /// bootstrap servers. Call this before you create the client. An error names its key with `prefix`.
+    fn check_login(&self, prefix: &str, client: &Properties) -> Result<(), ConfigError> {
+        match vltava_client::config::ProcessLogin::of(client) {
+            Some(_) => Err(ConfigError::new(format!("{prefix}sasl.mechanism"), "the host does not allow this login")),
+            None => Ok(()),
+        }
+    }
+
     /// Whether a connector may read the standard input and write the standard output of the process.
     fn allows_standard_streams(&self) -> bool {
         true

@@ -7,6 +7,9 @@ use std::path::{Component, Path, PathBuf};
 
 use connect_api::{ConfigError, FileAccess, Properties};
 use security::jaas::LoginModule;
+use vltava_client::config::kerberos_file;
+
+use crate::process_login::AllowedLogins;
 
 /// The worker's key that lists the allowed directories.
 pub(crate) const ALLOWED_KEY: &str = "vltava.allowed.directories";
@@ -23,6 +26,7 @@ pub(crate) struct AllowedFiles {
     key_files: Vec<PathBuf>,
     /// The files and directories with the code of subprocess connectors.
     code: Vec<PathBuf>,
+    logins: AllowedLogins,
     /// The operator has listed the directories. A default one is often a home, with `.ssh` and `.bashrc`.
     allows_hidden: bool,
     allows_standard_streams: bool,
@@ -49,6 +53,7 @@ impl AllowedFiles {
             denied,
             key_files: properties.iter().flat_map(|(key, value)| login_trust_stores(key, value)).collect(),
             code: Vec::new(),
+            logins: AllowedLogins::new(properties),
             allows_hidden,
             allows_standard_streams: true,
         }
@@ -83,18 +88,23 @@ fn default_directories(properties_file: Option<&Path>) -> Vec<PathBuf> {
 /// module can name the stores for an identity provider.
 pub(crate) fn named_files(key: &str, value: &str) -> Vec<String> {
     if !key.ends_with("sasl.jaas.config") {
-        return Vec::from_iter(named_file(key, value).map(str::to_owned));
+        return Vec::from_iter(kerberos_file(key, value).or(named_file(key, value)).map(str::to_owned));
     }
     // The client rejects a text that does not parse.
     let options = LoginModule::parse(value).into_iter().flatten().flat_map(|module| module.options);
-    options.filter(|(name, file)| named_file(name, file).is_some()).map(|(_, file)| file).collect()
+    options
+        .filter_map(|(name, file)| {
+            let is_named = named_file(&name, &file).is_some();
+            kerberos_file(&name, &file).or(is_named.then_some(file.as_str())).map(str::to_owned)
+        })
+        .collect()
 }
 
 /// A connector with a login of its own must repeat the trust store of the worker's identity provider.
 fn login_trust_stores(key: &str, value: &str) -> Vec<PathBuf> {
     let modules = key.ends_with("sasl.jaas.config").then(|| LoginModule::parse(value).ok()).flatten();
     let options = modules.into_iter().flatten().flat_map(|module| module.options);
-    options.filter(|(name, _)| name == "ssl.truststore.location").map(|(_, file)| file.into()).collect()
+    options.filter(|(name, _)| name.ends_with("ssl.truststore.location")).map(|(_, file)| file.into()).collect()
 }
 
 fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
@@ -112,7 +122,7 @@ fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
 }
 
 fn is_security_key(key: &str) -> bool {
-    key.contains("ssl") || key.contains("sasl.")
+    key.contains("ssl") || key.contains("sasl.") || key.starts_with("oauth.")
 }
 
 impl FileAccess for AllowedFiles {
@@ -158,6 +168,10 @@ impl FileAccess for AllowedFiles {
             return Err(error("it belongs to a broker's log directory; use another directory".to_owned()));
         }
         Ok(real)
+    }
+
+    fn check_login(&self, prefix: &str, client: &Properties) -> Result<(), ConfigError> {
+        self.logins.check(prefix, client)
     }
 
     fn allows_standard_streams(&self) -> bool {

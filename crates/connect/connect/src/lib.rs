@@ -31,6 +31,7 @@ mod metrics;
 mod offset_admin;
 mod offsets;
 mod plugins;
+mod process_login;
 mod providers;
 mod requests;
 mod rest;

@@ -11,6 +11,7 @@ use security::jaas::LoginModule;
 use tls::store::{self, MAX_STORE_BYTES};
 use tls::{Choice, ClientTls, Identity, Roots, StoreKind};
 use tokio::io::AsyncReadExt;
+use vltava_client::config::kerberos_file;
 
 /// How much of the server's certificate the client verifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,14 +65,18 @@ pub async fn client_config(
         .map_err(|error| ConfigError::new(mode_key, error))
 }
 
-/// Checks that a connector may read the files in a Kafka client's keys. Errors name a key with `prefix`.
+/// Checks that a connector may use the files and the login in a Kafka client's keys. Errors name a key with `prefix`.
 pub fn check_client_files(
     prefix: &str,
     properties: &mut Properties,
     files: &dyn FileAccess,
 ) -> Result<(), ConfigError> {
+    files.check_login(prefix, properties)?;
     for (key, value) in properties {
         let name = format!("{prefix}{key}");
+        if let Some(keytab) = kerberos_file(key, value) {
+            files.resolve(&name, keytab)?;
+        }
         if key.ends_with(".location") || key.ends_with(".file") {
             *value = files.resolve(&name, value)?.display().to_string();
         } else if key == "sasl.jaas.config" {
@@ -85,11 +90,14 @@ pub fn check_client_files(
     Ok(())
 }
 
-/// The trust and key stores that a login module's options name for an identity provider.
+/// The files that a login module's options name: stores for an identity provider, a keytab or a ticket cache.
 pub fn login_files(text: &str) -> impl Iterator<Item = String> {
     // The client rejects a text that does not parse.
     let options = LoginModule::parse(text).into_iter().flatten().flat_map(|module| module.options);
-    options.filter(|(name, file)| name.ends_with(".location") && !file.is_empty()).map(|(_, file)| file)
+    options.filter_map(|(name, file)| {
+        let is_location = name.ends_with(".location") && !file.is_empty();
+        kerberos_file(&name, &file).or(is_location.then_some(file.as_str())).map(str::to_owned)
+    })
 }
 
 pub async fn roots(

@@ -63,7 +63,9 @@ impl Service for Router {
     /// needs ClusterAction.
     fn peer_budgets(&self, session: &Session) -> Option<&PeerBudgets> {
         if !session.peer().is_peer() && session.software() == Some(SOFTWARE_NAME) {
-            let (principal, authorizer) = (session.authentication().principal()?, self.node.authorization.now());
+            let member = session.member();
+            let principal = member.as_deref().or(session.authentication().principal())?;
+            let authorizer = self.node.authorization.now();
             if authorizer.allows(principal, session.host(), Operation::ClusterAction, Resource::CLUSTER) {
                 session.peer().mark_as_peer();
             }
@@ -73,7 +75,7 @@ impl Service for Router {
 
     fn memory(&self, session: &Session) -> usize {
         let login = if session.authentication().is_open() { 0 } else { LOGIN_BYTES };
-        login + session.decisions().lock().bytes() + session.peer().memory()
+        login + session.group_bytes() + session.decisions().lock().bytes() + session.peer().memory()
     }
 
     /// The number of the API, with which every request begins.

@@ -161,6 +161,10 @@ impl Mirrors {
         let rejoining = if request.action == "rejoin" { rejoin::release(&mut view, request)? } else { BTreeSet::new() };
         let (mut stored, mut response) = (merged(&view, request)?, MirrorResponse::default());
         let mut source = self.source(&view.name, &stored)?;
+        if stored.iter().any(|(key, value)| is_client_key(key) && before.get(key) != Some(value)) {
+            let allowed = self.parts.logs.settings.get_list(settings::ALLOWED_LOCATIONS);
+            super::token_login::check_new(&source.settings.client, &stored, allowed)?;
+        }
         if let Some(unknown) = source.settings.warnings.iter().find(|it| is_misspelled(it)) {
             return Err(invalid(unknown.to_string()));
         }

@@ -50,6 +50,7 @@ mod source_groups;
 mod switch;
 mod switched;
 mod sync;
+mod token_login;
 mod tombstones;
 mod topics;
 mod uncopied;

@@ -146,6 +146,7 @@ fn client_config(name: &str, stored: &Configs, last: Option<(&str, &str)>) -> Re
 
 /// A request must not make the broker read a file or call a URL that its operator has not listed (CVE-2025-27817).
 fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) -> Result<()> {
+    super::token_login::check(client, stored, allowed)?;
     let mut used = vec![
         ("ssl.truststore.location", client.ssl_truststore_location.clone()),
         ("ssl.keystore.location", client.ssl_keystore_location.clone()),

@@ -10,6 +10,7 @@ use security::{AclIndex, Authorizer, Principal, StandardAuthorizer};
 use vltava_client::{AclFilter, Admin, AdminError, ConfigResource, DescribeConfigs, ErrorCode};
 use vltava_http::HttpError;
 
+const DEFAULT_SUBJECT_CLAIM: &str = "sub";
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long past its refresh time a copy is used while the cluster does not respond. Then all requests fail.
 const MAX_STALENESS: Duration = Duration::from_secs(30);
@@ -28,7 +29,11 @@ pub(crate) struct BrokerSettings {
 
 impl Default for BrokerSettings {
     fn default() -> BrokerSettings {
-        BrokerSettings { super_users: Arc::default(), allow_without_acl: false, subject_claim: "sub".to_owned() }
+        BrokerSettings {
+            super_users: Arc::default(),
+            allow_without_acl: false,
+            subject_claim: DEFAULT_SUBJECT_CLAIM.to_owned(),
+        }
     }
 }
 
@@ -79,6 +84,11 @@ impl Acls {
             retry_at: Mutex::default(),
             refreshing: tokio::sync::Semaphore::new(1),
         }
+    }
+
+    /// The service's own `sasl.oauthbearer.sub.claim.name`, which overrides the broker's.
+    pub(crate) fn own_subject_claim(&self) -> Option<&str> {
+        Some(self.fallback.subject_claim.as_str()).filter(|claim| *claim != DEFAULT_SUBJECT_CLAIM)
     }
 
     pub(crate) async fn current(&self) -> Result<Arc<Snapshot>, HttpError> {
@@ -149,7 +159,7 @@ impl Acls {
                     let value = |key: &str| entries.iter().find(|it| it.name == key)?.value.as_deref();
                     let mut settings = self.fallback.clone().overlaid(&value).map_err(AdminError::Invalid)?;
                     // A listener can override the broker's claim name. The service's key covers that case.
-                    if self.fallback.subject_claim != BrokerSettings::default().subject_claim {
+                    if self.own_subject_claim().is_some() {
                         settings.subject_claim.clone_from(&self.fallback.subject_claim);
                     }
                     return Ok(settings);

@@ -44,10 +44,14 @@ impl Access for ClusterAccess {
             }
             Credentials::Certificate(principal) => principal,
             Credentials::Basic { user, password } => self.verifier.password(&user, &password).await?,
-            Credentials::Bearer(token) => {
-                self.verifier.token(&token).await?;
-                login::token_principal(&token, &self.acls.current().await?.broker.subject_claim)?
-            }
+            Credentials::Bearer(token) => match (self.verifier.token(&token).await?, self.acls.own_subject_claim()) {
+                (Some(reported), None) => reported,
+                (Some(reported), Some(claim)) => {
+                    let groups: Vec<&str> = reported.groups().iter().map(security::Principal::name).collect();
+                    login::token_principal(&token, claim)?.with_groups(&groups)
+                }
+                (None, _) => login::token_principal(&token, &self.acls.current().await?.broker.subject_claim)?,
+            },
         };
         Ok(Grant { principal, authorizer: Arc::clone(&self.acls.current().await?.authorizer) })
     }

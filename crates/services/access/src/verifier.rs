@@ -14,6 +14,8 @@ use crate::login::Login;
 
 /// Remembered credentials. When the cache is full of live entries, it is emptied.
 const MAX_CACHED: usize = 10_000;
+/// The same limit for the memory of the principals and groups that brokers have reported.
+const MAX_CACHED_BYTES: usize = 16 << 20;
 const MAX_CONCURRENT_LOGINS: usize = 16;
 /// How long a request waits for its turn to be verified.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,12 +23,46 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HMAC of the credentials under a random key. The cache holds no password.
 type Fingerprint = [u8; 32];
 
+/// Credentials that the cluster has accepted.
+struct Verified {
+    expiry: Duration,
+    /// The principal, if the broker has reported it.
+    principal: Option<Principal>,
+    /// About how much memory the principal takes.
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct Cache {
+    entries: HashMap<Fingerprint, Verified>,
+    /// At least the sum of the entries' bytes.
+    bytes: usize,
+}
+
+impl Cache {
+    fn insert(&mut self, fingerprint: Fingerprint, verified: Verified, now: Duration) {
+        if self.is_full() {
+            self.entries.retain(|_, known| now < known.expiry);
+            self.bytes = self.entries.values().map(|known| known.bytes).sum();
+        }
+        if self.is_full() {
+            *self = Cache::default();
+        }
+        self.bytes += verified.bytes;
+        self.entries.insert(fingerprint, verified);
+    }
+
+    fn is_full(&self) -> bool {
+        self.entries.len() >= MAX_CACHED || self.bytes >= MAX_CACHED_BYTES
+    }
+}
+
 pub(crate) struct Verifier {
     login: Option<Login>,
     lifetime: Duration,
     key: hmac::Key,
     clock: Clock,
-    expiries: Mutex<HashMap<Fingerprint, Duration>>,
+    cache: Mutex<Cache>,
     logins: Semaphore,
 }
 
@@ -37,23 +73,24 @@ impl Verifier {
             lifetime,
             key: hmac::Key::new(hmac::HMAC_SHA256, &runtime::random_bytes::<32>()),
             clock: Clock::system(),
-            expiries: Mutex::default(),
+            cache: Mutex::default(),
             logins: Semaphore::new(MAX_CONCURRENT_LOGINS),
         }
     }
 
     pub(crate) async fn password(&self, user: &str, password: &str) -> Result<Principal, HttpError> {
         let fingerprint = self.fingerprint(&["password", user, password]);
-        if !self.is_cached(&fingerprint) {
+        if self.cached(&fingerprint).is_none() {
             self.verify(fingerprint, self.lifetime, Box::pin(self.login()?.with_password(user, password))).await?;
         }
         Ok(Principal::user(user))
     }
 
-    pub(crate) async fn token(&self, token: &str) -> Result<(), HttpError> {
+    /// Verifies a token. Returns its principal if the broker has reported it.
+    pub(crate) async fn token(&self, token: &str) -> Result<Option<Principal>, HttpError> {
         let fingerprint = self.fingerprint(&["token", token]);
-        if self.is_cached(&fingerprint) {
-            return Ok(());
+        if let Some(principal) = self.cached(&fingerprint) {
+            return Ok(principal);
         }
         let expires_at_ms = security::jwt::expires_at_ms(token);
         let expires_at_ms = expires_at_ms.map_err(|error| HttpError::new(401, format!("invalid token: {error}")))?;
@@ -76,32 +113,30 @@ impl Verifier {
         fingerprint
     }
 
-    fn is_cached(&self, fingerprint: &Fingerprint) -> bool {
-        self.expiries.lock().get(fingerprint).is_some_and(|expiry| self.clock.monotonic() < *expiry)
+    fn cached(&self, fingerprint: &Fingerprint) -> Option<Option<Principal>> {
+        let cache = self.cache.lock();
+        let verified = cache.entries.get(fingerprint).filter(|known| self.clock.monotonic() < known.expiry)?;
+        Some(verified.principal.clone())
     }
 
     async fn verify(
         &self,
         fingerprint: Fingerprint,
         lifetime: Duration,
-        login: impl Future<Output = Result<(), HttpError>>,
-    ) -> Result<(), HttpError> {
+        login: impl Future<Output = Result<Option<Principal>, HttpError>>,
+    ) -> Result<Option<Principal>, HttpError> {
         let expiry = self.clock.monotonic() + lifetime;
         let turn = tokio::time::timeout(QUEUE_TIMEOUT, self.logins.acquire()).await;
         let _turn = turn.map_err(|_| HttpError::new(503, "too many callers are authenticating; retry later"))?;
         // Another request may have verified the same credentials in the meantime.
-        if self.is_cached(&fingerprint) {
-            return Ok(());
+        if let Some(principal) = self.cached(&fingerprint) {
+            return Ok(principal);
         }
-        login.await?;
-        let (mut expiries, now) = (self.expiries.lock(), self.clock.monotonic());
-        if expiries.len() >= MAX_CACHED {
-            expiries.retain(|_, expiry| now < *expiry);
-        }
-        if expiries.len() >= MAX_CACHED {
-            expiries.clear();
-        }
-        expiries.insert(fingerprint, expiry);
-        Ok(())
+        let principal = login.await?;
+        let names = principal.iter().flat_map(|principal| principal.groups().iter().chain([principal]));
+        let bytes = names.map(|it| size_of::<Principal>() + it.name().len()).sum();
+        let verified = Verified { expiry, principal: principal.clone(), bytes };
+        self.cache.lock().insert(fingerprint, verified, self.clock.monotonic());
+        Ok(principal)
     }
 }

@@ -18,7 +18,12 @@ use crate::service::{READY_LINE, StopSignals};
 
 /// Runs the flows into `targets`, or all flows, until a signal arrives or a worker fails.
 pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
-    let flows = connectors::mirror_workers(&properties(file)?.into_iter().collect(), targets)?;
+    let mut pairs = properties(file)?;
+    let clusters = pairs.iter().rfind(|(key, _)| key == "clusters").map(|(_, list)| list.clone()).unwrap_or_default();
+    for alias in clusters.split(',') {
+        terminal::login_file::add_to_prefixed_client(&mut pairs, &format!("{}.", alias.trim()), true)?;
+    }
+    let flows = connectors::mirror_workers(&pairs.into_iter().collect(), targets)?;
     if flows.is_empty() {
         return Err(Failure::new(format!("no flow writes to {}; change --clusters", targets.join(" or "))));
     }

@@ -93,6 +93,9 @@ pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> R
     for (key, value) in config_file::arguments("--set", overrides)? {
         set(&mut pairs, &key, &value);
     }
+    for (prefix, inherits) in [("producer.", false), ("consumer.", false), ("admin.", true)] {
+        terminal::login_file::add_to_prefixed_client(&mut pairs, prefix, inherits)?;
+    }
     terminal::login_file::add_to_client(&mut pairs)?;
     let mut config = parse(mode, pairs)?;
     config.denied_paths.extend(terminal::login_file::path());
@@ -165,6 +168,32 @@ fn with_task_security(mut pairs: Pairs) -> Pairs {
     pairs
 }
 
+/// The files from which the node gets its OAuth tokens without a key that ends in `.location` or `.file`.
+fn token_files(node: &config::Settings) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for (key, value) in node.with_prefix("").into_iter().filter(|(key, _)| !key.starts_with("vltava.connect.")) {
+        if key.ends_with("sasl.jaas.config") {
+            let options = security::jaas::LoginModule::parse(&value).into_iter().flatten().flat_map(|it| it.options);
+            let own = options.filter(|(name, _)| name.ends_with(".location") && !name.contains("truststore"));
+            files.extend(own.map(|(_, file)| PathBuf::from(file)));
+        } else if key.ends_with("token.endpoint.url")
+            && let Ok(oauth::Location::File(file)) = oauth::Location::parse(&value)
+        {
+            files.push(file);
+        }
+    }
+    files
+}
+
+/// The node's keytabs and ticket caches.
+fn kerberos_files(node: &config::Settings) -> impl Iterator<Item = PathBuf> {
+    let logins = node.with_prefix("").into_iter().filter(|(key, _)| key.ends_with("sasl.jaas.config"));
+    let logins = logins.filter(|(key, _)| !key.starts_with("vltava.connect."));
+    let modules = logins.flat_map(|(_, text)| security::jaas::LoginModule::parse(&text).unwrap_or_default());
+    let options = modules.flat_map(|module| module.options);
+    options.filter_map(|(name, value)| vltava_client::config::kerberos_file(&name, &value).map(PathBuf::from))
+}
+
 /// The node's log directories, its configuration, and the files that the configuration names.
 fn files_of_node(service: &Service) -> Vec<PathBuf> {
     let node = &service.node;
@@ -174,6 +203,8 @@ fn files_of_node(service: &Service) -> Vec<PathBuf> {
     let named =
         node.with_prefix("").into_iter().filter(|(key, _)| is_file_key(key) && !key.starts_with("vltava.connect."));
     files.extend(named.map(|(_, file)| file.into()));
+    files.extend(token_files(node));
+    files.extend(kerberos_files(node));
     files.extend(terminal::login_file::path());
     if let Some(file) = &service.file {
         files.push(file.clone());

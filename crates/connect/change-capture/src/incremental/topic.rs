@@ -92,12 +92,12 @@ async fn consume(
 fn consumer(context: &ConnectorContext) -> Result<Consumer, ConfigError> {
     const PREFIX: &str = "signal.consumer.";
     let mut properties = context.config.with_prefix(PREFIX);
-    net::check_client_files(PREFIX, &mut properties, &*context.files)?;
     properties.remove("group.id");
     properties.entry("client.id".to_owned()).or_insert_with(|| format!("connector-signals-{}", context.name));
     for (key, value) in [("bootstrap.servers", context.config.text(SERVERS)), ("isolation.level", "read_committed")] {
         properties.entry(key.to_owned()).or_insert_with(|| value.to_owned());
     }
+    net::check_client_files(PREFIX, &mut properties, &*context.files)?;
     let fixed = [("enable.auto.commit", "false"), ("auto.offset.reset", "earliest")];
     properties.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let invalid = |error| ConfigError::new(SERVERS, error);

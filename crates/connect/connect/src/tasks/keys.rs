@@ -211,6 +211,9 @@ pub(super) fn check_overrides(
                 errors.extend(check_files(files, &key, value));
             }
         }
+        if !overrides.is_empty() {
+            errors.extend(files.check_login(&prefix, &settings.client_properties(client, properties)).err());
+        }
         // The check of a client may read its files.
         if !overrides.is_empty() && errors.len() == known_errors {
             errors.extend(settings.check_client(client, properties, &prefix).err());

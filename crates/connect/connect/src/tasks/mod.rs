@@ -29,6 +29,7 @@ mod source;
 mod subscription;
 #[cfg(test)]
 mod tests;
+mod token_login;
 mod topics;
 
 use std::sync::Arc;

@@ -97,6 +97,11 @@ impl TaskSettings {
             Key::new(POLICY_KEY, KeyType::String, "All, None, Principal or Allowlist.").default("All"),
             Key::new("connector.client.config.override.allowlist", KeyType::List, "The keys that Allowlist allows."),
             Key::new(crate::files::ALLOWED_KEY, KeyType::List, "The directories whose files connectors may use."),
+            Key::new(
+                crate::process_login::SERVERS_KEY,
+                KeyType::List,
+                "Further brokers to which connectors may authenticate with the worker's AWS role or a keytab.",
+            ),
         ]
     }
 
@@ -154,8 +159,10 @@ impl TaskSettings {
         properties.retain(|key, _| is_inherited(key));
         properties.entry("bootstrap.servers".to_owned()).or_insert_with(|| "localhost:9092".to_owned());
         properties.extend(with_prefix(&self.worker, client.prefix()));
-        let overrides = with_prefix(connector, &format!("{}override.", client.prefix()));
-        properties.extend(overrides.into_iter().filter(|(key, _)| self.check_override(key).is_ok()));
+        let mut overrides = with_prefix(connector, &format!("{}override.", client.prefix()));
+        overrides.retain(|key, _| self.check_override(key).is_ok());
+        super::token_login::withhold(&mut properties, &overrides);
+        properties.extend(overrides);
         properties
     }
 

@@ -42,10 +42,12 @@ impl MirrorWorker {
     pub fn key_files(&self) -> Vec<PathBuf> {
         let mut files = Vec::new();
         for (key, value) in self.connectors.iter().flatten() {
-            if key.ends_with(".location") {
+            if key.ends_with(".location") || (key.contains("sasl.") && key.ends_with(".file")) {
                 files.push(value.trim().into());
             } else if key.ends_with("sasl.jaas.config") {
                 files.extend(login_files(value).map(PathBuf::from));
+            } else {
+                files.extend(vltava_client::config::kerberos_file(key, value).map(PathBuf::from));
             }
         }
         files
@@ -134,6 +136,9 @@ fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, targ
         shared.extend(own.map(|(key, value)| (format!("{side}.cluster.{key}"), value)));
     }
     shared.extend(flow.into_iter().filter(is_of_connector));
+    // The operator has written the connectors' keys, so they may use the process's role or keytabs with these servers.
+    let servers = shared.iter().filter(|(key, _)| key.ends_with("bootstrap.servers")).map(|(_, list)| list.as_str());
+    worker.entry("vltava.allowed.login.servers".to_owned()).or_insert_with(|| servers.collect::<Vec<_>>().join(","));
     let connector = |class: &str| {
         let mut properties = shared.clone();
         properties

@@ -52,14 +52,14 @@ where
     O: Into<Outcome<R::Response>> + 'static,
     F: Future<Output = O> + Send + 'static,
 {
-    forwarded_if(context, body, |_| true, handler)
+    forwarded_if(context, body, |_, _| true, handler)
 }
 
 /// The same for a request that passes a check which only the client's broker can make. The handler rejects the others.
 pub(super) fn forwarded_if<R, O, F>(
     context: Context,
     body: Reader,
-    is_admitted: fn(&Context) -> bool,
+    is_admitted: fn(&Context, &R) -> bool,
     handler: impl FnOnce(Context, R) -> F + Send + 'static,
 ) -> Reply
 where
@@ -68,7 +68,7 @@ where
     F: Future<Output = O> + Send + 'static,
 {
     local(context, body, async move |mut context: Context, request: R| -> Outcome<R::Response> {
-        if is_admitted(&context)
+        if is_admitted(&context, &request)
             && let Some(response) = context.forward(&request).await
         {
             let throttle_time = tasks::millis(response.throttle_time_ms());

@@ -13,8 +13,9 @@ use config::{Settings, Value};
 use oauth::{EndpointTimes, KeyTimes, Keys, Location, Source, shown};
 use runtime::Disk;
 use security::jaas::LoginModule;
-use security::jwt::{Accepted, KeySet, SignedRules, TokenError, UnsecuredRules};
+use security::jwt::{Accepted, KeySet, SignedRules, StrimziRules, TokenError, UnsecuredRules};
 use security::sasl::{Mechanism, token_of};
+use security::strimzi;
 
 /// Kafka's class that accepts unsigned tokens.
 pub(super) const UNSECURED: &str =
@@ -33,6 +34,8 @@ const JWKS: &str = "sasl.oauthbearer.jwks.endpoint.url";
 pub(crate) enum Bearer {
     /// Signed ones that follow these rules. Without audiences, `aud` is not checked.
     Signed(SignedRules, Arc<Keys>),
+    /// Signed ones that follow the options of Strimzi's validator.
+    Strimzi(StrimziRules, Arc<Keys>),
     /// Unsigned ones.
     Unsecured(UnsecuredRules),
 }
@@ -62,6 +65,12 @@ impl Bearer {
                 "unsigned OAUTHBEARER tokens are accepted: any client can claim any principal ({UNSECURED})"
             );
             return Ok(Bearer::Unsecured(rules));
+        }
+        if handler == strimzi::VALIDATOR {
+            let invalid = |error: String| format!("OAUTHBEARER on listener {listener}, in sasl.jaas.config: {error}");
+            let rules = StrimziRules::of(strimzi::Options(options)).map_err(invalid)?;
+            let keys = oauth::strimzi::keys(strimzi::Options(options), disk).map_err(invalid)?;
+            return Ok(Bearer::Strimzi(rules, Arc::new(keys)));
         }
         let source = Settled { settings, listener };
         let validator = source.text("sasl.oauthbearer.jwt.validator.class")?;
@@ -126,22 +135,28 @@ impl Bearer {
                 rules.judge_for_any_audience(token, &keys.now(), now_ms)
             }
             Bearer::Signed(rules, keys) => rules.judge(token, &keys.now(), now_ms),
+            Bearer::Strimzi(rules, keys) => rules.judge(token, &keys.now(), now_ms),
             Bearer::Unsecured(rules) => rules.judge(token, now_ms),
         }
     }
 
     /// A message has come. If it holds a token whose key is not known yet, returns when the keys have been read once more.
     pub(super) async fn prepare_for(&self, message: &[u8]) {
-        let Bearer::Signed(_, keys) = self else { return };
+        let (Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys)) = self else { return };
         if token_of(message).is_some_and(|token| keys.now().may_lack_key_of(token)) {
             keys.hear_of_unknown().await;
         }
     }
 
+    /// Whether the keys are too old for new connections (`oauth.jwks.expiry.seconds`).
+    pub(crate) fn has_stale_keys(&self) -> bool {
+        matches!(self, Bearer::Strimzi(_, keys) if keys.are_stale())
+    }
+
     /// The keys that must be kept current, if there are any.
     pub(crate) fn keys(&self) -> Option<Arc<Keys>> {
         match self {
-            Bearer::Signed(_, keys) => Some(keys.clone()),
+            Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys) => Some(keys.clone()),
             Bearer::Unsecured(_) => None,
         }
     }

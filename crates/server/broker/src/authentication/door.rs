@@ -260,7 +260,9 @@ fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mecha
         Mechanism::OAuthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
     };
     let class = settings.explicit(&key).map_or(usual, str::trim);
-    if class == usual || (mechanism == Mechanism::OAuthBearer && class == bearer::UNSECURED) {
+    if class == usual
+        || (mechanism == Mechanism::OAuthBearer && [bearer::UNSECURED, security::strimzi::VALIDATOR].contains(&class))
+    {
         Ok(class)
     } else {
         Err(format!("{key} is {class}: Vltava cannot load Java classes; remove the setting, or set it to {usual}"))
@@ -272,10 +274,12 @@ fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), St
     const KEY: &str = "principal.builder.class";
     let own = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
     match settings.listener_value(listener, None, KEY).text() {
-        Some(class) if !class.is_empty() && Some(class) != own => Err(format!(
-            "{KEY} is {class} for listener {listener}: Vltava cannot load Java classes; remove the setting, and \
+        Some(class) if !["", security::strimzi::PRINCIPAL_BUILDER].contains(&class) && Some(class) != own => {
+            Err(format!(
+                "{KEY} is {class} for listener {listener}: Vltava cannot load Java classes; remove the setting, and \
              check whether ssl.principal.mapping.rules can produce the principals that your ACLs use"
-        )),
+            ))
+        }
         _ => Ok(()),
     }
 }

@@ -312,7 +312,10 @@ impl Authentication {
             }
             Some(Err(Rejection { cause, details, is_retriable })) => {
                 let details: String = details.chars().take(MAX_DETAIL_CHARS).collect();
-                let reason = format!("{mechanism}: {cause} ({details})");
+                // The library records each token in a file, by default in /var/tmp.
+                let remedy =
+                    if details.contains(".rcache") { "; set KRB5RCACHEDIR to a writable directory" } else { "" };
+                let reason = format!("{mechanism}: {cause} ({details}){remedy}");
                 if is_retriable {
                     self.enter(phase, Phase::Failed);
                     return Heard::Retry { reason };

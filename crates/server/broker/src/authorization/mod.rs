@@ -4,6 +4,7 @@
 //! published. Until then, a connection remembers what it may do (`security::DecisionCache`).
 
 mod audit;
+pub(crate) mod groups;
 
 pub(crate) use audit::Audit;
 
@@ -15,6 +16,7 @@ use arc_swap::ArcSwap;
 use config::Settings;
 use metadata::{Changes, ClusterImage};
 use parking_lot::Mutex;
+use security::jwt::GroupsClaim;
 use security::{AclIndex, Authorizer, DecisionCache, Operation, Principal, Resource, StandardAuthorizer};
 use wire::Api;
 
@@ -27,6 +29,8 @@ pub(crate) struct Authorization {
     current: Arc<ArcSwap<Authorizer>>,
     /// `allow.everyone.if.no.acl.found`. It applies only once the ACLs are loaded.
     allow_without_acl: bool,
+    /// `vltava.acl.groups.claim`.
+    pub(crate) groups_claim: Option<GroupsClaim>,
 }
 
 /// Why somebody is asked about.
@@ -57,7 +61,8 @@ impl Authorization {
             }
         };
         let allow_without_acl = settings.get_bool("allow.everyone.if.no.acl.found");
-        Ok(Authorization { current: Arc::new(ArcSwap::from_pointee(authorizer)), allow_without_acl })
+        let groups_claim = groups::claim(settings)?;
+        Ok(Authorization { current: Arc::new(ArcSwap::from_pointee(authorizer)), allow_without_acl, groups_claim })
     }
 
     /// The authorizer as it is now.
@@ -68,6 +73,17 @@ impl Authorization {
     /// Is there an authorizer?
     pub(crate) fn is_enforced(&self) -> bool {
         matches!(**self.now(), Authorizer::Standard(_))
+    }
+
+    /// Whether any ACL denies a group something.
+    pub(crate) fn has_group_denials(&self) -> bool {
+        matches!(&**self.now(), Authorizer::Standard(standard) if standard.acls.has_group_denials())
+    }
+
+    /// A group of this principal that an ACL denies something.
+    pub(crate) fn denied_group_of<'a>(&self, principal: &'a Principal) -> Option<&'a Principal> {
+        let Authorizer::Standard(standard) = &**self.now() else { return None };
+        standard.acls.denied_group_of(principal)
     }
 
     /// Access control entries have changed.

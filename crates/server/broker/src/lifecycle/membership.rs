@@ -76,12 +76,14 @@ pub(super) fn registration(
         security_protocol: listener.security_protocol.code(),
     });
     let fitness = node.fitness.is_enabled().then(metadata::controller::FitnessReports::feature);
+    let groups = node.authorization.groups_claim.is_some().then(crate::authorization::groups::feature);
+    let private = [LogReport::feature()].into_iter().chain(fitness).chain(groups);
     RegisterBroker {
         broker_id: node.id,
         cluster_id: node.cluster_id.clone(),
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
-        features: node.cluster.supported_features().cloned().chain([LogReport::feature()]).chain(fitness).collect(),
+        features: node.cluster.supported_features().cloned().chain(private).collect(),
         rack: node.settings.get_optional_str("broker.rack").map(Into::into),
         log_dirs: node.directories.ids_where(false),
         previous_broker_epoch: if lacks_replicas(node) { -1 } else { previous_broker_epoch },

@@ -11,13 +11,17 @@ use replicas::controller_link::Routed;
 use security::Principal;
 use types::{ErrorCode, NO_OFFSET, Offset};
 use wire::frame::{self, LENGTH_SIZE};
-use wire::tags::VLTAVA_TAG;
+use wire::tags::{PRINCIPAL_GROUPS_TAG, VLTAVA_TAG};
 use wire::{Api, DefaultPrincipalData, EncodeError, Encoded, EnvelopeRequest, EnvelopeResponse, Message, Request};
 
 use super::Context;
 
 /// How long a response waits until this broker's own metadata shows the request's effect.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+/// The version in front of Kafka's DefaultPrincipalData. Other controllers skip the tagged field with the groups.
+const PRINCIPAL_VERSION: [u8; 2] = [0, 0];
+/// The same data under a version that those controllers reject. It is sent if they could miss a denial for a group.
+const PRINCIPAL_VERSION_WITH_DENIALS: [u8; 2] = 10_000_i16.to_be_bytes();
 
 /// The client behind a request that arrived in an Envelope, and what the controller did for it.
 #[derive(Debug)]
@@ -36,11 +40,20 @@ impl Forwarded {
         let address = &envelope.client_host_address[..];
         let host =
             <[u8; 4]>::try_from(address).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from));
-        let versioned = envelope.request_principal.as_ref().filter(|bytes| bytes.starts_with(&[0, 0]));
+        let versions = [PRINCIPAL_VERSION, PRINCIPAL_VERSION_WITH_DENIALS];
+        let versioned =
+            envelope.request_principal.as_ref().filter(|it| versions.iter().any(|known| it.starts_with(known)));
         let data = versioned.and_then(|bytes| DefaultPrincipalData::from_bytes(bytes.slice(2..), 0).ok());
         let data = data.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
+        let principal = Principal::new(&data.type_, &data.name);
+        let principal = match data.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == PRINCIPAL_GROUPS_TAG) {
+            Some((_, groups)) => {
+                principal.with_encoded_groups(groups).ok_or(ErrorCode::PrincipalDeserializationFailure)?
+            }
+            None => principal,
+        };
         Ok(Forwarded {
-            principal: Principal::new(&data.type_, &data.name),
+            principal,
             host: host.map_err(|_| ErrorCode::InvalidRequest)?,
             is_by_token: data.token_authenticated,
             offset: AtomicI64::new(NO_OFFSET),
@@ -108,6 +121,19 @@ impl Context {
         };
         let code = ErrorCode::from_code(response.error_code);
         let Some(inner) = response.response_data.filter(|_| code.is_none()) else {
+            if let (ErrorCode::PrincipalDeserializationFailure, Some(group)) = (code, self.denied_group()) {
+                static DENIED: Seldom = Seldom::new();
+                DENIED.say(self.node.clock.monotonic(), |left_out| {
+                    tracing::warn!(
+                        %group,
+                        api = %self.api,
+                        left_out,
+                        "rejected a request: the controller cannot apply the ACLs that deny this group; run this \
+                         version of Vltava on the controllers, or deny the group's users by name"
+                    );
+                });
+                return Err(ErrorCode::ClusterAuthorizationFailed);
+            }
             // The error is about this broker, so the client must not take it for its own.
             let remedy = if code == ErrorCode::ClusterAuthorizationFailed {
                 "; this broker's principal needs ClusterAction"
@@ -127,21 +153,29 @@ impl Context {
         Ok(Some(inner))
     }
 
+    fn denied_group(&self) -> Option<&Principal> {
+        self.node.authorization.denied_group_of(self.principal()?)
+    }
+
     fn envelope(&self, inner: Result<Encoded, EncodeError>) -> Result<EnvelopeRequest, EncodeError> {
         let principal = self.principal().cloned().unwrap_or_else(Principal::anonymous);
-        let data = DefaultPrincipalData {
+        let mut data = DefaultPrincipalData {
             type_: principal.kind().into(),
             name: principal.name().into(),
             token_authenticated: self.is_by_token(),
             ..Default::default()
         };
+        if !principal.groups().is_empty() {
+            data.unknown_tags.push(PRINCIPAL_GROUPS_TAG, principal.encode_groups().into());
+        }
+        let version = if self.denied_group().is_some() { PRINCIPAL_VERSION_WITH_DENIALS } else { PRINCIPAL_VERSION };
         let address = match self.host().to_canonical() {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
         };
         Ok(EnvelopeRequest {
             request_data: inner?.into_bytes()?.slice(LENGTH_SIZE..),
-            request_principal: Some([&[0, 0], &data.to_bytes(0)?[..]].concat().into()),
+            request_principal: Some([&version, &data.to_bytes(0)?[..]].concat().into()),
             client_host_address: address.into(),
             ..Default::default()
         })

@@ -43,6 +43,8 @@ pub(crate) struct Context {
     started: Duration,
     audit: Audit,
     denials: AtomicUsize,
+    /// The connection's principal with the groups that it had when the request arrived, if it had any.
+    member: Option<Arc<Principal>>,
     /// The client, if a broker has forwarded the request.
     forwarded: Option<Arc<Forwarded>>,
     /// Why the request could not be forwarded to the active controller.
@@ -64,6 +66,7 @@ impl Context {
         let audit = Audit::default();
         Context {
             node,
+            member: session.member(),
             session,
             header,
             api,
@@ -146,9 +149,11 @@ impl Context {
         let question = Question { principal, host: self.host(), operation, resource, times, api: self.api };
         // The cache belongs to the connection's principal, and the forwarded requests of many clients share a connection.
         let is_own = self.forwarded.is_none() || types::canary::planted("forwarded-requests-share-permissions");
+        // A request that was delayed across a re-authentication must not fill it for the new groups.
+        let has_same_groups = self.member.as_ref().map(Arc::as_ptr) == self.session.member().as_ref().map(Arc::as_ptr);
         let node = &self.node;
-        let allowed =
-            node.authorization.allows(&question, asked, is_own.then(|| self.session.decisions()), &self.audit);
+        let cache = (is_own && has_same_groups).then(|| self.session.decisions());
+        let allowed = node.authorization.allows(&question, asked, cache, &self.audit);
         if !allowed && asked == Asked::ToDo && self.denials.fetch_add(1, Ordering::Relaxed) < MAX_KEPT_DENIALS {
             node.activity.denials.add(&question, &node.authorization.now(), node.clock.now_ms());
         }
@@ -169,9 +174,10 @@ impl Context {
 
     /// Who is on the connection; none before that is known.
     pub(crate) fn principal(&self) -> Option<&Principal> {
-        self.forwarded
-            .as_ref()
-            .map_or_else(|| self.session.authentication().principal(), |client| Some(&client.principal))
+        match &self.forwarded {
+            Some(client) => Some(&client.principal),
+            None => self.member.as_deref().or_else(|| self.session.authentication().principal()),
+        }
     }
 
     /// Submits a command to this node's controller, as soon as there is memory for the command and its answer.

@@ -2,18 +2,19 @@
 
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use coordinators::share_partitions::ConnectionSessions;
 use net::ConnectionInfo;
 use parking_lot::Mutex;
 use replicas::fetch_sessions::KeptConsumer;
 use replicas::metrics::{Introduced, Software};
 use replicas::partition::{Partition, Precedence};
-use security::DecisionCache;
+use security::{DecisionCache, Principal};
 use tasks::Alarm;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -25,6 +26,9 @@ use crate::activity::{ClientUsage, Connected, Registration, shortened};
 use crate::authentication::{Authentication, Door};
 use crate::node::Node;
 
+/// About how much memory a group takes beside its name.
+const GROUP_BYTES: usize = 64;
+
 /// What the node remembers of a connection.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -33,6 +37,10 @@ pub(crate) struct Session {
     for_controllers: bool,
     door: Arc<Door>,
     authentication: Authentication,
+    /// The principal with the groups of its latest token, if that has any. They can change with a re-authentication.
+    member: ArcSwapOption<Principal>,
+    /// About how much memory those groups take.
+    group_bytes: AtomicUsize,
     decisions: Mutex<DecisionCache>,
     /// What the client says it is, from its ApiVersions request.
     software: OnceLock<Introduced>,
@@ -81,6 +89,8 @@ impl Session {
             info,
             for_controllers,
             door,
+            member: ArcSwapOption::empty(),
+            group_bytes: AtomicUsize::new(0),
             decisions: Mutex::default(),
             software: OnceLock::new(),
             queued: Mutex::default(),
@@ -121,6 +131,24 @@ impl Session {
     /// What its user may do, as far as requests have wanted it.
     pub(crate) fn decisions(&self) -> &Mutex<DecisionCache> {
         &self.decisions
+    }
+
+    /// The principal with its groups, or `None` if it has no groups.
+    pub(crate) fn member(&self) -> Option<Arc<Principal>> {
+        // Most connections have none, and every request asks.
+        (self.group_bytes() > 0).then(|| self.member.load_full()).flatten()
+    }
+
+    pub(crate) fn group_bytes(&self) -> usize {
+        self.group_bytes.load(Ordering::Acquire)
+    }
+
+    /// Replaces the principal's groups, and forgets what the earlier ones were allowed.
+    pub(crate) fn set_groups(&self, names: &[String]) {
+        let principal = self.authentication.principal().filter(|_| !names.is_empty());
+        self.member.store(principal.map(|principal| Arc::new(principal.clone().with_groups(names))));
+        self.group_bytes.store(names.iter().map(|name| GROUP_BYTES + name.len()).sum(), Ordering::Release);
+        *self.decisions.lock() = DecisionCache::default();
     }
 
     /// The timer for requests that wait in the connection's task.

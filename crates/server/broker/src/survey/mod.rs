@@ -8,13 +8,14 @@ mod transactions;
 
 use std::time::Duration;
 
-use conditions::table::nodes::{CERTIFICATE_EXPIRING, TOKEN_KEYS_FAILING};
+use conditions::table::nodes::{CERTIFICATE_EXPIRING, GROUP_DENIALS_IGNORED, TOKEN_KEYS_FAILING};
 use conditions::{Condition, Raiser};
 
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
 use self::transactions::OpenTransactions;
 use crate::authentication::Bearer;
+use crate::authorization::groups;
 use crate::node::Node;
 
 /// A survey visits each partition, so it does not run every second.
@@ -43,7 +44,7 @@ impl Survey {
         }
         self.due = now + INTERVAL;
         internal_topics::clear_ended(node);
-        let found = limits::conditions(node).into_iter().chain(listeners(node));
+        let found = limits::conditions(node).into_iter().chain(listeners(node)).chain(ignored_group_denials(node));
         self.raiser.set(found.chain(self.transactions.conditions(node)));
         if node.broker.is_some() {
             logs(node);
@@ -54,6 +55,16 @@ impl Survey {
             self.strays_added = strays(node).is_some().then_some(added);
         }
     }
+}
+
+/// The brokers concerned cannot know, so one of the others reports them.
+fn ignored_group_denials(node: &Node) -> Vec<Condition> {
+    let image = node.cluster.image();
+    if !node.authorization.has_group_denials() || groups::first_applying(&image) != Some(node.id) {
+        return Vec::new();
+    }
+    let cause = "it is Apache Kafka or an older Vltava, or it has no groups claim";
+    groups::ignoring(&image).into_iter().map(|id| GROUP_DENIALS_IGNORED.because(cause).key(id.to_string())).collect()
 }
 
 fn listeners(node: &Node) -> impl Iterator<Item = Condition> {

@@ -1,7 +1,9 @@
 //! `vltava cluster check-migration`: what a running Apache Kafka cluster uses that Vltava does not support.
 
+mod kerberos;
 mod settings;
 mod tiering;
+mod tokens;
 
 use clap::Args;
 use health::checks::no_redundancy;
@@ -70,6 +72,8 @@ async fn examine_brokers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
         listed => listed?,
     };
     let mut findings = settings::findings(snapshot.brokers.iter().map(|(id, broker)| (*id, broker.configs.as_slice())));
+    let brokers: Vec<_> = snapshot.brokers.iter().map(|(id, broker)| (*id, broker.configs.as_slice())).collect();
+    findings.extend(tokens::findings(admin, &brokers).await?);
     findings.extend(tiering::tiered_topics(&snapshot));
     findings.extend(client_metrics(&subscriptions));
     findings.extend(unchecked_nodes(&snapshot, &voters));

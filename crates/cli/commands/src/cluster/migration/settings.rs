@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use security::strimzi;
 use types::NodeId;
 use vltava_client::ConfigEntry;
 
+use super::kerberos;
 use crate::cluster::findings::{Finding, Severity, some_of};
 
 const KAFKA_PACKAGE: &str = "org.apache.kafka.";
-const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+const MECHANISMS: [&str; 5] = ["GSSAPI", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
 
 /// A key whose value names Java classes.
 struct PlugIn {
     key: &'static str,
-    /// Kafka's own classes, without their package, whose behaviour Vltava has built in.
+    /// Kafka's own classes, without their package, and the full names of others whose behaviour Vltava has built in.
     built_in: &'static [&'static str],
     severity: Severity,
     effect: &'static str,
@@ -58,7 +60,7 @@ const PLUG_INS: &[PlugIn] = &[
     ),
     error(
         "principal.builder.class",
-        &["DefaultKafkaPrincipalBuilder"],
+        &["DefaultKafkaPrincipalBuilder", strimzi::PRINCIPAL_BUILDER],
         NO_START,
         "derive the same names with ssl.principal.mapping.rules or change the ACLs, and remove the key",
     ),
@@ -69,28 +71,30 @@ const PLUG_INS: &[PlugIn] = &[
         &[
             "PlainServerCallbackHandler",
             "ScramServerCallbackHandler",
+            "SaslServerCallbackHandler",
             "OAuthBearerValidatorCallbackHandler",
             "OAuthBearerUnsecuredValidatorCallbackHandler",
+            strimzi::VALIDATOR,
         ],
         NO_START,
         "move its users to SCRAM or to OAUTHBEARER with a JWKS endpoint, and remove the key",
     ),
     error(
         "sasl.login.callback.handler.class",
-        &["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"],
+        &["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler", strimzi::LOGIN],
         NO_LOGIN,
         LOGIN_REMEDY,
     ),
     error(
         "sasl.client.callback.handler.class",
-        &["SaslClientCallbackHandler", "OAuthBearerSaslClientCallbackHandler"],
+        &["SaslClientCallbackHandler", "KerberosClientCallbackHandler", "OAuthBearerSaslClientCallbackHandler"],
         NO_LOGIN,
         LOGIN_REMEDY,
     ),
-    error("sasl.login.class", &["DefaultLogin", "OAuthBearerRefreshingLogin"], NO_LOGIN, LOGIN_REMEDY),
+    error("sasl.login.class", &["DefaultLogin", "KerberosLogin", "OAuthBearerRefreshingLogin"], NO_LOGIN, LOGIN_REMEDY),
     error(
         "sasl.oauthbearer.jwt.retriever.class",
-        &["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"],
+        &["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever", "JwtBearerJwtRetriever"],
         NO_LOGIN,
         LOGIN_REMEDY,
     ),
@@ -168,6 +172,11 @@ fn check(settings: &Settings<'_>) -> Vec<Finding> {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
         let enabled = value(settings, &format!("{prefix}.sasl.enabled.mechanisms"));
         for name in items(enabled.or(value(settings, "sasl.enabled.mechanisms"))) {
+            if name == "GSSAPI" {
+                let rules = value(settings, &format!("{prefix}.{}", kerberos::RULES_KEY));
+                let rules: Vec<&str> = items(rules.or(value(settings, kerberos::RULES_KEY))).collect();
+                found.push(kerberos::finding(listener, &rules));
+            }
             let handler = format!("{prefix}.oauthbearer.{SERVER_HANDLER}");
             found.extend(mechanism(listener, name, &handler, settings.contains_key(handler.as_str())));
         }
@@ -204,7 +213,9 @@ fn plug_in(key: &str, value: Option<&str>) -> Option<Finding> {
 }
 
 fn is_built_in(class: &str, names: &[&str]) -> bool {
-    class.starts_with(KAFKA_PACKAGE) && class.rsplit('.').next().is_some_and(|name| names.contains(&name))
+    let is_kafkas =
+        class.starts_with(KAFKA_PACKAGE) && class.rsplit('.').next().is_some_and(|name| names.contains(&name));
+    is_kafkas || (class.contains('.') && names.contains(&class))
 }
 
 /// Apache Kafka hides the values of keys that it does not define, and these are among them.
@@ -240,10 +251,11 @@ fn mechanism(listener: &str, name: &str, handler_key: &str, has_handler: bool) -
         let remedy = format!("use signed tokens, or set {handler_key} to Kafka's unsecured validator explicitly");
         return Some(finding.cause("without a callback handler, Vltava accepts only signed tokens").remedy(remedy));
     }
-    let finding = match name {
-        "GSSAPI" => Finding::error("kerberos", format!("listener {listener} uses Kerberos (GSSAPI)")),
-        _ => Finding::error("sasl-mechanism", format!("listener {listener} uses the SASL mechanism {name}")),
-    };
+    let finding = Finding::error("sasl-mechanism", format!("listener {listener} uses the SASL mechanism {name}"));
+    if name == "AWS_MSK_IAM" {
+        let remedy = "copy the cluster with a mirror, which can use IAM, and give the clients SCRAM or OAUTHBEARER";
+        return Some(finding.cause("only AWS can verify IAM credentials").remedy(remedy));
+    }
     let remedy = format!("move its clients and nodes to one of these, and remove {name} from sasl.enabled.mechanisms");
     let finding =
         finding.cause(format!("Vltava supports only {}, so {NO_START}", MECHANISMS.join(", "))).remedy(remedy);
@@ -287,7 +299,10 @@ mod tests {
         let listeners = ("listeners", "INT://:1,EXT://:2");
         let map = ("listener.security.protocol.map", "INT:SSL,EXT:SASL_SSL");
         let with = |names| found(&[listeners, map, ("listener.name.ext.sasl.enabled.mechanisms", names)]);
-        assert_eq!(found(&[listeners, map]), [(Severity::Error, "kerberos")]);
+        assert_eq!(found(&[listeners, map]), [(Severity::Warning, "kerberos")]);
+        let rules = ("listener.name.ext.sasl.kerberos.principal.to.local.rules", "DEFAULT,RULE:[1:$1]s/(?<=a)b//");
+        assert_eq!(found(&[listeners, map, rules]), [(Severity::Error, "kerberos")]);
+        assert_eq!(with("AWS_MSK_IAM"), [(Severity::Error, "sasl-mechanism")]);
         assert!(with("PLAIN, SCRAM-SHA-512").is_empty());
         assert_eq!(
             with("OAUTHBEARER,OTHER"),

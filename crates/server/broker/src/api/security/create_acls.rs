@@ -1,20 +1,33 @@
 //! CreateAcls (30), versions 1–3: access control entries are added (KIP-140, KIP-290).
 //!
 //! Behaviour: each entry is answered for itself; one that exists already is a success. Without an authorizer: SECURITY_DISABLED.
-//! An entry with a number that nobody knows is INVALID_REQUEST. Authorization: Alter on the cluster.
+//! An entry with a number that nobody knows is INVALID_REQUEST. So is the whole request if it denies a group something
+//! while a broker ignores groups. Authorization: Alter on the cluster.
 
 use metadata::controller::CreateAcls;
 use metadata::{Answer, Command};
 use security::{Acl, Granted, Operation, PatternType, Permission, Resource, ResourceType};
-use types::{ErrorCode, Str};
+use types::{ErrorCode, NodeId, Str};
 use wire::create_acls_request::Creation;
 use wire::create_acls_response::Result as Created;
 use wire::{CreateAclsRequest, CreateAclsResponse};
 
+use crate::authorization::groups;
 use crate::request::Context;
 
+/// The client's broker checks this, because the controller may be one that does not know groups.
+pub(crate) fn is_admitted(context: &Context, request: &CreateAclsRequest) -> bool {
+    broker_that_would_ignore(context, request).is_none()
+}
+
+fn broker_that_would_ignore(context: &Context, request: &CreateAclsRequest) -> Option<NodeId> {
+    let denies_group = |creation: &Creation| read(creation.clone()).is_ok_and(|acl| acl.denied_group().is_some());
+    let ignoring = groups::ignoring(&context.node.cluster.image()).first().copied();
+    ignoring.filter(|_| request.creations.iter().any(denies_group))
+}
+
 pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
-    let refuse_all = |code: ErrorCode, message: &'static str| CreateAclsResponse {
+    let refuse_all = |code: ErrorCode, message: &str| CreateAclsResponse {
         results: request.creations.iter().map(|_| told(code, Some(message.into()))).collect(),
         ..CreateAclsResponse::default()
     };
@@ -23,6 +36,12 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
     }
     if !context.node.authorization.is_enforced() {
         return refuse_all(ErrorCode::SecurityDisabled, "No Authorizer is configured.");
+    }
+    if let Some(broker) = broker_that_would_ignore(&context, &request) {
+        let key = groups::CLAIM_KEY;
+        let message =
+            format!("broker {broker} would ignore a denial for a group: run it with {key}, or deny the users by name");
+        return refuse_all(ErrorCode::InvalidRequest, &message);
     }
     let read: Vec<Result<Acl, &'static str>> = request.creations.into_iter().map(read).collect();
     let acls: Vec<Acl> = read.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();

@@ -16,13 +16,20 @@ use crate::request::Context;
 /// The only kind of principal that may renew a token.
 const USER: &str = "User";
 
+/// A delegation token has no groups, so a member of a group could use one to escape the group's denials.
+pub(crate) fn is_admitted(context: &Context, request: &CreateDelegationTokenRequest) -> bool {
+    let is_owner = |requester: &Principal| named_owner(request).is_none_or(|owner| owner == *requester);
+    may_ask(context) && !context.principal().is_some_and(|it| !it.groups().is_empty() && is_owner(it))
+}
+
+fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {
+    let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
+    Some(Principal::new(request.owner_principal_type.as_deref().unwrap_or_default(), name))
+}
+
 pub(crate) async fn handle(context: Context, request: CreateDelegationTokenRequest) -> CreateDelegationTokenResponse {
     let requester = context.principal().cloned().unwrap_or_else(Principal::anonymous);
-    let named = request.owner_principal_name.filter(|name| !name.is_empty());
-    let owner = match named {
-        Some(name) => Principal::new(&request.owner_principal_type.unwrap_or_default(), &name),
-        None => requester.clone(),
-    };
+    let owner = named_owner(&request).unwrap_or_else(|| requester.clone());
     // Older versions have no place for it.
     let told = (context.version() >= TELLS_REQUESTER_SINCE).then_some(&requester);
     let respond = |code: ErrorCode| CreateDelegationTokenResponse {
@@ -38,7 +45,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
     };
     let text = owner.to_string();
     let user = Resource { kind: ResourceType::User, name: &text };
-    if !may_ask(&context) {
+    if !is_admitted(&context, &request) {
         return respond(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     if owner != requester && !context.allows(Operation::CreateTokens, user) {

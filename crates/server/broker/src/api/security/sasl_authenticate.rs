@@ -12,11 +12,12 @@ use metadata::ClusterImage;
 use metadata::image::ScramKey;
 use observe::Seldom;
 use security::Principal;
+use security::jwt::TokenError;
 use security::sasl::{ScramCredential, ScramHash, ScramName};
 use types::{ErrorCode, Str};
 use wire::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-use crate::authentication::{Heard, TokenOwner};
+use crate::authentication::{Bearer, Heard, TokenOwner};
 use crate::node::Node;
 use crate::request::Session;
 use crate::request::{Context, Outcome};
@@ -31,7 +32,13 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
     let now = context.node.clock.monotonic();
     match hear(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
-        Heard::Done { token, lifetime } => Outcome::Respond(answer(token, lifetime)),
+        Heard::Done { token, lifetime } => {
+            let mut response = answer(token, lifetime);
+            let member = session.member();
+            let principal = member.as_deref().or(session.authentication().principal());
+            super::whoami::report(&request.unknown_tags, principal, &mut response.unknown_tags);
+            Outcome::Respond(response)
+        }
         Heard::NotNow => Outcome::Respond(refusal(
             ErrorCode::IllegalSaslState,
             "SaslAuthenticate request received after successful authentication".into(),
@@ -76,11 +83,23 @@ pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, 
             iterations: u32::try_from(record.iterations).unwrap_or(0),
         })
     };
-    let judge = |token: &str| session.door().judge(token, node.clock.now_ms());
     let is_renewal = session.authentication().principal().is_some();
+    let mut groups = None;
+    let judge = |token: &str| {
+        // An outage of the provider must not close a connection, so old keys still serve for re-authentication.
+        if !is_renewal && session.door().bearer().is_some_and(Bearer::has_stale_keys) {
+            return Err(TokenError::StaleKeys);
+        }
+        let accepted = session.door().judge(token, node.clock.now_ms())?;
+        groups = node.authorization.groups_claim.as_ref().map(|claim| claim.groups_of(token)).transpose()?;
+        Ok(accepted)
+    };
     let heard = session.authentication().hear(session.door(), bytes, now, credential, owner, judge);
     match &heard {
         Heard::Done { .. } => {
+            if let Some(groups) = &groups {
+                session.set_groups(groups);
+            }
             node.metrics.logins.succeeded(is_renewal, can_renew);
             if let Some(principal) = session.authentication().principal() {
                 tracing::debug!(connection = session.id(), %principal, "authenticated");

@@ -24,6 +24,11 @@ pub(crate) fn may_ask(context: &Context) -> bool {
     }
 }
 
+/// [`may_ask`] for the table of APIs, which also passes the request.
+pub(crate) fn is_admitted<R>(context: &Context, _: &R) -> bool {
+    may_ask(context)
+}
+
 /// What is asked of the controller for the token with this secret.
 pub(super) fn change(context: &Context, hmac: &[u8], period_ms: i64) -> Result<ChangeDelegationToken, ErrorCode> {
     if !may_ask(context) {

@@ -16,7 +16,7 @@ mod traffic_report;
 use replicas::memory::NAMED_BYTES;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
-use wire::activity_tags::{self, GROUPS_OF_TOPIC, PRINCIPAL};
+use wire::activity_tags::{self, GROUPS_OF_TOPIC};
 use wire::describe_activity_response::{Client, LogDir, OpenTransaction, Status};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
@@ -76,15 +76,13 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if activity_tags::text(&request.unknown_tags, GROUPS_OF_TOPIC).is_some() {
         response.unknown_tags.push(GROUPS_OF_TOPIC, Default::default());
     }
-    if let Some(principal) = activity_tags::text(&request.unknown_tags, PRINCIPAL).and(context.principal()) {
-        response.unknown_tags.push(PRINCIPAL, principal.to_string().into());
-    }
     conditions::add_listing(&context, &request, &mut response.unknown_tags);
     if let Some(query) = &traffic
         && let Ok(json) = serde_json::to_vec(&traffic_report::report(&context, query).await)
     {
         response.unknown_tags.push(wire::tags::TRAFFIC_TAG, json.into());
     }
+    crate::api::security::whoami::report(&request.unknown_tags, context.principal(), &mut response.unknown_tags);
     if request.include_denials {
         response.denials = node.activity.denials.list();
     }

@@ -1,0 +1,164 @@
+//! `vltava acls explain`: runs the brokers' authorizer on a copy of the cluster's ACLs, and shows what decided.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use clap::Args;
+use security::{AclIndex, Authorizer, Decision, Principal, Reason, Resource, StandardAuthorizer};
+use serde_json::json;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table};
+use vltava_client::{AclFilter, Admin, ConfigResource, DescribeConfigs, ErrorCode, Granted};
+use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
+use wire::{DescribeActivityRequest, activity_tags};
+
+use super::{Resources, document, operation, principal, words};
+
+const GROUPS_CLAIM: &str = "vltava.acl.groups.claim";
+
+/// Explain why a principal is allowed or denied an operation.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava acls explain --principal User:alice --operation read,write --topic orders
+  vltava acls explain --principal User:alice --member-of billing --operation all --topic orders
+  vltava acls explain --operation create --cluster              for this command's own principal and groups")]
+pub(super) struct Explain {
+    #[command(flatten)]
+    resources: Resources,
+    /// The principal, such as User:alice. The default is the one that this command authenticates as.
+    #[arg(long, value_name = "KIND:NAME", value_parser = principal)]
+    principal: Option<String>,
+    /// A group in the principal's OAuth token; may be repeated.
+    #[arg(long, value_name = "NAME", requires = "principal")]
+    member_of: Vec<String>,
+    /// The operation, such as read; may be repeated. `all` explains each operation of the resource.
+    #[arg(long, required = true, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
+    operation: Vec<Granted>,
+    /// The client's IP address. Without it, ACLs for particular hosts do not apply.
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<IpAddr>,
+}
+
+impl Explain {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let resources = self.resources.some()?;
+        let node =
+            admin.nodes().await?.first().map(|node| node.id).ok_or_else(|| Failure::new("no node is available"))?;
+        let mut notes = Vec::new();
+        let settings = settings(admin, node).await?;
+        let principal = match &self.principal {
+            Some(name) => self.named_principal(name, &settings, &mut notes)?,
+            None => own_principal(admin, node).await?,
+        };
+        let authorizer = self.authorizer(admin, &settings, &mut notes).await?;
+        let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let mut table = Table::new(&["OPERATION", "RESOURCE", "NAME", "MAY", "REASON"]);
+        let mut decisions = Vec::new();
+        for (kind, name) in resources {
+            let operations = self.operation.iter().flat_map(|granted| match granted {
+                Granted::All => kind.operations(),
+                Granted::One(operation) => std::slice::from_ref(operation),
+            });
+            for operation in operations {
+                let decision = authorizer.decide(&principal, host, *operation, Resource { kind, name });
+                let reason = reason(decision);
+                table.row([operation.name(), kind.name(), name, if decision.allowed { "yes" } else { "no" }, &reason]);
+                let acl = if let Reason::Acl(acl) = decision.reason { Some(document(acl)) } else { None };
+                decisions.push(json!({
+                    "operation": operation.name(), "resource": kind.name(), "name": name,
+                    "allowed": decision.allowed, "reason": reason, "acl": acl,
+                }));
+            }
+        }
+        let groups: Vec<&str> = principal.groups().iter().map(Principal::name).collect();
+        let mut report = Report::new();
+        match groups.is_empty() {
+            true => report.line(&principal),
+            false => report.line(format!("{principal}, member of {}", groups.join(", "))),
+        }
+        report.table(&table, "no operations");
+        notes.iter().for_each(|note| report.line(note));
+        report.set("principal", principal.to_string());
+        report.set("groups", groups);
+        report.set("decisions", decisions);
+        report.set("notes", notes);
+        Ok(report)
+    }
+
+    fn named_principal(&self, name: &str, settings: &Settings, notes: &mut Vec<String>) -> Result<Principal, Failure> {
+        let principal = Principal::parse(name).map_err(|error| Failure::usage(error.to_string()))?;
+        if !self.member_of.is_empty() && settings.get(GROUPS_CLAIM).is_none_or(String::is_empty) {
+            notes.push(format!("Groups do not apply, because the broker does not have {GROUPS_CLAIM}."));
+            return Ok(principal);
+        }
+        Ok(principal.with_groups(&self.member_of))
+    }
+
+    async fn authorizer(
+        &self,
+        admin: &Admin,
+        settings: &Settings,
+        notes: &mut Vec<String>,
+    ) -> Result<Authorizer, Failure> {
+        let acls = match admin.describe_acls(&AclFilter::default()).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(Authorizer::AllowEveryone),
+            acls => acls?,
+        };
+        let resources = self.resources.all();
+        let mut relevant = acls.iter().filter(|acl| resources.iter().any(|it| acl.kind == it.0 && acl.is_about(it.1)));
+        if self.host.is_none() && relevant.any(|acl| acl.host != "*") {
+            notes.push("Some ACLs apply only to particular hosts; add --host ADDRESS to include them.".to_owned());
+        }
+        if !settings.contains_key("super.users") {
+            notes.push(
+                "The broker hides super.users and allow.everyone.if.no.acl.found; they count as unset.".to_owned(),
+            );
+        }
+        let super_users = settings.get("super.users").into_iter().flat_map(|text| text.split(';'));
+        Ok(Authorizer::Standard(StandardAuthorizer {
+            super_users: Arc::new(super_users.filter_map(|user| Principal::parse(user.trim()).ok()).collect()),
+            allow_without_acl: settings
+                .get("allow.everyone.if.no.acl.found")
+                .is_some_and(|it| it.eq_ignore_ascii_case("true")),
+            acls: Arc::new(AclIndex::new(acls)),
+            epoch: 0,
+        }))
+    }
+}
+
+/// The settings whose values a node shows.
+type Settings = BTreeMap<String, String>;
+
+async fn settings(admin: &Admin, node: types::NodeId) -> Result<Settings, Failure> {
+    let mut settings = Settings::new();
+    for entries in
+        admin.describe_configs([ConfigResource::broker(node)], DescribeConfigs::default()).await.into_values()
+    {
+        settings.extend(entries?.into_iter().filter_map(|entry| Some((entry.name, entry.value?))));
+    }
+    Ok(settings)
+}
+
+async fn own_principal(admin: &Admin, node: types::NodeId) -> Result<Principal, Failure> {
+    let mut request = DescribeActivityRequest::default();
+    request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
+    let response = admin.describe_activity(&[node], &request).await.into_values().find_map(Result::ok);
+    let principal = response.and_then(|response| {
+        let groups = activity_tags::text(&response.unknown_tags, PRINCIPAL_GROUPS_TAG).unwrap_or("[]");
+        let name = activity_tags::text(&response.unknown_tags, PRINCIPAL_TAG)?;
+        Principal::parse(name).ok()?.with_encoded_groups(groups.as_bytes())
+    });
+    principal.ok_or_else(|| Failure::usage("the node does not report this command's principal; use --principal"))
+}
+
+fn reason(decision: Decision<'_>) -> String {
+    match (decision.reason, decision.allowed) {
+        (Reason::NoAuthorizer, _) => "no authorizer is configured".to_owned(),
+        (Reason::SuperUser, _) => "the principal is in super.users".to_owned(),
+        (Reason::Acl(acl), true) => format!("allowed by {}", words(acl)),
+        (Reason::Acl(acl), false) => format!("denied by {}", words(acl)),
+        (Reason::Default, true) => "the resource has no ACLs, and allow.everyone.if.no.acl.found is true".to_owned(),
+        (Reason::Default, false) => "no ACL allows it".to_owned(),
+    }
+}

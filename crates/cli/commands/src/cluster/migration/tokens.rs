@@ -1,0 +1,51 @@
+//! What a migration must know about OAuth: the options of Strimzi's validator, and ACLs for groups.
+
+use security::strimzi;
+use terminal::exit::Failure;
+use types::{ErrorCode, NodeId};
+use vltava_client::{Acl, AclFilter, Admin, ConfigEntry};
+
+use crate::cluster::findings::{Finding, Severity, named};
+
+const GROUPS_CLAIM: &str = "vltava.acl.groups.claim";
+
+pub(super) async fn findings(admin: &Admin, brokers: &[(NodeId, &[ConfigEntry])]) -> Result<Vec<Finding>, Failure> {
+    let with = |test: &dyn Fn(&str, &str) -> bool| -> Vec<NodeId> {
+        let matches = |entry: &ConfigEntry| test(&entry.name, entry.value.as_deref().unwrap_or_default().trim());
+        brokers.iter().filter(|(_, entries)| entries.iter().any(matches)).map(|(id, _)| *id).collect()
+    };
+    // Apache Kafka shows no value for a key that it does not know.
+    let vltava = with(&|key, value| key == "vltava.durability" && !value.is_empty());
+    let mut strimzi = with(&|_, value| value == strimzi::VALIDATOR);
+    strimzi.retain(|id| !vltava.contains(id));
+    let mut findings = Vec::from_iter(strimzi_options(strimzi));
+    let applying = with(&|key, value| key == GROUPS_CLAIM && !value.is_empty());
+    if !applying.is_empty() {
+        let acls = match admin.describe_acls(&AclFilter::default()).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Vec::new(),
+            acls => acls?,
+        };
+        let ignoring = brokers.iter().filter(|(id, entries)| !entries.is_empty() && !applying.contains(id));
+        findings.extend(group_acls(&acls, ignoring.map(|(id, _)| *id).collect()));
+    }
+    Ok(findings)
+}
+
+fn strimzi_options(nodes: Vec<NodeId>) -> Option<Finding> {
+    let finding = Finding::warning("strimzi-options", "the options of Strimzi's OAuth validator cannot be checked")
+        .cause("Apache Kafka hides them, and Vltava does not start with introspection or an unknown option")
+        .remedy("run `vltava serve server.properties --check` on each broker, with its OAUTH_* variables");
+    (!nodes.is_empty()).then(|| finding.nodes(nodes))
+}
+
+/// `ignoring` are the brokers that ignore groups already.
+fn group_acls(acls: &[Acl], ignoring: Vec<NodeId>) -> Option<Finding> {
+    let count = acls.iter().filter(|acl| acl.principal().is_some_and(|it| it.is_group())).count();
+    let denials = acls.iter().filter(|acl| acl.denied_group().is_some()).count();
+    let severity = if denials > 0 && !ignoring.is_empty() { Severity::Error } else { Severity::Warning };
+    let who = if ignoring.is_empty() { "Apache Kafka".to_owned() } else { named("broker", &ignoring) };
+    let finding = Finding::new(severity, "group-acls", format!("ACLs name groups: {count}, of which {denials} deny"))
+        .cause(format!("{who} would ignore them, so members would lose what they allow and keep what they deny"))
+        .remedy("before a broker runs Apache Kafka, replace them with ACLs for the groups' users");
+    (count > 0).then(|| finding.nodes(ignoring))
+}

@@ -1,0 +1,79 @@
+//! Strimzi's OAuth options in the environment. Its classes read each option from a Java system property, then from a
+//! variable such as `OAUTH_CLIENT_ID`, and only then from the login module. Some of them restrict access.
+
+use std::collections::BTreeMap;
+
+use config::Elsewhere;
+use security::jaas::{LoginModule, OAUTH_LOGIN_MODULE};
+use security::strimzi;
+
+use crate::pairs::ask;
+
+/// The variables that carry options for the JVM. A later one overrides an earlier one.
+const JAVA_OPTIONS: [&str; 3] = ["JAVA_TOOL_OPTIONS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_OPTS"];
+
+/// Writes the environment's options into the login module of each of Strimzi's classes. Returns whether one changed.
+pub(crate) fn add(pairs: &mut Vec<(String, String)>) -> bool {
+    add_from(pairs, &|name| String::from_utf8(ask(Elsewhere::Variable(name)).ok()?).ok())
+}
+
+fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option<String>) -> bool {
+    let settings: BTreeMap<&str, &str> = pairs.iter().map(|(key, value)| (key.as_str(), value.trim())).collect();
+    let mut logins = BTreeMap::new();
+    for (key, class) in &settings {
+        let prefix = match *class {
+            strimzi::VALIDATOR => key.strip_suffix("sasl.server.callback.handler.class"),
+            strimzi::LOGIN => key.strip_suffix("sasl.login.callback.handler.class"),
+            _ => None,
+        };
+        let Some(key) = prefix.map(|prefix| format!("{prefix}sasl.jaas.config")) else { continue };
+        let mut modules = match settings.get(key.as_str()) {
+            // Whoever reads the login module reports one that is invalid.
+            Some(text) => LoginModule::parse(text).unwrap_or_default(),
+            None => vec![LoginModule { class: OAUTH_LOGIN_MODULE.to_owned(), options: BTreeMap::new() }],
+        };
+        let options = options(variable);
+        if let ([module], false) = (modules.as_mut_slice(), options.is_empty()) {
+            module.options.extend(options);
+            logins.insert(key, module.to_text());
+        }
+    }
+    let has_changed = !logins.is_empty();
+    pairs.retain(|(key, _)| !logins.contains_key(key));
+    pairs.extend(logins);
+    has_changed
+}
+
+fn options(variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
+    let of = |name: &str| variable(&name.to_uppercase().replace('.', "_")).or_else(|| variable(name));
+    let mut options: BTreeMap<_, _> = strimzi::option_names().filter_map(|it| Some((it.to_owned(), of(it)?))).collect();
+    for text in JAVA_OPTIONS.into_iter().filter_map(variable) {
+        let properties = text.split_whitespace().filter_map(|word| word.strip_prefix("-D")?.split_once('='));
+        let own = properties.filter(|(name, _)| name.starts_with("oauth."));
+        options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn properties_override_variables_and_variables_override_the_module() {
+        let variable = |name: &str| match name {
+            "OAUTH_CLIENT_ID" | "OAUTH_SCOPE" => Some("variable".to_owned()),
+            "KAFKA_OPTS" => Some("-Xmx1g -Doauth.scope=property".to_owned()),
+            _ => None,
+        };
+        let options = |class: &str| {
+            let login = "M required oauth.client.id=module oauth.audience=module;";
+            let pairs = [("a.sasl.server.callback.handler.class", class), ("a.sasl.jaas.config", login)];
+            let mut pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+            add_from(&mut pairs, &variable);
+            LoginModule::parse(&pairs[1].1).unwrap().remove(0).options.into_values().collect::<Vec<_>>()
+        };
+        assert_eq!(options(strimzi::VALIDATOR), ["module", "variable", "property"]);
+        assert_eq!(options("another.Class"), ["module", "module"]);
+    }
+}

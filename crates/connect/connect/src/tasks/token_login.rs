@@ -1,0 +1,68 @@
+//! Keeps the worker's OAuth credentials from a connector that changes where they would be sent.
+
+use connect_api::Properties;
+use vltava_client::config::with_java_names;
+
+const ASSERTION_PREFIX: &str = "sasl.oauthbearer.assertion.";
+const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
+const JAAS: &str = "sasl.jaas.config";
+
+/// Removes from a client's `inherited` keys the credentials that these overrides could send elsewhere, or could use
+/// to claim another identity. Such a connector must bring its own.
+pub(super) fn withhold(inherited: &mut Properties, overrides: &Properties) {
+    let worker: Properties = with_java_names(inherited.iter()).into_iter().collect();
+    let overrides = with_java_names(overrides).into_iter();
+    let changed: Vec<String> = overrides.filter(|(key, value)| worker.get(key) != Some(value)).map(|it| it.0).collect();
+    let changes = |wanted: &str| changed.iter().any(|key| key == wanted);
+    let changes_request = changes(TOKEN_ENDPOINT) || changed.iter().any(|key| key.starts_with(ASSERTION_PREFIX));
+    // A login module can name a proxy, or Strimzi's token endpoint.
+    let changes_any = changes_request || changes(JAAS) || changes("bootstrap.servers");
+    inherited.retain(|key, value| match key.as_str() {
+        TOKEN_ENDPOINT => !(changes_any && value.trim().get(..5).is_some_and(|it| it.eq_ignore_ascii_case("file:"))),
+        JAAS if value.contains("oauth.") => !changes_any,
+        // As with a password, a connector may use a client secret for another cluster, but not for another provider.
+        JAAS => !(changes_request && value.contains("OAuthBearerLoginModule")),
+        _ if key.starts_with("sasl.oauthbearer.client.") && key.ends_with(".secret") => {
+            !(changes_request || changes(JAAS))
+        }
+        _ => !(changes_any && key.starts_with(ASSERTION_PREFIX)),
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_not_inherited_by_a_connector_that_redirects_them() {
+        let is_inherited = |(key, value): (&str, &str), changed: &str, to: &str| {
+            let pairs = [("bootstrap.servers", "own:1"), (key, value)];
+            let mut inherited: Properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            withhold(&mut inherited, &[(changed.to_owned(), to.to_owned())].into());
+            inherited.contains_key(key)
+        };
+        let files = [
+            ("sasl.oauthbearer.assertion.file", "/f"),
+            ("sasl.oauthbearer.assertion.private.key.file", "/f"),
+            (TOKEN_ENDPOINT, "file:/f"),
+            (JAAS, r#"OAuthBearerLoginModule required oauth.access.token.location="/f";"#),
+        ];
+        let secrets = [
+            ("sasl.oauthbearer.client.credentials.client.secret", "s"),
+            (JAAS, "OAuthBearerLoginModule required clientSecret=s;"),
+        ];
+        for credential in files.into_iter().chain(secrets) {
+            assert!(
+                is_inherited(credential, "linger.ms", "1") && is_inherited(credential, "bootstrap.servers", "own:1")
+            );
+            for key in [TOKEN_ENDPOINT, "sasl.oauthbearer.assertion.claim.sub"] {
+                assert!(!is_inherited(credential, key, "other"), "{credential:?} {key}");
+            }
+        }
+        for credential in files {
+            for key in ["bootstrap.servers", "metadata.broker.list", JAAS] {
+                assert!(!is_inherited(credential, key, "other:1"), "{credential:?} {key}");
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! ACLs for `Group:NAME`: the claim that turns them on, and the brokers that apply them.
+//!
+//! A broker that ignores groups would allow what a denial for a group forbids. Apache Kafka and earlier versions do so.
+//! A broker that applies them therefore registers with a private feature.
+
+use config::Settings;
+use metadata::ClusterImage;
+use metadata::image::{Broker, FeatureRange};
+use security::jwt::GroupsClaim;
+use types::{NodeId, Str};
+
+pub(crate) const CLAIM_KEY: &str = "vltava.acl.groups.claim";
+const FEATURE: &str = "vltava.acl.groups";
+
+pub(super) fn claim(settings: &Settings) -> Result<Option<GroupsClaim>, String> {
+    match settings.get_str(CLAIM_KEY) {
+        "" => Ok(None),
+        text => GroupsClaim::parse(text).map(Some).ok_or_else(|| {
+            format!("{CLAIM_KEY} is {text}: use a claim's name, or a path of names such as $.realm_access.roles")
+        }),
+    }
+}
+
+/// The feature with which a broker registers if it has a claim.
+pub(crate) fn feature() -> FeatureRange {
+    FeatureRange { name: Str::from_static(FEATURE), minimum: 0, maximum: 1 }
+}
+
+/// The unfenced broker with the lowest id that applies groups.
+pub(crate) fn first_applying(image: &ClusterImage) -> Option<NodeId> {
+    unfenced(image).find(|broker| applies(broker)).map(|broker| broker.id)
+}
+
+/// The unfenced brokers that ignore groups although another one applies them.
+pub(crate) fn ignoring(image: &ClusterImage) -> Vec<NodeId> {
+    let is_enabled = first_applying(image).is_some();
+    unfenced(image).filter(|broker| is_enabled && !applies(broker)).map(|broker| broker.id).collect()
+}
+
+fn unfenced(image: &ClusterImage) -> impl Iterator<Item = &Broker> {
+    image.brokers().values().map(|broker| -> &Broker { broker }).filter(|broker| !broker.fenced)
+}
+
+fn applies(broker: &Broker) -> bool {
+    broker.features.iter().any(|feature| feature.name == FEATURE)
+}
