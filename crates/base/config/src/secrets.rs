@@ -16,7 +16,7 @@ use crate::{Key, Scope, find};
 pub const MASK: &str = "[hidden]";
 
 /// The endings of the names of secrets, in lower case and without punctuation.
-const SECRET_NAME: &str = "(password|passwd|pwd|passphrase|secret|token|credentials(.?json)?|authorization|cookie|\
+const SECRET_NAME: &str = "(password|passwd|pwd|passphrase|secret|token|credentials?(.?json)?|authorization|cookie|\
                            (api|access|account|secret|private|customer|keystore).?key|key.?pem|jaas.?config|user.?info)$";
 
 /// Whether a key of a broker, topic or group is sensitive by Kafka's rule: it has the type PASSWORD, or it is unknown.

@@ -101,6 +101,19 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
         from [same("vltava.diskless.direct")];
         "When a diskless topic replicates directly and uploads afterwards: `never`, `always`, or `auto` for when that \
          is cheaper or the store is slow."
+    "vltava.table.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
+        "Whether the topic is written to an Iceberg table. It needs `vltava.tables.listener` or `vltava tables serve`."
+    "vltava.table.mode" Str = Is("auto"), OneOf(&["auto", "append", "upsert"]), Medium, PerResource, Yes;
+        "Whether a new table has every record or the last of each key. `auto` upserts compacted topics and Debezium's \
+         events."
+    "vltava.table.format" Str = Is("auto"), OneOf(&["auto", "registry", "json", "bytes"]), Medium, PerResource, Yes;
+        "How values become columns. `auto` tries a registered schema, then a JSON object, then bytes."
+    "vltava.table.partition.by" Str = Is("day"), OneOf(&["none", "hour", "day", "month"]), Medium, PerResource, Yes;
+        "How a new append table is partitioned by the records' timestamps."
+    "vltava.table.commit.interval.ms" Int = Is("60000"), AtLeast(1000), Medium, PerResource, Yes;
+        "The longest time that a record waits for the table's next commit, in milliseconds."
+    "vltava.table.retention.ms" Long = Is("-1"), AtLeast(-1), Medium, PerResource, Yes;
+        "The age of its newest row at which a file leaves an append table, in milliseconds. -1 means no limit."
     "remote.copy.lag.bytes" Long = Is("-1"), AtLeast(-1), Medium, PerResource, Yes,
         from [same("log.remote.copy.lag.bytes")];
         "A segment is copied to remote storage once this many newer bytes follow it."

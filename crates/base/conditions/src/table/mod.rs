@@ -20,6 +20,7 @@ pub mod queues;
 pub mod services;
 pub mod state;
 pub mod store;
+pub mod tables;
 
 /// The sections of the manual.
 pub(crate) static FAMILIES: &[(&str, &[&Kind])] = &[
@@ -31,6 +32,7 @@ pub(crate) static FAMILIES: &[(&str, &[&Kind])] = &[
     ("Mirrors", mirrors::ALL),
     ("State in backups and mirrors", state::ALL),
     ("Connect and the Schema Registry", services::ALL),
+    ("Iceberg tables", tables::ALL),
 ];
 
 /// All rows.

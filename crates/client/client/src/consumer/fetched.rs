@@ -67,6 +67,11 @@ impl Fetched {
         }
     }
 
+    /// The size of the batches that have not been begun.
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.rest.len()
+    }
+
     /// The offset after the last record that was handed out, or after what was passed over since.
     pub(crate) fn next_offset(&self) -> Offset {
         self.next_offset

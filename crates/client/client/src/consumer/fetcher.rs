@@ -170,10 +170,12 @@ impl Fetcher {
         if leaderless {
             self.cluster.refresh();
         }
+        // With many lagging partitions, responses would otherwise arrive faster than polls empty them.
+        let is_full = self.ready.iter().map(Fetched::unread_bytes).sum::<usize>() >= self.config.fetch_max_bytes;
         for (node, wanted) in wanted {
             // The broker would park a fetch of idle partitions for `fetch.max.wait.ms`, and the busy partitions would
             // have to wait for it. So the fetch is sent when their buffered records are gone.
-            if is_revoking || lagging.contains(&node) || !draining.contains(&node) {
+            if is_revoking || (lagging.contains(&node) && !is_full) || !draining.contains(&node) {
                 self.ask(node, wanted, readings);
             }
         }

@@ -23,6 +23,21 @@ impl Consumer {
         self.move_to(partition, Position::At { offset, epoch: None })
     }
 
+    /// Like [`seek`](Self::seek), with the leader epoch of the record before `offset`. The consumer then detects whether
+    /// the log was truncated below that offset (KIP-320).
+    pub fn seek_with_epoch(
+        &mut self,
+        partition: &TopicPartition,
+        offset: Offset,
+        leader_epoch: Option<i32>,
+    ) -> Result<(), ConsumerError> {
+        self.seek(partition, offset)?;
+        let reading = self.reading(partition)?;
+        reading.position = Position::At { offset, epoch: leader_epoch };
+        reading.valid_in = types::NO_EPOCH;
+        Ok(())
+    }
+
     /// Goes on at the beginning of these partitions.
     pub fn seek_to_beginning(&mut self, partitions: &[TopicPartition]) -> Result<(), ConsumerError> {
         partitions.iter().try_for_each(|it| self.move_to(it, Position::ToReset(OffsetSpec::Earliest)))

@@ -1,0 +1,44 @@
+//! What the writer of Iceberg tables raises.
+
+use crate::Kind;
+use crate::Source::Service;
+
+kinds! {
+    /// A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written.
+    TABLE_STOPPED = Kind::error("table-stopped")
+        .source(Service)
+        .problem("the table of topic {topic} has stopped")
+        .remedy(
+            "keep its rows and continue with `vltava tables resume {topic} --url {url}`, or rebuild it from the topic \
+             with `vltava tables drop {topic} --url {url}`",
+        );
+
+    /// A table's writer keeps retrying the catalog, the store, the Schema Registry or the topic.
+    TABLE_STALLED = Kind::error("table-stalled")
+        .source(Service)
+        .problem("the table of topic {topic} makes no progress")
+        .remedy("remove the cause, and the table continues; `vltava tables describe {topic} --url {url}` shows its lag")
+        .after_seconds(5);
+
+    /// A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.
+    TABLE_DIFFERS = Kind::warning("table-differs")
+        .source(Service)
+        .problem("the table of topic {topic} may differ from the topic")
+        .remedy(
+            "accept the difference with `vltava tables resume {topic} --url {url}`, or rebuild the table from the topic \
+             with `vltava tables drop {topic} --url {url}`",
+        );
+
+    /// Merging a table's files or deleting its old ones fails.
+    TABLE_UNMAINTAINED = Kind::warning("table-unmaintained")
+        .source(Service)
+        .problem("the maintenance of the table of topic {topic} fails")
+        .remedy("remove the cause, and it continues; `vltava tables describe {topic} --url {url}` shows the files");
+
+    /// A process that writes tables cannot list the topics or join its group.
+    TABLE_WRITER_STALLED = Kind::error("table-writer-stalled")
+        .source(Service)
+        .problem("{reporter} cannot {key}")
+        .remedy("correct its address, credentials or ACLs, or what `vltava cluster health` finds; it keeps retrying")
+        .after_seconds(5);
+}
