@@ -6,6 +6,7 @@
 #![allow(unsafe_code, reason = "calls into a C library")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
 
@@ -274,6 +275,22 @@ pub fn default_keytab() -> Result<String, GssError> {
         (library.krb5_kt_default_name)(context, name.as_mut_ptr(), name.len() as c_int - 1);
         text(name.as_ptr())
     })
+}
+
+/// The host name of an address, if that name also resolves to the address. Java finds a service's host this way.
+pub fn host_of_address(address: IpAddr) -> Option<String> {
+    let socket = socket2::SockAddr::from(SocketAddr::new(address, 0));
+    let mut name: [c_char; 1026] = [0; 1026];
+    let limit = name.len() as libc::socklen_t - 1;
+    // SAFETY: the address has the given length. At most `limit` bytes are written, so the last byte stays a NUL.
+    let name = unsafe {
+        let buffer = name.as_mut_ptr();
+        let code =
+            libc::getnameinfo(socket.as_ptr().cast(), socket.len(), buffer, limit, null_mut(), 0, libc::NI_NAMEREQD);
+        (code == 0).then(|| text(buffer))?
+    };
+    let is_confirmed = (name.as_str(), 0).to_socket_addrs().ok()?.any(|found| found.ip() == address);
+    is_confirmed.then(|| name.trim_end_matches('.').to_ascii_lowercase())
 }
 
 /// The name of a client or a service.

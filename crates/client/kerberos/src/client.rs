@@ -1,7 +1,6 @@
 //! The client's side of the exchange.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -87,24 +86,23 @@ impl Initiator {
         }
     }
 
-    /// Java uses a host name as it is, and librdkafka lets the library canonicalize it. Both kinds of principal work.
+    /// Java uses a host name as it is and looks up the name of an address, whatever krb5.conf says. librdkafka lets the
+    /// library canonicalize the host. Both kinds of principal work.
     fn initiate(&self, host: &str) -> Result<(Context, Name, Vec<u8>), GssError> {
         let credential = self.credential()?;
-        let is_address = host.parse::<IpAddr>().is_ok();
         let attempt = |canonicalizes: bool| {
             let service = if canonicalizes {
                 Name::service(&self.service, host)?
             } else {
-                let realm = gss::realm_of_host(host)?.or(gss::default_realm()?).unwrap_or_default();
+                let host = host.parse().ok().and_then(gss::host_of_address).unwrap_or_else(|| host.to_owned());
+                let realm = gss::realm_of_host(&host)?.or(gss::default_realm()?).unwrap_or_default();
                 Name::principal(&format!("{}/{host}@{realm}", self.service))?
             };
             let (context, token) = Context::initiate(&credential, &service)?;
-            if !is_address {
-                self.canonicalizes.store(canonicalizes, Ordering::Relaxed);
-            }
+            self.canonicalizes.store(canonicalizes, Ordering::Relaxed);
             Ok::<_, GssError>((context, service, token))
         };
-        let first = is_address || self.canonicalizes.load(Ordering::Relaxed);
+        let first = self.canonicalizes.load(Ordering::Relaxed);
         attempt(first).or_else(|error| attempt(!first).map_err(|_| error))
     }
 
