@@ -29,6 +29,7 @@ pub struct BrokerProcess {
     keeps_log: bool,
     threads: Option<usize>,
     open_files: Option<usize>,
+    variables: Vec<(String, String)>,
     child: Option<Child>,
 }
 
@@ -90,6 +91,7 @@ impl BrokerProcess {
             keeps_log: false,
             threads: None,
             open_files: None,
+            variables: Vec::new(),
             child: None,
         }
     }
@@ -105,6 +107,13 @@ impl BrokerProcess {
     #[must_use]
     pub fn with_open_files(mut self, limit: usize) -> BrokerProcess {
         self.open_files = Some(limit);
+        self
+    }
+
+    /// Sets an environment variable for its starts.
+    #[must_use]
+    pub fn with_variable(mut self, name: &str, value: &str) -> BrokerProcess {
+        self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
@@ -219,6 +228,7 @@ impl BrokerProcess {
         }
         command.args(["serve", "--log", level]).arg(self.configuration()).env("VLTAVA_CLOCK", self.clock());
         command.envs(self.threads.map(|threads| ("TOKIO_WORKER_THREADS", threads.to_string())));
+        command.envs(self.variables.clone());
         command.stdout(stdout).stderr(stderr);
         let mut child = command.spawn().expect("the program runs");
         drop((child.stdout.take(), child.stderr.take()));

@@ -26,6 +26,7 @@ mod settings;
 mod share_groups;
 mod share_records;
 mod stage;
+mod tickets;
 mod tokens;
 mod values;
 mod written;
@@ -76,7 +77,8 @@ async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
     let is_played =
         |row: &&Row| !stage.is_kafka() || (row.seen != OTHERS_ARE_SERVED && row.by_kafka != Some(OUT_OF_MEMORY));
     let own: &[&[Row]] = if stage.is_kafka() { &[] } else { OWN };
-    for row in TABLE.iter().chain(own).copied().flatten().filter(is_played) {
+    let tickets = stage.has_kerberos().then_some(&tickets::ROWS);
+    for row in TABLE.iter().chain(own).chain(tickets).copied().flatten().filter(is_played) {
         if types::test_size::is_short() && LARGE.contains(&row.name) {
             continue;
         }

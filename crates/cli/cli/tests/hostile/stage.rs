@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use security::jaas::KERBEROS_LOGIN_MODULE;
 use tempfile::TempDir;
 use testkit::{AUDIENCE, Authority, BrokerProcess, Client, ClientError, ISSUER, SigningKey, eventually, jwk_set};
 use types::ErrorCode;
@@ -190,6 +191,17 @@ impl Stage {
         let threads = format!("${{file:{}:threads}}", file("secrets.properties", SECRETS));
         let [from_files, from_environment] =
             ["File", "EnvVar"].map(|provider| format!("{PROVIDERS}.{provider}ConfigProvider"));
+        let keytab = files.path().join("node.keytab");
+        std::fs::write(&keytab, super::tickets::keytab()).expect("a file can be written");
+        let kerberos =
+            format!("{KERBEROS_LOGIN_MODULE} required useKeyTab=true keyTab={keytab:?} principal=\"kafka/localhost\";");
+        let of_controller = match runtime::gss::load() {
+            Ok(()) => "PLAIN,SCRAM-SHA-256,GSSAPI",
+            Err(error) => {
+                testkit::skipped(&error.text);
+                "PLAIN,SCRAM-SHA-256"
+            }
+        };
         let set = [
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:ANONYMOUS"),
@@ -198,10 +210,13 @@ impl Stage {
             ("controller.listener.names", "CONTROLLER,CONTROLLER_SASL"),
             ("listener.security.protocol.map", PROTOCOLS),
             ("listener.name.controller_sasl.plain.sasl.jaas.config", USERS),
+            ("listener.name.controller_sasl.sasl.enabled.mechanisms", of_controller),
+            ("listener.name.controller_sasl.gssapi.sasl.jaas.config", &kerberos),
             ("listener.name.sasl_ssl.sasl.enabled.mechanisms", "OAUTHBEARER,SCRAM-SHA-256"),
             ("sasl.oauthbearer.jwks.endpoint.url", &keys),
             ("sasl.oauthbearer.expected.issuer", ISSUER),
             ("sasl.oauthbearer.expected.audience", AUDIENCE),
+            ("vltava.acl.groups.claim", "groups"),
             ("ssl.keystore.type", "PEM"),
             ("ssl.keystore.location", &identity),
             ("ssl.truststore.type", "PEM"),
@@ -224,7 +239,9 @@ impl Stage {
         ];
         let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
         let listeners = ["PLAINTEXT", "SASL_PLAINTEXT", "CONTROLLER", "SSL", "SASL_SSL", "CONTROLLER_SASL"];
-        let mut process = BrokerProcess::prepare_with(program, &listeners, &set).keeping_log();
+        let mut process = BrokerProcess::prepare_with(program, &listeners, &set)
+            .keeping_log()
+            .with_variable("KRB5_CONFIG", &file("krb5.conf", super::tickets::KRB5_CONF));
         process.format();
         process.start().await;
         let [plain, sasl, controller, encrypted, for_tokens, controller_sasl] =
@@ -236,6 +253,11 @@ impl Stage {
     /// Is it Apache Kafka that is played against?
     pub fn is_kafka(&self) -> bool {
         self.process.is_none()
+    }
+
+    /// Whether the controller's SASL listener has GSSAPI.
+    pub fn has_kerberos(&self) -> bool {
+        !self.is_kafka() && runtime::gss::load().is_ok()
     }
 
     /// Do others get their records written, and has the node no more memory than it may have?

@@ -106,6 +106,43 @@ async fn tolerated_records_reach_the_dead_letter_queue_with_their_context() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn overrides_cannot_send_the_workers_identity_to_unlisted_servers() {
+    let login =
+        |options: &str| format!("com.sun.security.auth.module.Krb5LoginModule required serviceName=k {options};");
+    let with_keytab = login(r#"useKeyTab=true keyTab="worker-keys" principal=worker"#);
+    let with_default_cache = login("useTicketCache=true");
+    let worker = [
+        ("consumer.security.protocol", "SASL_SSL"),
+        ("consumer.sasl.mechanism", "AWS_MSK_IAM"),
+        ("consumer.sasl.jaas.config", "software.amazon.msk.auth.iam.IAMLoginModule required;"),
+        ("unused.sasl.jaas.config", &with_keytab),
+        ("vltava.allowed.login.servers", "listed.test:9098"),
+    ];
+    let rig = Rig::new(&worker).await;
+    let TaskEnvironment { settings, plugins, files, .. } = &*rig.environment;
+    let servers = "consumer.override.bootstrap.servers";
+    let jaas = "consumer.override.sasl.jaas.config";
+    let kerberos = ("consumer.override.sasl.mechanism", "GSSAPI");
+    type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str]);
+    let cases: [Case; 6] = [
+        (&[("consumer.override.max.poll.records", "1")], &[]),
+        (&[(servers, "listed.test:9098")], &[]),
+        (
+            &[(servers, "listed.test:9098,other.test:9098"), ("consumer.override.security.protocol", "SASL_SSL")],
+            &[servers],
+        ),
+        (&[(servers, "listed.test:1")], &[servers]),
+        (&[kerberos, (jaas, &with_keytab)], &[jaas]),
+        (&[kerberos, (jaas, &with_default_cache)], &[jaas]),
+    ];
+    for (more, expected) in cases {
+        let config = sink(more);
+        let errors = check_pipeline(settings, plugins, &**files, &*find_connector(plugins, &config).unwrap(), &config);
+        assert_eq!(errors.iter().map(|error| &error.key).collect::<Vec<_>>(), expected, "{more:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_mistake_in_the_pipeline_names_its_key() {
     let rig = Rig::new(&[("connector.client.config.override.policy", "Principal")]).await;
     let TaskEnvironment { settings, plugins, files, .. } = &*rig.environment;
