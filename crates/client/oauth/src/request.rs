@@ -78,3 +78,26 @@ impl TokenRequest {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use runtime::Disk;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn assertion_file_is_read_for_each_request() {
+        let disk = Disk::memory();
+        disk.create_dir_all(Path::new("/")).unwrap();
+        let path = Path::new("/token");
+        let request = TokenRequest::jwt_bearer(Field::JwtFile(disk.clone(), path.into()), None);
+        assert!(request.form(0).await.is_err_and(|missing| !missing.is_final));
+        for signature in ["AAAA", "BBBB"] {
+            let jwt = format!("eyJhbGciOiJSUzI1NiJ9.e30.{signature}");
+            disk.write_replacing(path, format!("{jwt}\n").as_bytes()).unwrap();
+            assert!(request.form(0).await.unwrap().body.ends_with(&format!("&assertion={jwt}")));
+        }
+    }
+}

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use runtime::{Clock, Random};
 use security::jwt::{MAX_TOKEN_BYTES, expires_at_ms, unsecured_token};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use types::Backoff;
 
 use crate::endpoint::printable;
@@ -22,6 +22,8 @@ use crate::{Endpoint, EndpointError, Field, Source, TokenRequest};
 
 /// After a renewal that failed, the old token is used for so long before the next attempt.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
+/// How long a renewal may take while the old token is valid. A connection that re-authenticates waits for it.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a token is used if neither it nor the provider states its lifetime.
 const UNKNOWN_LIFETIME_MS: i64 = 60_000;
 
@@ -136,12 +138,21 @@ impl Tokens {
         if let Some(known) = held.as_ref().filter(|known| now_ms < known.renew_ms) {
             return Ok(known.token.clone());
         }
-        match self.fetch().await {
+        // A token that expires right after the timeout is not worth falling back to.
+        let has_fallback =
+            held.as_ref().is_some_and(|known| known.end_ms - now_ms > 2 * RENEWAL_TIMEOUT.as_millis() as i64);
+        let fetched = match has_fallback {
+            true => timeout(RENEWAL_TIMEOUT, self.fetch())
+                .await
+                .unwrap_or_else(|_| Err(self.none("it timed out".to_owned(), false))),
+            false => self.fetch().await,
+        };
+        match fetched {
             Ok(fetched) => Ok(held.insert(fetched).token.clone()),
             Err(error) => match held.as_mut().filter(|known| self.clock.now_ms() < known.end_ms) {
                 Some(known) => {
                     tracing::warn!(%error, "token refresh failed; the current token is still valid");
-                    known.renew_ms = self.clock.now_ms() + PAUSE_AFTER_FAILURE.as_millis() as i64;
+                    known.renew_ms = known.end_ms.min(self.clock.now_ms() + PAUSE_AFTER_FAILURE.as_millis() as i64);
                     Ok(known.token.clone())
                 }
                 None => Err(error),

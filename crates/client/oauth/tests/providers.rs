@@ -156,6 +156,36 @@ async fn a_token_is_asked_for_once_and_again_before_it_ends() {
 }
 
 #[tokio::test]
+async fn outage_delays_a_renewal_only_briefly_and_yields_no_expired_token() {
+    let provider = IdentityProvider::start().await;
+    let clock = Clock::manual(Clock::system().now_ms());
+    let Ok(Location::Web(uri)) = Location::parse(&provider.tokens_url()) else { panic!("no URL") };
+    let credentials = ClientCredentials {
+        id: "alice".to_owned(),
+        secret: "alice-secret".to_owned(),
+        scope: None,
+        encodes_header: false,
+    };
+    let endpoint = Endpoint::new(&uri, &BTreeMap::new(), &Disk::memory(), EndpointTimes::default()).expect("valid");
+    let times = RenewalTimes { backoff_max: Duration::from_secs(60), ..RENEWAL_TIMES };
+    let tokens = Tokens::new(Grant::Credentials(endpoint, credentials), times, clock.clone(), Random::seeded(1));
+    let first = tokens.get().await.expect("a token");
+    let end_ms = security::jwt::expires_at_ms(&first).expect("a JWT");
+    let advance_to = |left_ms: i64| clock.advance(Duration::from_millis((end_ms - left_ms - clock.now_ms()) as u64));
+
+    drop(provider);
+    tokio::time::pause();
+    let start = tokio::time::Instant::now();
+    advance_to(60_000);
+    assert_eq!(tokens.get().await.as_ref(), Ok(&first));
+    assert!(start.elapsed() < Duration::from_secs(6));
+    advance_to(1_000);
+    assert_eq!(tokens.get().await.as_ref(), Ok(&first));
+    advance_to(0);
+    tokens.get().await.expect_err("the token has expired");
+}
+
+#[tokio::test]
 async fn a_wrong_secret_is_told_without_showing_it() {
     let provider = IdentityProvider::start().await;
     let refused = tokens(&provider, "guess", &Clock::system()).get().await.expect_err("refused");

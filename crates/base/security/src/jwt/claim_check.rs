@@ -31,14 +31,20 @@ impl ClaimCheck {
     }
 
     pub(super) fn matches(&self, claims: &Claims) -> bool {
+        self.evaluate(claims) == Some(true)
+    }
+
+    /// Evaluates from left to right. In Strimzi, `in` with anything but an array fails the whole filter, which is `None`.
+    fn evaluate(&self, claims: &Claims) -> Option<bool> {
+        let first_other_than = |checks: &[ClaimCheck], neutral: bool| {
+            checks.iter().map(|check| check.evaluate(claims)).find(|it| *it != Some(neutral)).unwrap_or(Some(neutral))
+        };
         match self {
-            ClaimCheck::Any(checks) => checks.iter().any(|check| check.matches(claims)),
-            ClaimCheck::All(checks) => checks.iter().all(|check| check.matches(claims)),
-            ClaimCheck::Exists(path) => path.find(claims).is_some(),
-            ClaimCheck::OneOf(path, values) => path.find(claims).is_some_and(|claim| values.contains(claim)),
-            ClaimCheck::Contains(path, value) => {
-                path.find(claims).and_then(Value::as_array).is_some_and(|items| items.contains(value))
-            }
+            ClaimCheck::Any(checks) => first_other_than(checks, false),
+            ClaimCheck::All(checks) => first_other_than(checks, true),
+            ClaimCheck::Exists(path) => Some(path.find(claims).is_some()),
+            ClaimCheck::OneOf(path, values) => Some(path.find(claims).is_some_and(|claim| values.contains(claim))),
+            ClaimCheck::Contains(path, value) => Some(path.find(claims)?.as_array()?.contains(value)),
         }
     }
 }
@@ -130,6 +136,8 @@ mod tests {
             ("@.org in ['y', \"x\"]", true),
             ("'kafka' in @.aud", true),
             ("'x' in @.org", false),
+            ("'x' in @.missing || @.org", false),
+            ("@.org || 'x' in @.missing", true),
             ("\"user\" in @.['roles'].['client-roles'].kafka", true),
             ("@.org == 'x' || @.missing && @.missing", true),
             ("(@.org == 'x' || @.missing) && @.missing", false),
