@@ -86,6 +86,10 @@ impl Service for Router {
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
         let is_first = session.note_arrival();
+        // Older versions of sarama start with a GSSAPI token instead of a handshake. Kafka accepts that before 4.0.
+        if is_first && frame.first() == Some(&GSSAPI_TOKEN_TAG) && session.door().has_gssapi() {
+            session.authentication().shake_hands(session.door(), "GSSAPI", 0, started);
+        }
         if session.authentication().takes_bare_tokens() {
             return self.bare_token(session, frame, started);
         }
@@ -216,6 +220,9 @@ impl Router {
         })
     }
 }
+
+/// The first byte of a client's first GSSAPI token. No API key starts with it.
+const GSSAPI_TOKEN_TAG: u8 = 0x60;
 
 /// A connection has to authenticate again and did not.
 const SESSION_ENDED: &str = "the SASL session has expired";

@@ -78,6 +78,8 @@ pub(crate) struct Frames {
     /// The size of the block that the buffer is a part of.
     block: usize,
     limit: usize,
+    /// 0 during authentication, because a bare GSSAPI token can be empty. Otherwise 1.
+    min_length: usize,
     /// Frames up to this size take nothing of the budget.
     uncounted: usize,
     budget: Budget,
@@ -93,19 +95,31 @@ pub(crate) struct Frames {
 impl Frames {
     pub(crate) fn new(limit: usize, budget: Budget) -> Frames {
         let (buffer, uncounted) = (BytesMut::new(), UNCOUNTED);
-        Frames { buffer, block: 0, limit, uncounted, budget, granted: None, hint: 0, burst: 0, wide: None }
+        Frames {
+            buffer,
+            block: 0,
+            limit,
+            min_length: 1,
+            uncounted,
+            budget,
+            granted: None,
+            hint: 0,
+            burst: 0,
+            wide: None,
+        }
     }
 
     /// The frames of a peer that has not shown who it is. One of them is in work at a time, so what fits into the first buffer needs
     /// no more than that: logging in goes on when others have used up the budget.
     pub(crate) fn of_stranger(limit: usize, budget: Budget) -> Frames {
-        Frames { uncounted: FIRST_BUFFER, ..Frames::new(limit, budget) }
+        Frames { uncounted: FIRST_BUFFER, min_length: 0, ..Frames::new(limit, budget) }
     }
 
     /// The peer is known now: another limit and another budget hold.
     pub(crate) fn admit(&mut self, limit: usize, budget: Budget) {
         let held = self.granted.take().map_or(0, |permit| permit.bytes());
         (self.limit, self.uncounted, self.budget, self.wide) = (limit, UNCOUNTED, budget, None);
+        self.min_length = 1;
         if held > 0 {
             self.granted = self.budget.try_acquire(held);
         }
@@ -211,7 +225,7 @@ impl Frames {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else { return Ok(Cut::Incomplete) };
         let announced = i32::from_be_bytes(*prefix);
         let length = match usize::try_from(announced) {
-            Ok(length) if length >= 1 && length <= self.limit => length,
+            Ok(length) if length >= self.min_length && length <= self.limit => length,
             // The header of a TLS record: a handshake, in protocol version 3.x.
             _ if matches!(prefix, [0x16, 0x03, 0..=4, _]) => return Err(FrameError::Tls),
             _ => return Err(FrameError::Length { announced: announced.into(), limit: self.limit }),

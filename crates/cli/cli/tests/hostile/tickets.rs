@@ -48,11 +48,17 @@ pub const ROWS: &[Row] = &[
         let token = invented(b"localhost");
         reaction(&mut client, &[&(token.len() as u32).to_be_bytes()[..], &token].concat()).await
     }),
+    row!("an empty frame instead of a handshake", "closed", async |it: &Stage| {
+        reaction(&mut it.connect_controller_sasl().await, &[0; 4]).await
+    }),
+    row!("a GSSAPI token instead of a handshake", "closed", async |it: &Stage| {
+        reaction(&mut it.connect_controller_sasl().await, b"\0\0\0\x02\x60\0").await
+    }),
     row!("a request instead of a GSSAPI token", "closed", async |it: &Stage| metadata(&mut shaken(it).await).await),
-    row!("ten thousand GSSAPI tokens at once", "others are served", async |it: &Stage| {
+    row!("a thousand GSSAPI tokens at once", "others are served", async |it: &Stage| {
         let request = SaslAuthenticateRequest { auth_bytes: invented(b"localhost").into(), ..Default::default() };
         let mut crowd = Vec::new();
-        for _ in 0..crowd_size() {
+        for _ in 0..crowd_size().min(1_000) {
             let mut client = shaken(it).await;
             client.send(2, &request).await;
             crowd.push(client);

@@ -181,6 +181,10 @@ impl Door {
         })
     }
 
+    pub(crate) fn has_gssapi(&self) -> bool {
+        self.gssapi.is_some()
+    }
+
     /// Verifies Kerberos tickets, where GSSAPI is enabled.
     pub(super) fn acceptor(&self) -> Option<Arc<kerberos::Acceptor>> {
         self.gssapi.as_ref().map(Gssapi::acceptor)
