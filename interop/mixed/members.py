@@ -11,6 +11,7 @@ from harness.expectations import CheckError
 from harness.kafka_tools import KafkaTools
 from harness.ports import reserve_address
 from harness.waiting import TIMEOUT_SECONDS
+from kerberos.realm import SERVICE, Realm
 from mixed.nodes import MixedNode
 
 DIRECTORY_IDS = ["JEXY6aqzQY-32P5TStzaFg", "MvDxzVmcRsaTz33bUuRU6A", "07R5amHmR32VDA6jHkGbTA"]
@@ -59,6 +60,15 @@ connections.max.reauth.ms=10000
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:node
 """
+# Nodes use GSSAPI, which is the default mechanism, and authenticate again every few seconds.
+KERBEROS = """\
+listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT
+sasl.kerberos.service.name=kafka
+sasl.kerberos.principal.to.local.rules=RULE:[2:$1@$0](kafka@.*)s/.+/node/,DEFAULT
+connections.max.reauth.ms=10000
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:node;User:alice;User:ANONYMOUS
+"""
 
 
 def vltava(*words: object, code: int = 0) -> dict[str, Any]:
@@ -99,6 +109,16 @@ class Member(MixedNode):
         self.format(*flags, by=Kind.KAFKA, tools=tools)
 
 
+def use_realm(realm: Realm, members: list[Member]) -> tuple[str, str]:
+    """Gives the JVMs a JAAS file. Returns the same as the value of KAFKA_OPTS, and the nodes' settings."""
+    file = realm.folder / "jaas.conf"
+    file.write_text(f"KafkaServer {{ {realm.login('kafka', SERVICE)} }};")
+    options = [*realm.java_options, f"-Djava.security.auth.login.config={file}"]
+    for member in members:
+        member.jvm = [*member.jvm, *options]
+    return " ".join(options), KERBEROS
+
+
 @dataclass
 class Shape:
     """Three brokers and three voters."""
@@ -106,6 +126,7 @@ class Shape:
     is_combined: bool
     is_dynamic: bool
     is_secure: bool = False
+    has_kerberos: bool = False
 
     def members(self, folder: Path, name: str) -> list[Member]:
         if self.is_combined:

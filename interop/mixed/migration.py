@@ -1,21 +1,27 @@
 """Moves a live Apache Kafka cluster to Vltava node by node, and back, with the steps of docs/how-to/migration.md."""
 
 import contextlib
+import os
+import subprocess
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from harness import protocol
 from harness.checks import Checks
 from harness.cluster import HEALTH
-from harness.environment import LOGS, Kind
+from harness.environment import INTEROP, LOGS, Kind
 from harness.expectations import expect_equal
+from harness.java import client_java
 from harness.kafka_tools import KafkaTools
+from harness.server import write_properties
 from harness.waiting import TIMEOUT_SECONDS, eventually
+from kerberos.realm import Realm, running_realm
 from mixed import blockers
 from mixed.load import Load
-from mixed.members import SCRAM, Member, Shape, make_stores, vltava
+from mixed.members import SCRAM, Member, Shape, make_stores, use_realm, vltava
 from mixed.nodes import is_full
 from mixed.share_load import ShareLoad
 
@@ -36,6 +42,7 @@ class Variant:
 VARIANTS = {
     "combined-dynamic": Variant(Shape(is_combined=True, is_dynamic=True)),
     "combined-static-secure": Variant(Shape(is_combined=True, is_dynamic=False, is_secure=True), with_librdkafka=True),
+    "combined-kerberos": Variant(Shape(is_combined=True, is_dynamic=True, has_kerberos=True)),
     "separate-static": Variant(Shape(is_combined=False, is_dynamic=False), controllers_first=True),
     "separate-dynamic": Variant(Shape(is_combined=False, is_dynamic=True), resizes=True),
 }
@@ -51,6 +58,7 @@ class Migration:
         self.servers = ""
         self.members: list[Member] = []
         self.topics: list[str] = []
+        self.realm: Realm | None = None
 
     def add(self, member: Member) -> Member:
         self.members.append(member)
@@ -75,6 +83,7 @@ class Migration:
             self.cleanup.callback(queue.close)
             load.await_running()
             queue.expect_progress()
+            java = self.start_java_client(self.realm) if self.realm else None
         with self.step("check-migration finds no obstacle"):
             self.check(variant.shape)
         for kind in [Kind.VLTAVA, Kind.KAFKA]:
@@ -97,6 +106,10 @@ class Migration:
                 queue.configure("vltava.share.retry.backoff.ms=10")
         with self.step("the share group lost no record, and repeated no finished one"):
             print(f"  {queue.finish()}")
+        if java:
+            with self.step("Java's client has written and read with Kerberos all the time"):
+                (self.folder / "done").touch()
+                expect_equal("its result", java.communicate()[0], "java\tok\n")
         if variant.resizes:
             self.resize(load)
         with self.step("the history has no anomaly, and the replicas have the same bytes"):
@@ -107,6 +120,11 @@ class Migration:
         voters = [member for member in map(self.add, shape.members(self.folder, self.name)) if member.is_controller]
         stores = make_stores(self.folder) if shape.is_secure else ""
         self.settings = shape.settings(voters, stores)
+        if shape.has_kerberos:
+            self.realm = self.cleanup.enter_context(running_realm(self.folder))
+            options, settings = use_realm(self.realm, self.members)
+            self.cleanup.enter_context(mock.patch.dict(os.environ, {"KAFKA_OPTS": options}))
+            self.settings += settings
         for member in self.members:
             member.prepare(self.tools, self.settings, shape.format_flags(member, voters))
         for member in self.members:
@@ -123,8 +141,22 @@ class Migration:
                    "--bootstrap-server", self.brokers()[0].internal, "--command-config", client)
             self.admin(*HEALTH, *WAIT)
 
+    def start_java_client(self, realm: Realm) -> "subprocess.Popen[str]":
+        """It writes and reads on the Kerberos listener until the file `done` exists."""
+        self.admin("topics", "create", "tickets")
+        servers = {"bootstrap.servers": ",".join(broker.internal for broker in self.brokers())}
+        settings = write_properties(self.folder / "java.properties", realm.client() | servers)
+        login = ["java", "tickets", self.folder / "done", settings]
+        command = [*client_java(*realm.java_options), INTEROP / "security/Login.java", *login]
+        java = subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE, text=True)
+        self.cleanup.callback(java.kill)
+        expect_equal("Java's client", java.stdout and java.stdout.readline(), "java\tat work\n")
+        return java
+
     def check(self, shape: Shape) -> None:
         warnings = [] if shape.is_combined else ["unchecked-controllers"]
+        # One for each listener.
+        warnings += ["kerberos"] * 2 if shape.has_kerberos else []
         findings = self.admin("cluster", "check-migration", *WAIT)["findings"]
         expect_equal("the warnings", [finding["check"] for finding in findings], warnings)
         if not shape.is_combined:

@@ -88,4 +88,6 @@ if [[ -v RESTORE_URL && ! -e /var/lib/kafka/data/log/meta.properties ]]; then
   vltava restore "$RESTORE_URL" -c /etc/vltava/server.properties --from-env --cluster-id="$CLUSTER_ID" \
     ${ACCEPT_LOSS:+--accept-loss} >&2
 fi
+# Kerberos records tickets in a replay cache, by default in /var/tmp. The root file system may be read-only.
+if [[ ! -w /var/tmp ]]; then export KRB5RCACHEDIR=${KRB5RCACHEDIR:-/dev/shm}; fi
 exec vltava serve /etc/vltava/server.properties --from-env "$@"

@@ -1,0 +1,1 @@
+"""Kerberos, against MIT's KDC on loopback."""

@@ -1,0 +1,1 @@
+"""IAM authentication to Amazon MSK, against mocks on loopback."""
