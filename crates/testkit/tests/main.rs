@@ -31,4 +31,5 @@ mod quotas;
 mod records;
 mod rights;
 mod stored_format;
+mod token_groups;
 mod transactions;

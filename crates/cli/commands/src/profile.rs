@@ -164,7 +164,8 @@ impl Changes {
         settings::overlay(&mut pairs, given);
         for (key, value) in &mut pairs {
             // The profile is used from any working directory.
-            if key.ends_with(".location") && !value.is_empty() && !config::has_variable(value) {
+            let is_path = key.ends_with(".location") || key.ends_with(".file");
+            if is_path && !value.is_empty() && !config::has_variable(value) {
                 *value = std::path::absolute(value.trim())?.display().to_string();
             }
             if let Some(nearest) =

@@ -147,7 +147,8 @@ mod tests {
     #[test]
     fn passwords_tokens_and_unknown_keys_are_secrets() {
         for key in vltava_client::config::known_keys() {
-            let is_named = ["password", "secret", "jaas", "keystore.key", "key.pem"].iter().any(|it| key.contains(it));
+            let words = ["password", "passphrase", "secret", "jaas", "keystore.key", "key.pem"];
+            let is_named = words.iter().any(|it| key.contains(it));
             assert_eq!(is_secret(key, "x"), is_named || key == "sasl.oauthbearer.token", "{key}");
         }
         assert!(is_secret("sasl.pasword", "x"));

@@ -107,6 +107,17 @@ pub const ROWS: &[Row] = &[
         }
         distinct(seen)
     }),
+    row!("Envelope with malformed or too many groups", "PRINCIPAL_DESERIALIZATION_FAILURE", async |it: &Stage| {
+        let client = &mut it.connect_controller().await;
+        let mut seen = Vec::new();
+        for groups in [String::new(), "[1]".to_owned(), "[".repeat(100_000), format!("{:?}", ["a"; 1_001])] {
+            let mut principal = DefaultPrincipalData { type_: "User".into(), name: "alice".into(), ..default() };
+            principal.unknown_tags.push(wire::tags::PRINCIPAL_GROUPS_TAG, groups.into());
+            let request_principal = Some([&[0, 0], &principal.to_bytes(0).expect("a principal")[..]].concat().into());
+            seen.push(send(client, &EnvelopeRequest { request_principal, ..envelope("", delete_topic()) }).await);
+        }
+        distinct(seen)
+    }),
     row!(
         "Envelope with a bad address, half a request, Metadata or an Envelope",
         "INVALID_REQUEST",

@@ -75,6 +75,14 @@ pub const ROWS: &[Row] = &[
     row!("a token of 100,000 letters", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
         changed(it, json!({ "sub": "a".repeat(100_000) })).await
     }),
+    row!("a token with 1,000 groups", "NONE", async |it: &Stage| with_groups(it, 1_000).await),
+    row!("a token with 1,001 groups", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| with_groups(it, 1_001).await),
+    row!("a token whose groups are not strings", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+        changed(it, json!({ "groups": ["a", { "name": "denied" }] })).await
+    }),
+    row!("a token that only refers to its groups", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+        changed(it, json!({ "_claim_names": { "groups": "src1" } })).await
+    }),
     row!("a token of 1 MiB", "closed", async |it: &Stage| changed(it, json!({ "sub": "a".repeat(1 << 20) })).await),
     row!("a token for one user from one who wants to be another", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
         let token = it.key().sign(&claims(&json!({})));
@@ -108,6 +116,10 @@ fn claims(instead: &Value) -> String {
 
 async fn changed(it: &Stage, instead: Value) -> String {
     show(it, &it.key().sign(&claims(&instead))).await
+}
+
+async fn with_groups(it: &Stage, count: usize) -> String {
+    changed(it, json!({ "groups": (0..count).map(|number| number.to_string()).collect::<Vec<_>>() })).await
 }
 
 /// A connection that has agreed on tokens.

@@ -151,6 +151,34 @@ async fn token_keys_that_cannot_be_loaded_are_reported_until_the_provider_respon
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_that_ignores_group_denials_is_reported_until_it_has_the_claim() {
+    const CLAIM: &str = "vltava.acl.groups.claim";
+    const DENY: &str = "vltava acls add --principal Group:guests --operation read --deny --topic";
+    let cluster = TestCluster::separate(1, 2)
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("super.users", "User:ANONYMOUS");
+    let mut cluster = cluster.start().await;
+    let operator = Operator::of(cluster.address(1));
+    operator.run(&format!("{DENY} orders"));
+    cluster.set(1, CLAIM, "groups");
+    cluster.restart(1).await;
+
+    let condition = operator.wait_for("group-denials-ignored").await;
+    assert!(operator.run_command(&condition).contains("Group:guests"));
+    let rejected = operator.try_run(&format!("{DENY} payments"));
+    assert!(String::from_utf8_lossy(&rejected.stderr).contains("broker 2 would ignore"), "{rejected:?}");
+    let checked = operator.try_run("vltava cluster check-migration");
+    assert_eq!(checked.status.code(), Some(3), "{checked:?}");
+    assert!(String::from_utf8_lossy(&checked.stdout).contains("broker 2 would ignore"), "{checked:?}");
+
+    cluster.set(2, CLAIM, "groups");
+    cluster.restart(2).await;
+    operator.wait_until_cleared("group-denials-ignored").await;
+    operator.run(&format!("{DENY} payments"));
+    assert!(operator.run("vltava cluster check-migration").contains("Apache Kafka would ignore"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_reports_its_absent_controller_and_its_unregistration() {
     let mut cluster = TestCluster::separate(1, 1).set("broker.heartbeat.interval.ms", "200");
     cluster = cluster.set("broker.session.timeout.ms", "3000");
