@@ -29,8 +29,8 @@ const LEVELS: &[(u8, &[&str])] = &[
     ),
     (4, &["client", "http"]),
     (5, &["formats", "access", "health", "redrive"]),
-    (6, &["iceberg", "replicas", "streams", "registry", "connect-api", "planner"]),
-    (7, &["controller", "coordinators", "object-storage", "mirrors", "connect", "connector-support", "console"]),
+    (6, &["iceberg", "replicas", "streams", "registry", "proxy", "connect-api", "planner"]),
+    (7, &["controller", "coordinators", "object-storage", "mirrors", "connect", "connector-support", "console", "tables"]),
     (8, &["broker", "change-capture"]),
     (9, &["connectors", "testkit", "terminal"]),
     (10, &["commands", "node"]),
@@ -253,8 +253,12 @@ const COMMANDS: Layers = &[
       "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
 ];
 
-const NODE: Layers =
-    &[&["format", "service", "silent_owner"], &["registry", "worker"], &["serve"], &["dev", "restore", "store_check"]];
+const NODE: Layers = &[
+    &["format", "service", "silent_owner"],
+    &["proxy", "registry", "worker"],
+    &["serve"],
+    &["dev", "restore", "store_check"],
+];
 
 #[rustfmt::skip]
 const KAFKA_TOOLS: Layers = &[
@@ -265,7 +269,7 @@ const KAFKA_TOOLS: Layers = &[
     &["acls", "client_metrics", "configs", "connect", "console_producer", "delegation_tokens", "delete_records",
       "connect_internal_topics", "verifiable_share_consumer",
       "dump_log", "get_offsets", "groups", "leader_election", "log_dirs", "metadata_quorum", "producer_perf_test",
-      "reassign_partitions", "share_consumer_perf_test", "share_groups", "storage", "streams_groups", "topics",
+      "reassign_partitions", "rest", "share_consumer_perf_test", "share_groups", "storage", "streams_groups", "topics",
       "transactions"],
 ];
 

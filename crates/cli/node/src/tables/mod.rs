@@ -1,0 +1,145 @@
+//! `vltava tables`: runs the writer of Iceberg tables, and manages them through it.
+
+mod endpoint;
+pub(crate) mod serve;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::Value;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, size, time};
+
+use self::endpoint::Endpoint;
+
+/// Write topics to Iceberg tables, and manage the tables.
+#[derive(Debug, Args)]
+pub struct Tables {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Serve(serve::Serve),
+    /// List the tables with their state, rows and lag.
+    #[command(after_help = "Examples:\n  vltava tables list\n  vltava tables list --url http://tables:8181 --json")]
+    List(Request),
+    /// Show a table's state, files and columns, and how engines connect to it.
+    #[command(after_help = "Examples:\n  vltava tables describe orders")]
+    Describe(Named),
+    /// Continue a stopped table with the rows that it has, or accept that it differs from its topic.
+    #[command(after_help = "Examples:\n  vltava tables resume orders")]
+    Resume(Named),
+    /// Delete a table with its files. If its topic has `vltava.table.enable=true`, it is written again from the log's start.
+    #[command(after_help = "Examples:\n  vltava tables drop orders")]
+    Drop(Named),
+}
+
+#[derive(Debug, Args)]
+struct Request {
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// The table's topic.
+    topic: String,
+    #[command(flatten)]
+    request: Request,
+}
+
+impl Tables {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let mut report = Report::new();
+        let (named, method, suffix, show): (_, _, _, fn(&Value, &mut Report)) = match self.verb {
+            Verb::Serve(serve) => return serve.run(),
+            Verb::List(request) => {
+                let tables = request.endpoint.call(Method::GET, &[])?;
+                show_list(&tables, &mut report);
+                report.set("tables", tables);
+                return Ok(report.print(request.json)?);
+            }
+            Verb::Describe(named) => (named, Method::GET, None, show_table),
+            Verb::Resume(named) => (named, Method::POST, Some("resume"), show_resumed),
+            Verb::Drop(named) => (named, Method::DELETE, None, show_dropped),
+        };
+        let path: Vec<&str> = [named.topic.as_str()].into_iter().chain(suffix).collect();
+        let response = named.request.endpoint.call(method, &path)?;
+        show(&response, &mut report);
+        response.as_object().into_iter().flatten().for_each(|(key, value)| report.set(key, value.clone()));
+        Ok(report.print(named.request.json)?)
+    }
+}
+
+fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn show_list(tables: &Value, report: &mut Report) {
+    let mut listing = Table::new(&["TOPIC", "STATE", "MODE", "ROWS", "LAG", "FILES", "SIZE"]);
+    for table in items(tables) {
+        let cells = ["topic", "state", "mode", "rows", "lag", "files"].map(|key| cell(&table[key]));
+        listing.row(cells.into_iter().chain([size::format(table["bytes"].as_u64().unwrap_or(0))]));
+    }
+    report.table(
+        &listing,
+        "No tables. `vltava configs alter --topic TOPIC --set vltava.table.enable=true` gives a topic one.",
+    );
+}
+
+fn show_table(table: &Value, report: &mut Report) {
+    let cause = table["cause"].as_str().map(|cause| format!(": {cause}")).unwrap_or_default();
+    let (files, deletes, bytes) = (&table["files"], &table["delete_files"], table["bytes"].as_u64().unwrap_or(0));
+    for (label, text) in [
+        ("Table", cell(&table["table"])),
+        ("State", format!("{}{cause}", cell(&table["state"]))),
+        ("Mode", cell(&table["mode"])),
+        ("Rows", cell(&table["rows"])),
+        ("Lag", cell(&table["lag"])),
+        ("Files", format!("{files} with data, {deletes} with deletes, {}", size::format(bytes))),
+        ("Snapshots", cell(&table["snapshots"])),
+        ("Committed", table["committed_ms"].as_i64().map_or("-".to_owned(), time::format)),
+        ("Location", cell(&table["location"])),
+    ] {
+        report.line(format_args!("{label:<11}{text}"));
+    }
+    let mut columns = Table::new(&["COLUMN", "TYPE"]);
+    items(&table["columns"]).for_each(|column| columns.row([cell(&column["name"]), cell(&column["type"])]));
+    if !columns.is_empty() {
+        report.line("");
+        report.table(&columns, "");
+    }
+    report.line("");
+    for (label, key) in [("DuckDB", "duckdb"), ("PyIceberg", "pyiceberg"), ("Spark", "spark")] {
+        report.line(format_args!("{label:<11}{}", cell(&table["connect"][key])));
+    }
+}
+
+fn show_resumed(response: &Value, report: &mut Report) {
+    let topic = cell(&response["topic"]);
+    items(&response["accepted"]).for_each(|cause| report.line(format_args!("Accepted: {}.", cell(cause))));
+    match items(&response["accepted"]).next() {
+        Some(_) => report.line(format_args!("Resumed the table of {topic}.")),
+        None => report.line(format_args!("The table of {topic} has not stopped.")),
+    }
+}
+
+fn show_dropped(response: &Value, report: &mut Report) {
+    let outcome = if response["rebuilds"] == true { " It is written again from the log's start." } else { "" };
+    report.line(format_args!("Dropped the table of {}.{outcome}", cell(&response["topic"])));
+}

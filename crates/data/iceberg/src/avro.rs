@@ -1,0 +1,181 @@
+//! Avro's object container files as manifests use them: with further header entries, and from any writer.
+
+use std::borrow::Cow;
+use std::io::Read;
+
+use formats::DataError;
+use formats::avro::binary::{Reader, write_bytes, write_long};
+use formats::avro::container::{self, Compression};
+use formats::avro::{AvroSchema, Kind, NodeId};
+use formats::schema::{Schema, SchemaType};
+
+use crate::files::MAX_METADATA_BYTES;
+use crate::{Error, Result};
+
+const MAGIC: &[u8] = b"Obj\x01";
+const MARKER_BYTES: usize = 16;
+
+/// A decoded value. Manifests need no floats and no maps.
+pub(crate) enum Value<'a> {
+    Null,
+    Long(i64),
+    Bytes(&'a [u8]),
+    Array(Vec<Value<'a>>),
+    Record(Vec<(&'a str, Value<'a>)>),
+}
+
+impl<'a> Value<'a> {
+    /// The first field with one of these names, or null.
+    pub(crate) fn any(&self, names: &[&str]) -> &Value<'a> {
+        let Value::Record(fields) = self else { return &Value::Null };
+        fields.iter().find(|(name, _)| names.contains(name)).map_or(&Value::Null, |(_, value)| value)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> &Value<'a> {
+        self.any(&[name])
+    }
+
+    pub(crate) fn long(&self) -> Option<i64> {
+        if let Value::Long(number) = self { Some(*number) } else { None }
+    }
+
+    pub(crate) fn bytes(&self) -> Option<&'a [u8]> {
+        if let Value::Bytes(bytes) = self { Some(bytes) } else { None }
+    }
+
+    pub(crate) fn text(&self) -> Option<String> {
+        String::from_utf8(self.bytes()?.to_vec()).ok()
+    }
+
+    pub(crate) fn items(&self) -> &[Value<'a>] {
+        if let Value::Array(items) = self { items } else { &[] }
+    }
+}
+
+/// A file with one block of `count` encoded rows.
+pub(crate) fn write(
+    schema: &str,
+    entries: &[(&str, String)],
+    count: usize,
+    rows: Vec<u8>,
+    marker: [u8; MARKER_BYTES],
+) -> Result<Vec<u8>> {
+    let mut file = MAGIC.to_vec();
+    write_long(&mut file, entries.len() as i64 + 2);
+    let own = entries.iter().map(|(key, value)| (*key, value.as_str()));
+    for (key, value) in own.chain([("avro.schema", schema), ("avro.codec", "deflate")]) {
+        write_bytes(&mut file, key.as_bytes());
+        write_bytes(&mut file, value.as_bytes());
+    }
+    file.push(0);
+    file.extend(marker);
+    if count > 0 {
+        file.extend(container::block(count, rows, Compression::Deflate, &marker)?);
+    }
+    Ok(file)
+}
+
+/// Converts each row of a file. `convert` returns `None` for a row that lacks a required field.
+pub(crate) fn read<T>(path: &str, file: &[u8], convert: impl FnMut(&Value<'_>) -> Option<T>) -> Result<Vec<T>> {
+    read_rows(file, convert).map_err(|cause| Error::Invalid(format!("{path} is corrupt: {cause}")))
+}
+
+type Decoded<T> = std::result::Result<T, DataError>;
+
+fn read_rows<T>(file: &[u8], mut convert: impl FnMut(&Value<'_>) -> Option<T>) -> Decoded<Vec<T>> {
+    let mut reader = Reader::new(file.strip_prefix(MAGIC).ok_or_else(|| DataError::new("it is no Avro file"))?);
+    let (mut schema, mut codec) = ("", "null");
+    while let count @ 1.. = reader.block()? {
+        for _ in 0..count {
+            match reader.string()? {
+                "avro.schema" => schema = reader.string()?,
+                "avro.codec" => codec = reader.string()?,
+                _ => drop(reader.bytes()?),
+            }
+        }
+    }
+    let Schema::Avro(schema) = Schema::parse(SchemaType::Avro, schema, &[]).map_err(DataError::new)? else {
+        return Err(DataError::new("its schema is not Avro's"));
+    };
+    let marker = reader.fixed(MARKER_BYTES)?;
+    let mut rows = Vec::new();
+    while !reader.rest().is_empty() {
+        let count = reader.long()?;
+        let block = decompress(codec, reader.bytes()?).map_err(DataError::new)?;
+        if reader.fixed(MARKER_BYTES)? != marker {
+            return Err(DataError::new("a block does not end with the sync marker"));
+        }
+        let mut block = Reader::new(&block);
+        for _ in 0..count {
+            let row = decode(&schema, schema.root(), &mut block)?;
+            rows.push(convert(&row).ok_or_else(|| DataError::new("an entry lacks a field"))?);
+        }
+        block.finish()?;
+    }
+    Ok(rows)
+}
+
+fn decompress<'a>(codec: &str, block: &'a [u8]) -> std::io::Result<Cow<'a, [u8]>> {
+    let mut plain = Vec::new();
+    match codec {
+        "null" => return Ok(block.into()),
+        "deflate" => flate2::read::DeflateDecoder::new(block).take(MAX_METADATA_BYTES).read_to_end(&mut plain)?,
+        "zstandard" => zstd::Decoder::new(block)?.take(MAX_METADATA_BYTES).read_to_end(&mut plain)?,
+        "snappy" if block.len() > 4 && snap::raw::decompress_len(block)? as u64 <= MAX_METADATA_BYTES => {
+            // The last four bytes are a checksum.
+            return Ok(snap::raw::Decoder::new().decompress_vec(&block[..block.len() - 4])?.into());
+        }
+        _ => return Err(std::io::Error::other(format!("cannot decompress a block with the codec {codec}"))),
+    };
+    Ok(plain.into())
+}
+
+fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> Decoded<Value<'a>> {
+    Ok(match &schema.node(node).kind {
+        Kind::Null => Value::Null,
+        Kind::Boolean => Value::Long(reader.boolean()?.into()),
+        Kind::Int | Kind::Long | Kind::Enum(_) => Value::Long(reader.long()?),
+        Kind::Float => Value::Bytes(reader.fixed(4)?),
+        Kind::Double => Value::Bytes(reader.fixed(8)?),
+        Kind::Bytes | Kind::String => Value::Bytes(reader.bytes()?),
+        Kind::Fixed(fixed) => Value::Bytes(reader.fixed(fixed.size)?),
+        Kind::Union(branches) => decode(schema, reader.branch(branches)?, reader)?,
+        Kind::Map(_) => return Err(DataError::new("it has a map with string keys")),
+        Kind::Array(item) => {
+            reader.enter(0)?;
+            let mut items = Vec::new();
+            while let count @ 1.. = reader.block()? {
+                for _ in 0..count {
+                    items.push(decode(schema, *item, reader)?);
+                }
+            }
+            reader.leave();
+            Value::Array(items)
+        }
+        Kind::Record(record) => {
+            reader.enter(record.fields.len())?;
+            let fields = record.fields.iter().map(|it| Ok((it.name.as_str(), decode(schema, it.node, reader)?)));
+            let fields = fields.collect::<Decoded<_>>()?;
+            reader.leave();
+            Value::Record(fields)
+        }
+    })
+}
+
+/// Appends the union of null and a type.
+pub(crate) fn write_optional<T>(out: &mut Vec<u8>, value: Option<T>, write: impl FnOnce(&mut Vec<u8>, T)) {
+    write_long(out, value.is_some().into());
+    if let Some(value) = value {
+        write(out, value);
+    }
+}
+
+/// Appends an optional array. An empty one is null.
+pub(crate) fn write_array<T>(out: &mut Vec<u8>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
+    write_long(out, (!items.is_empty()).into());
+    if !items.is_empty() {
+        write_long(out, items.len() as i64);
+        items.iter().for_each(|item| write(out, item));
+        out.push(0);
+    }
+}

@@ -1,0 +1,149 @@
+//! The catalog without a server. A commit creates `TABLE/metadata/vN.metadata.json` only if it is absent, and the
+//! highest N is current. Dropping a table creates a version without a table, so a paused writer cannot bring it back.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use store::ErrorKind;
+
+use crate::metadata::{Commit, Metadata, NewTable};
+use crate::{Error, Files, Result, Table, Warehouse};
+
+/// The metadata files that stay, for readers that have got the URL of one.
+const KEPT_VERSIONS: u64 = 20;
+const DROPPED: &[u8] = br#"{"dropped":true}"#;
+
+/// The tables below one location.
+pub struct BuiltIn {
+    warehouse: Arc<Warehouse>,
+    location: String,
+}
+
+impl BuiltIn {
+    /// Each table is a directory below `location`.
+    pub fn new(warehouse: Arc<Warehouse>, location: String) -> Result<BuiltIn> {
+        warehouse.files(&location)?;
+        Ok(BuiltIn { warehouse, location })
+    }
+
+    fn files(&self, name: &str) -> Result<Files> {
+        if name.contains('/') || !store::is_valid_name(name) {
+            return Err(Error::invalid("the table's name is invalid"));
+        }
+        self.warehouse.files(&format!("{}/{name}", self.location))
+    }
+
+    pub(super) async fn names(&self) -> Result<Vec<String>> {
+        self.warehouse.files(&self.location)?.directories().await
+    }
+
+    pub(super) async fn exists(&self, name: &str) -> Result<bool> {
+        Ok(latest(&self.files(name)?).await?.1)
+    }
+
+    pub(super) async fn load(&self, name: &str) -> Result<Option<Table>> {
+        let files = self.files(name)?;
+        let (version, metadata) = current(&files).await?;
+        metadata.map(|metadata| self.table(name, &files, version, metadata)).transpose()
+    }
+
+    /// Whoever can write the metadata must not be able to point the writer to another table's files.
+    fn table(&self, name: &str, files: &Files, version: u64, metadata: Metadata) -> Result<Table> {
+        let table = super::table(&self.warehouse, name, metadata, Some(path(files, version)))?;
+        if table.files.url != files.url {
+            let (named, found) = (&table.metadata.location, files.location());
+            return Err(Error::Invalid(format!("the table in {found} was written for {named}, and cannot be moved")));
+        }
+        Ok(table)
+    }
+
+    pub(super) async fn create(&self, table: NewTable) -> Result<Table> {
+        let name = table.name.clone();
+        let files = self.files(&name)?;
+        let (version, None) = current(&files).await? else { return Err(Error::Conflict("it exists".to_owned())) };
+        let metadata = Metadata::new(table, files.location().to_owned(), files.random.next_16(), files.clock.now_ms())?;
+        publish(&files, version + 1, serde_json::to_vec(&metadata).map_err(Error::invalid)?).await?;
+        self.table(&name, &files, version + 1, metadata)
+    }
+
+    pub(super) async fn commit(&self, base: &Table, commit: &Commit) -> Result<Table> {
+        let files = self.files(&base.name)?;
+        let version = base.metadata_location.as_deref().and_then(version_of).unwrap_or(0) + 1;
+        let mut metadata = base.metadata.clone();
+        metadata.apply(commit, files.clock.now_ms())?;
+        publish(&files, version, serde_json::to_vec(&metadata).map_err(Error::invalid)?).await?;
+        self.table(&base.name, &files, version, metadata)
+    }
+
+    pub(super) async fn drop_table(&self, name: &str) -> Result<bool> {
+        let files = self.files(name)?;
+        // Listed first, so that no file of a later table is among them.
+        let paths = files.list("").await?;
+        let (mut version, exists) = latest(&files).await?;
+        if exists {
+            version += 1;
+            publish(&files, version, DROPPED.to_vec()).await?;
+        }
+        for old in paths.iter().filter(|old| **old != path(&files, version)) {
+            files.delete(old).await?;
+        }
+        Ok(exists)
+    }
+}
+
+fn path(files: &Files, version: u64) -> String {
+    format!("{}/metadata/v{version}.metadata.json", files.location())
+}
+
+fn version_of(path: &str) -> Option<u64> {
+    let number: u32 = path.rsplit_once("/metadata/v")?.1.strip_suffix(".metadata.json")?.parse().ok()?;
+    Some(number.into())
+}
+
+async fn versions(files: &Files) -> Result<Vec<u64>> {
+    let mut versions: Vec<u64> = files.list("metadata").await?.iter().filter_map(|path| version_of(path)).collect();
+    versions.sort_unstable();
+    Ok(versions)
+}
+
+/// The highest version, and whether it has a table. The metadata is not parsed, so that a corrupt table can be dropped.
+async fn latest(files: &Files) -> Result<(u64, bool)> {
+    let Some(version) = versions(files).await?.last().copied() else { return Ok((0, false)) };
+    Ok((version, files.store.size(&files.name(&path(files, version))?).await? != DROPPED.len() as u64))
+}
+
+/// The highest version, which is 0 if there is none.
+async fn current(files: &Files) -> Result<(u64, Option<Metadata>)> {
+    let Some(version) = versions(files).await?.last().copied() else { return Ok((0, None)) };
+    let path = path(files, version);
+    let content = files.get(&path).await?;
+    if content == DROPPED {
+        return Ok((version, None));
+    }
+    let metadata = serde_json::from_slice(&content).map_err(|it| Error::Invalid(format!("{path} is corrupt: {it}")))?;
+    Ok((version, Some(metadata)))
+}
+
+/// Fails with [`Error::Conflict`] only if the version is another writer's.
+async fn publish(files: &Files, version: u64, content: Vec<u8>) -> Result<()> {
+    let content = Bytes::from(content);
+    match files.store.create(&files.name(&path(files, version))?, content.clone()).await {
+        // The store's client may have repeated a request that had succeeded.
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            if files.get(&path(files, version)).await? != content {
+                return Err(Error::Conflict(format!("version {version} exists")));
+            }
+        }
+        result => result?,
+    }
+    // A writer that was paused may have created a version that had been deleted.
+    let versions = versions(files).await?;
+    if versions.last().is_none_or(|last| version + KEPT_VERSIONS <= *last) {
+        return Err(Error::Catalog(format!("version {version} of the table is outdated, and may not have been used")));
+    }
+    for old in versions.into_iter().filter(|old| old + KEPT_VERSIONS <= version) {
+        // The commit has succeeded, and the next one deletes what is left.
+        let _ = files.delete(&path(files, old)).await;
+    }
+    Ok(())
+}

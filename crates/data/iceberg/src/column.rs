@@ -1,0 +1,209 @@
+//! Rows in memory: for each leaf of a schema, its values with their repetition and definition levels, as in Parquet.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use crate::{Field, Kind, Schema};
+
+/// The levels and values of one leaf. It has no type, so Iceberg's promotions need no conversion.
+///
+/// A boolean or an integer is its word. A float is the bits of its double. Everything else is bytes, and the word is
+/// their end. An Iceberg decimal has 16 bytes, big-endian.
+#[derive(Clone, Debug, Default)]
+pub struct Column {
+    pub(crate) definitions: Vec<i16>,
+    pub(crate) repetitions: Vec<i16>,
+    /// One for each entry that is not null.
+    pub(crate) words: Vec<i64>,
+    pub(crate) bytes: Vec<u8>,
+    /// The definition level of a value.
+    max_definition: i16,
+    has_bytes: bool,
+    pub(crate) rows: usize,
+}
+
+/// The entries of one row in a [`Column`].
+#[derive(Clone, Debug, Default)]
+pub struct Span {
+    levels: Range<usize>,
+    /// The positions of its values.
+    pub values: Range<usize>,
+}
+
+impl Column {
+    /// An empty column for a leaf.
+    pub fn of(field: &Field) -> Column {
+        let has_bytes =
+            matches!(field.kind, Kind::String | Kind::Binary | Kind::Uuid | Kind::Fixed(_) | Kind::Decimal { .. });
+        Column { max_definition: field.definition, has_bytes, ..Column::default() }
+    }
+
+    /// Appends an entry. If its level is that of a value, append the value too.
+    #[inline]
+    pub fn push_levels(&mut self, definition: i16, repetition: i16) {
+        self.definitions.push(definition);
+        self.repetitions.push(repetition);
+        self.rows += usize::from(repetition == 0);
+    }
+
+    /// Appends a boolean or an integer.
+    #[inline]
+    pub fn push_word(&mut self, word: i64) {
+        self.words.push(word);
+    }
+
+    /// Appends a float or a double.
+    #[inline]
+    pub fn push_float(&mut self, number: f64) {
+        self.words.push(number.to_bits().cast_signed());
+    }
+
+    /// Appends a string, a decimal or bytes.
+    #[inline]
+    pub fn push_bytes(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+        self.words.push(self.bytes.len() as i64);
+    }
+
+    /// The number of entries, including nulls.
+    pub fn entries(&self) -> usize {
+        self.definitions.len()
+    }
+
+    /// The words of its values.
+    pub fn words(&self) -> &[i64] {
+        &self.words
+    }
+
+    /// The bytes of the value at this position.
+    #[inline]
+    pub fn bytes_at(&self, index: usize) -> &[u8] {
+        &self.bytes[self.start_of(index)..self.words[index] as usize]
+    }
+
+    #[inline]
+    fn start_of(&self, index: usize) -> usize {
+        index.checked_sub(1).map_or(0, |previous| self.words[previous] as usize)
+    }
+
+    /// Turns integers into doubles. Returns false, and changes nothing, if a double cannot hold one of them.
+    pub fn make_double(&mut self) -> bool {
+        let is_exact = self.words.iter().all(|word| word.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS);
+        if is_exact {
+            self.words.iter_mut().for_each(|word| *word = (*word as f64).to_bits().cast_signed());
+        }
+        is_exact
+    }
+
+    /// The span of each row.
+    pub fn spans(&self) -> impl Iterator<Item = Span> {
+        let (mut level, mut value) = (0, 0);
+        std::iter::from_fn(move || {
+            let (first_level, first_value) = (level, value);
+            loop {
+                value += usize::from(*self.definitions.get(level)? == self.max_definition);
+                level += 1;
+                if self.repetitions.get(level).is_none_or(|repetition| *repetition == 0) {
+                    return Some(Span { levels: first_level..level, values: first_value..value });
+                }
+            }
+        })
+    }
+
+    /// The span of the last row.
+    pub fn last_span(&self) -> Span {
+        let first = self.repetitions.iter().rposition(|repetition| *repetition == 0).unwrap_or(0);
+        let values = self.definitions[first..].iter().filter(|it| **it == self.max_definition).count();
+        Span { levels: first..self.entries(), values: self.words.len() - values..self.words.len() }
+    }
+
+    /// Appends a row of another column of the same leaf.
+    pub fn push_row(&mut self, source: &Column, span: &Span) {
+        self.definitions.extend_from_slice(&source.definitions[span.levels.clone()]);
+        self.repetitions.extend_from_slice(&source.repetitions[span.levels.clone()]);
+        self.rows += 1;
+        match self.has_bytes {
+            true => span.values.clone().for_each(|index| self.push_bytes(source.bytes_at(index))),
+            false => self.words.extend_from_slice(&source.words[span.values.clone()]),
+        }
+    }
+
+    /// Removes the last row.
+    pub fn pop_row(&mut self) {
+        let span = self.last_span();
+        if self.has_bytes {
+            self.bytes.truncate(self.start_of(span.values.start));
+        }
+        self.words.truncate(span.values.start);
+        self.definitions.truncate(span.levels.start);
+        self.repetitions.truncate(span.levels.start);
+        self.rows -= 1;
+    }
+}
+
+/// Rows of one schema.
+#[derive(Clone, Debug, Default)]
+pub struct Batch {
+    /// One for each leaf.
+    pub columns: Vec<Column>,
+    /// The number of complete rows.
+    pub rows: usize,
+}
+
+impl Batch {
+    /// An empty batch.
+    pub fn of(schema: &Schema) -> Batch {
+        Batch { columns: schema.root().leaves().into_iter().map(Column::of).collect(), rows: 0 }
+    }
+
+    /// The memory of its levels and values.
+    pub fn bytes(&self) -> usize {
+        self.columns.iter().map(|column| 4 * column.entries() + 8 * column.words.len() + column.bytes.len()).sum()
+    }
+
+    /// Removes what has been appended of an incomplete row.
+    pub fn discard_incomplete_row(&mut self) {
+        self.columns.iter_mut().filter(|column| column.rows > self.rows).for_each(Column::pop_row);
+    }
+
+    /// Appends the rows of `source` whose position is selected.
+    pub fn extend(&mut self, source: &Batch, is_selected: impl Fn(usize) -> bool) {
+        for (column, source) in self.columns.iter_mut().zip(&source.columns) {
+            let selected = source.spans().enumerate().filter(|(row, _)| is_selected(*row));
+            selected.for_each(|(_, span)| column.push_row(source, &span));
+        }
+        self.rows += (0..source.rows).filter(|row| is_selected(*row)).count();
+    }
+
+    /// The same rows in another schema of the table. Leaves are matched by id, and those that `from` lacks are null.
+    pub fn convert(self, from: &Schema, to: &Schema) -> Batch {
+        let mut known: HashMap<i32, Column> = from.root().leaves().iter().map(|it| it.id).zip(self.columns).collect();
+        let mut columns: Vec<Option<Column>> = to.root().leaves().iter().map(|leaf| known.remove(&leaf.id)).collect();
+        fill_missing(to.root(), &mut columns, self.rows);
+        Batch { columns: columns.into_iter().flatten().collect(), rows: self.rows }
+    }
+}
+
+/// A missing child is null wherever its parent exists. Any other column of the parent shows where that is.
+fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
+    let repeats = i16::from(matches!(parent.kind, Kind::List | Kind::Map));
+    let (definition, depth) = (parent.definition + repeats, parent.depth + repeats);
+    for child in &parent.children {
+        if columns[child.columns.clone()].iter().any(Option::is_some) {
+            fill_missing(child, columns, rows);
+            continue;
+        }
+        let levels: Vec<(i16, i16)> = match columns[parent.columns.clone()].iter().flatten().next() {
+            Some(sibling) => {
+                let entries = sibling.definitions.iter().zip(&sibling.repetitions).filter(|(_, it)| **it <= depth);
+                entries.map(|(known, repetition)| (definition.min(*known), *repetition)).collect()
+            }
+            None => vec![(0, 0); rows],
+        };
+        for leaf in child.leaves() {
+            let mut column = Column::of(leaf);
+            levels.iter().for_each(|(definition, repetition)| column.push_levels(*definition, *repetition));
+            columns[leaf.columns.start] = Some(column);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Position delete files. Those of this crate refer to one data file each, so they leave the table together with it.
+
+use super::{DataReader, DataWriter};
+use crate::manifest::DELETED_PATH_ID;
+use crate::{Batch, Content, DataFile, Field, Files, Kind, Result, Schema};
+
+const DELETED_POSITION_ID: i32 = 2_147_483_545;
+/// Each row repeats the URL in memory.
+const GROUP_ROWS: usize = 32_768;
+
+fn schema() -> Schema {
+    let required = |id, name, kind| Field { id, is_required: true, ..Field::new(name, kind) };
+    Schema::new(vec![
+        required(DELETED_PATH_ID, "file_path", Kind::String),
+        required(DELETED_POSITION_ID, "pos", Kind::Long),
+    ])
+}
+
+/// Writes the deletes of a data file. The positions are in ascending order.
+pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: &[u32]) -> Result<DataFile> {
+    let schema = schema();
+    let mut writer = DataWriter::new(files, &schema, data.partition)?;
+    for group in positions.chunks(GROUP_ROWS) {
+        let mut batch = Batch::of(&schema);
+        for position in group {
+            batch.columns.iter_mut().for_each(|column| column.push_levels(0, 0));
+            batch.columns[0].push_bytes(data.path.as_bytes());
+            batch.columns[1].push_word((*position).into());
+        }
+        batch.rows = group.len();
+        writer.write(batch).await?;
+    }
+    let mut file = writer.finish().await?;
+    // Readers match the file by these bounds, which Parquet's statistics truncate.
+    for bounds in [&mut file.lower_bounds, &mut file.upper_bounds] {
+        bounds.retain(|(id, _)| *id != DELETED_PATH_ID);
+        bounds.push((DELETED_PATH_ID, data.path.clone().into_bytes()));
+    }
+    Ok(DataFile { content: Content::PositionDeletes, referenced_file: Some(data.path.clone()), ..file })
+}
+
+/// Appends the positions that a delete file names for the data file with this URL.
+pub(crate) async fn read_deleted_positions(
+    files: &Files,
+    deletes: &DataFile,
+    data_path: &str,
+    positions: &mut Vec<u32>,
+) -> Result<()> {
+    let schema = schema();
+    let mut reader = DataReader::open(files, deletes, &schema).await?;
+    while let Some(batch) = reader.next().await? {
+        let (paths, numbers) = (&batch.columns[0], batch.columns[1].words());
+        let own = numbers.iter().take(paths.words().len()).enumerate();
+        let own = own.filter(|(row, _)| paths.bytes_at(*row) == data_path.as_bytes());
+        positions.extend(own.filter_map(|(_, position)| u32::try_from(*position).ok()));
+    }
+    Ok(())
+}

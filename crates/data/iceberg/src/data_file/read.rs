@@ -1,0 +1,300 @@
+//! Reads columns of a table's Parquet file from the store, by their field ids.
+
+use std::fs::File;
+use std::io::Read;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{Buf, Bytes};
+use parquet::basic::{LogicalType, TimeUnit};
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
+use parquet::data_type::DataType;
+use parquet::errors::ParquetError;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::reader::{ChunkReader, Length};
+use parquet::file::serialized_reader::SerializedPageReader;
+use parquet::schema::types::ColumnDescriptor;
+
+use super::widen_decimal;
+use crate::files::MAX_METADATA_BYTES;
+use crate::{Batch, Column, DataFile, Error, Field, Files, Kind, Result, Schema};
+
+/// The first request reads this much of the file's end, which is all of a small file.
+const TAIL_BYTES: u64 = 256 << 10;
+/// The footer's length and the magic.
+const TRAILER_BYTES: usize = 8;
+/// Larger column chunks of one row group go through a local file. Other engines write row groups of 128 MiB.
+const MAX_MEMORY_BYTES: u64 = 16 << 20;
+const MAX_REQUEST_BYTES: u64 = 8 << 20;
+/// Column chunks with less between them share a request.
+const MAX_GAP_BYTES: u64 = 64 << 10;
+const STEP_BYTES: i64 = 1 << 20;
+const MAX_STEP_ROWS: i64 = 8192;
+
+/// A file that is being read.
+pub struct DataReader<'a> {
+    files: &'a Files,
+    name: String,
+    size: u64,
+    tail: Bytes,
+    pub(super) metadata: ParquetMetaData,
+    schema: &'a Schema,
+    /// The part of the schema that the file has, and the positions of its leaves in the file.
+    present: Schema,
+    indexes: Vec<usize>,
+    next_groups: Range<usize>,
+    group: Option<Group>,
+}
+
+struct Group {
+    /// The lock is never taken. It lets a task hold a shared reference to the reader while it waits.
+    readers: Mutex<Vec<ColumnReader>>,
+    rows_left: i64,
+    step_rows: i64,
+}
+
+impl<'a> DataReader<'a> {
+    /// Reads the footer. The batches have this schema, which may be a projection.
+    pub async fn open(files: &'a Files, file: &DataFile, schema: &'a Schema) -> Result<DataReader<'a>> {
+        let invalid = |cause: &str| Error::Invalid(format!("cannot read {}: {cause}", file.path));
+        let (name, size) = (files.name(&file.path)?, file.bytes.cast_unsigned());
+        let mut tail = files.store.get_range(&name, size.saturating_sub(TAIL_BYTES)..size).await?;
+        let Some([a, b, c, d, b'P', b'A', b'R', b'1']) = tail.last_chunk().copied() else {
+            return Err(invalid("it is no Parquet file"));
+        };
+        let footer_bytes = u64::from(u32::from_le_bytes([a, b, c, d])) + TRAILER_BYTES as u64;
+        if footer_bytes > size.min(MAX_METADATA_BYTES) {
+            return Err(invalid("its footer is corrupt"));
+        }
+        if footer_bytes > tail.len() as u64 {
+            tail = files.store.get_range(&name, size - footer_bytes..size).await?;
+        }
+        let footer = &tail[tail.len() - footer_bytes as usize..tail.len() - TRAILER_BYTES];
+        let metadata = ParquetMetaDataReader::decode_metadata(footer)?;
+        let rows =
+            metadata.row_groups().iter().try_fold(0_u32, |sum, it| sum.checked_add(it.num_rows().try_into().ok()?));
+        if rows.map(i64::from) != Some(file.rows) {
+            return Err(invalid("it does not have the number of rows that its manifest names"));
+        }
+        let columns = metadata.file_metadata().schema_descr().columns();
+        let id = |column: &ColumnDescriptor| Some(column.get_basic_info()).filter(|it| it.has_id()).map(|it| it.id());
+        if columns.iter().any(|column| id(column).is_none()) {
+            return Err(invalid("its columns have no field ids"));
+        }
+        let index_of = |leaf: &Field| columns.iter().position(|column| id(column) == Some(leaf.id));
+        let present = schema.project(|leaf| index_of(leaf).is_some());
+        let indexes: Vec<usize> = present.root().leaves().into_iter().filter_map(index_of).collect();
+        let mut pairs = present.root().leaves().into_iter().zip(&indexes);
+        if let Some((leaf, _)) = pairs.find(|(leaf, index)| !is_readable(leaf, &columns[**index])) {
+            return Err(invalid(&format!("its column {} does not have the table's type", leaf.name)));
+        }
+        let next_groups = 0..metadata.num_row_groups();
+        Ok(DataReader { files, name, size, tail, metadata, schema, present, indexes, next_groups, group: None })
+    }
+
+    /// The positions of the rows of each row group, and its size in the file.
+    pub fn groups(&self) -> Vec<(Range<u32>, i64)> {
+        let mut end = 0;
+        let groups = self.metadata.row_groups().iter().map(|group| {
+            let start = end;
+            end += group.num_rows() as u32;
+            (start..end, group.compressed_size())
+        });
+        groups.collect()
+    }
+
+    /// From now on, [`DataReader::next`] returns the rows of only this row group.
+    pub fn select_group(&mut self, index: usize) {
+        self.next_groups = index..index + 1;
+        self.group = None;
+    }
+
+    /// The next rows, which are about a megabyte.
+    pub async fn next(&mut self) -> Result<Option<Batch>> {
+        loop {
+            if let Some(group) = self.group.as_mut().filter(|group| group.rows_left > 0) {
+                let rows = group.rows_left.min(group.step_rows) as usize;
+                group.rows_left -= rows as i64;
+                let leaves = self
+                    .present
+                    .root()
+                    .leaves()
+                    .into_iter()
+                    .zip(group.readers.get_mut().unwrap_or_else(PoisonError::into_inner));
+                let columns = leaves.map(|(leaf, reader)| read_column(leaf, reader, rows)).collect::<Result<_>>()?;
+                return Ok(Some(Batch { columns, rows }.convert(&self.present, self.schema)));
+            }
+            self.group = None;
+            let Some(index) = self.next_groups.next() else { return Ok(None) };
+            self.group = Some(self.open_group(index).await?);
+        }
+    }
+
+    async fn open_group(&self, index: usize) -> Result<Group> {
+        let group = self.metadata.row_group(index);
+        let chunks: Vec<&ColumnChunkMetaData> = self.indexes.iter().map(|index| group.column(*index)).collect();
+        let source = Arc::new(self.fetch(chunks.clone()).await?);
+        let (mut readers, mut bytes) = (Vec::new(), 1_i64);
+        for chunk in chunks {
+            let pages = SerializedPageReader::new(source.clone(), chunk, group.num_rows() as usize, None)?;
+            readers.push(get_column_reader(chunk.column_descr_ptr(), Box::new(pages)));
+            // A dictionary hides the size of repeated values.
+            let size = chunk.unencoded_byte_array_data_bytes().unwrap_or(0).max(chunk.uncompressed_size());
+            bytes = bytes.saturating_add(size.max(0)).saturating_add(chunk.num_values().max(0).saturating_mul(4));
+        }
+        let step_rows = (STEP_BYTES * group.num_rows() / bytes).clamp(1, MAX_STEP_ROWS);
+        Ok(Group { readers: Mutex::new(readers), rows_left: group.num_rows(), step_rows })
+    }
+
+    /// Downloads column chunks.
+    pub(super) async fn fetch(&self, chunks: Vec<&ColumnChunkMetaData>) -> Result<Source> {
+        let mut wanted = Vec::new();
+        for chunk in chunks {
+            let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
+            let range = u64::try_from(start).ok().zip(u64::try_from(chunk.compressed_size()).ok());
+            let range = range.map(|(start, length)| start..start + length).filter(|range| range.end <= self.size);
+            wanted.push(range.ok_or_else(|| Error::Invalid(format!("{} is corrupt", self.name)))?);
+        }
+        wanted.sort_by_key(|range| range.start);
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        for range in wanted {
+            match ranges.last_mut() {
+                Some(last) if range.start <= last.end + MAX_GAP_BYTES => last.end = last.end.max(range.end),
+                _ => ranges.push(range),
+            }
+        }
+        let tail_start = self.size - self.tail.len() as u64;
+        if ranges.first().is_none_or(|first| first.start >= tail_start) {
+            return Ok(Source::Memory(vec![(tail_start, self.tail.clone())]));
+        }
+        if ranges.iter().map(|range| range.end - range.start).sum::<u64>() <= MAX_MEMORY_BYTES {
+            let mut parts = Vec::new();
+            for range in ranges {
+                parts.push((range.start, self.files.store.get_range(&self.name, range).await?));
+            }
+            return Ok(Source::Memory(parts));
+        }
+        // The file is sparse, so that the chunks keep their positions.
+        let file = tempfile::tempfile_in(&self.files.scratch)?;
+        for range in ranges {
+            for start in range.clone().step_by(MAX_REQUEST_BYTES as usize) {
+                let part =
+                    self.files.store.get_range(&self.name, start..range.end.min(start + MAX_REQUEST_BYTES)).await?;
+                file.write_all_at(&part, start)?;
+            }
+        }
+        Ok(Source::Disk(file))
+    }
+}
+
+fn is_readable(leaf: &Field, column: &ColumnDescriptor) -> bool {
+    use parquet::basic::Type::{BOOLEAN, BYTE_ARRAY, DOUBLE, FIXED_LEN_BYTE_ARRAY, FLOAT, INT32, INT64};
+    let physical = column.physical_type();
+    let has_type = match (leaf.kind, column.logical_type_ref()) {
+        (Kind::Boolean, _) => physical == BOOLEAN,
+        (Kind::Int | Kind::Date, _) => physical == INT32,
+        (Kind::Long, _) => matches!(physical, INT32 | INT64),
+        (Kind::Float, _) => physical == FLOAT,
+        (Kind::Double, _) => matches!(physical, FLOAT | DOUBLE),
+        (Kind::Time, logical) => {
+            [true, false].iter().any(|utc| logical == Some(&LogicalType::time(*utc, TimeUnit::MICROS)))
+        }
+        (Kind::Timestamp | Kind::TimestampTz, logical) => {
+            [true, false].iter().any(|utc| logical == Some(&LogicalType::timestamp(*utc, TimeUnit::MICROS)))
+        }
+        (Kind::Decimal { scale, .. }, _) => column.type_scale() == i32::from(scale),
+        _ => matches!(physical, BYTE_ARRAY | FIXED_LEN_BYTE_ARRAY),
+    };
+    has_type && column.max_def_level() == leaf.definition && column.max_rep_level() == leaf.depth
+}
+
+fn read_column(leaf: &Field, reader: &mut ColumnReader, rows: usize) -> Result<Column> {
+    let is_decimal = matches!(leaf.kind, Kind::Decimal { .. });
+    let integer = |column: &mut Column, number: i64| {
+        match is_decimal {
+            true => column.push_bytes(&i128::from(number).to_be_bytes()),
+            false => column.push_word(number),
+        }
+        Some(())
+    };
+    let float = |column: &mut Column, number: f64| {
+        column.push_float(number);
+        Some(()).filter(|()| !is_decimal)
+    };
+    let bytes = |column: &mut Column, bytes: &[u8]| {
+        match is_decimal {
+            true => column.push_bytes(&widen_decimal(bytes)?),
+            false => column.push_bytes(bytes),
+        }
+        Some(())
+    };
+    match reader {
+        ColumnReader::BoolColumnReader(typed) => read_values(leaf, typed, rows, |to, it| integer(to, (*it).into())),
+        ColumnReader::Int32ColumnReader(typed) => read_values(leaf, typed, rows, |to, it| integer(to, (*it).into())),
+        ColumnReader::Int64ColumnReader(typed) => read_values(leaf, typed, rows, |to, it| integer(to, *it)),
+        ColumnReader::FloatColumnReader(typed) => read_values(leaf, typed, rows, |to, it| float(to, (*it).into())),
+        ColumnReader::DoubleColumnReader(typed) => read_values(leaf, typed, rows, |to, it| float(to, *it)),
+        ColumnReader::ByteArrayColumnReader(typed) => read_values(leaf, typed, rows, |to, it| bytes(to, it.data())),
+        ColumnReader::FixedLenByteArrayColumnReader(typed) => {
+            read_values(leaf, typed, rows, |to, it| bytes(to, it.data()))
+        }
+        ColumnReader::Int96ColumnReader(_) => Err(Error::invalid("INT96 is not supported")),
+    }
+}
+
+fn read_values<T: DataType>(
+    leaf: &Field,
+    reader: &mut ColumnReaderImpl<T>,
+    rows: usize,
+    push: impl Fn(&mut Column, &T::T) -> Option<()>,
+) -> Result<Column> {
+    let (mut column, mut values) = (Column::of(leaf), Vec::new());
+    let (_, _, entries) =
+        reader.read_records(rows, Some(&mut column.definitions), Some(&mut column.repetitions), &mut values)?;
+    // Parquet stores no levels that are always 0.
+    column.definitions.resize(entries, 0);
+    column.repetitions.resize(entries, 0);
+    column.rows = column.repetitions.iter().filter(|repetition| **repetition == 0).count();
+    let is_complete = values.iter().all(|value| push(&mut column, value).is_some()) && column.rows == rows;
+    if is_complete { Ok(column) } else { Err(Error::Invalid(format!("the column {} of a file is corrupt", leaf.name))) }
+}
+
+/// Parts of a file, at their positions in it.
+pub(super) enum Source {
+    Memory(Vec<(u64, Bytes)>),
+    Disk(File),
+}
+
+fn rest_from(parts: &[(u64, Bytes)], start: u64) -> parquet::errors::Result<Bytes> {
+    let part = parts.iter().find(|(first, part)| (*first..=first + part.len() as u64).contains(&start));
+    let rest = part.map(|(first, part)| part.slice((start - first) as usize..));
+    rest.ok_or_else(|| ParquetError::EOF("a page is outside its column chunk".to_owned()))
+}
+
+impl Length for Source {
+    fn len(&self) -> u64 {
+        match self {
+            Source::Memory(parts) => parts.last().map_or(0, |(start, part)| start + part.len() as u64),
+            Source::Disk(file) => file.len(),
+        }
+    }
+}
+
+impl ChunkReader for Source {
+    type T = Box<dyn Read>;
+
+    fn get_read(&self, start: u64) -> parquet::errors::Result<Box<dyn Read>> {
+        Ok(match self {
+            Source::Memory(parts) => Box::new(rest_from(parts, start)?.reader()),
+            Source::Disk(file) => Box::new(file.get_read(start)?),
+        })
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> parquet::errors::Result<Bytes> {
+        match self {
+            Source::Memory(parts) => rest_from(parts, start)?.get_bytes(0, length),
+            Source::Disk(file) => file.get_bytes(start, length),
+        }
+    }
+}

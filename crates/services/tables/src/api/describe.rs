@@ -1,0 +1,173 @@
+//! Describes tables from the catalog, the cluster and the conditions of all members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conditions::table::tables::TABLE_STALLED;
+use conditions::{Active, Owner, Subject};
+use futures_util::{StreamExt, stream};
+use iceberg::Table;
+use serde_json::{Value, json};
+
+use crate::Shared;
+use crate::error::Result;
+use crate::options::Mode;
+use crate::progress::Progress;
+use crate::topics::Topic;
+
+const MAX_CONCURRENT_LOADS: usize = 8;
+
+/// What is kept of a table's metadata, which can be large.
+#[derive(Default)]
+struct Stored {
+    /// `None` if there is no table.
+    fields: Option<Value>,
+    progress: Option<Progress>,
+    columns: Vec<Value>,
+    /// Why it cannot be loaded.
+    failure: Option<String>,
+}
+
+impl Stored {
+    async fn load(shared: &Shared, name: &str, with_columns: bool) -> Stored {
+        let load =
+            async { shared.lake.catalog.load(name).await?.map(|table| Stored::of(&table, with_columns)).transpose() };
+        match load.await {
+            Ok(stored) => stored.unwrap_or_default(),
+            Err(error) => Stored { failure: Some(error.to_string()), ..Stored::default() },
+        }
+    }
+
+    fn of(table: &Table, with_columns: bool) -> Result<Stored> {
+        let snapshot = table.metadata.snapshot();
+        let count = |name| snapshot.and_then(|snapshot| snapshot.count(name)).unwrap_or(0);
+        let fields = json!({
+            "mode": Mode::of(table).map(|mode| if mode == Mode::Append { "append" } else { "upsert" }),
+            "rows": count("total-records").saturating_sub(count("total-position-deletes")).max(0),
+            "files": count("total-data-files"),
+            "delete_files": count("total-delete-files"),
+            "bytes": count("total-files-size"),
+            "snapshots": table.metadata.snapshots.len(),
+            "committed_ms": snapshot.map(|snapshot| snapshot.timestamp_ms),
+            "location": table.files.location(),
+            "metadata_location": table.metadata_location,
+        });
+        let schema = with_columns.then(|| table.metadata.schema()).transpose()?;
+        let columns = schema.iter().flat_map(|schema| &schema.root().children);
+        let columns = columns.map(|field| json!({"name": field.name, "type": field.type_name()})).collect();
+        Ok(Stored { fields: Some(fields), progress: Progress::of(table)?, columns, failure: None })
+    }
+
+    /// `None` if the topic neither has a table nor should have one.
+    fn describe(&self, shared: &Shared, name: &str, topic: Option<&Topic>, conditions: &[Active]) -> Option<Value> {
+        let topic = topic.filter(|topic| topic.is_enabled);
+        if topic.is_none() && self.fields.is_none() && self.failure.is_none() {
+            return None;
+        }
+        let own = || conditions.iter().filter(|condition| condition.subject.topic.as_deref() == Some(name));
+        let stall = own().find(|condition| condition.name == TABLE_STALLED.name).map(|it| it.cause.clone());
+        let obstacle = self.progress.as_ref().zip(topic).and_then(|(progress, topic)| progress.obstacle(topic));
+        let (state, cause) = match (topic, obstacle, self.failure.clone().or(stall)) {
+            (None, ..) => ("disabled", self.failure.clone()),
+            (_, Some(obstacle), _) => ("stopped", Some(obstacle)),
+            (_, _, Some(stall)) => ("stalled", Some(stall)),
+            _ if self.fields.is_none() => ("waiting", None),
+            _ => ("running", self.progress.as_ref().and_then(|progress| progress.difference.clone())),
+        };
+        let lag = topic.filter(|_| self.failure.is_none()).and_then(|topic| match &self.progress {
+            Some(progress) if topic.has_id(&progress.topic_id) => topic.lag(progress),
+            _ => topic.lag(&Progress::initial(topic, 0)),
+        });
+        let mut fields = self.fields.clone().unwrap_or_else(|| {
+            json!({
+                "mode": null, "rows": 0, "files": 0, "delete_files": 0, "bytes": 0, "snapshots": 0, "committed_ms": null,
+                "location": null, "metadata_location": null,
+            })
+        });
+        fields["topic"] = name.into();
+        fields["table"] = format!("{}.{name}", shared.config.namespace).into();
+        fields["state"] = state.into();
+        fields["cause"] = cause.into();
+        fields["lag"] = lag.into();
+        Some(fields)
+    }
+}
+
+/// Apache Kafka keeps no conditions, so there only those of this process are known.
+async fn conditions(shared: &Shared, topic: Option<&str>) -> Vec<Active> {
+    let filter = Subject { topic: topic.map(str::to_owned), ..Subject::default() };
+    let mut conditions = health::conditions::read(&shared.admin, &filter).await;
+    let (owner, reporter) = (Some(Owner::Group(shared.config.group.clone())), shared.conditions.reporter());
+    conditions.retain(|condition| condition.owner == owner && condition.reporter != reporter);
+    conditions.extend(shared.conditions.list().conditions);
+    conditions
+}
+
+pub(super) async fn list(shared: &Shared, is_visible: impl Fn(&str) -> bool) -> Result<Value> {
+    let mut names: BTreeSet<String> = shared.topics.borrow().keys().cloned().collect();
+    let listed = shared.lake.catalog.names().await.map_err(|error| error.to_string());
+    names.extend(listed.iter().flatten().filter(|name| types::validate_topic_name(name).is_ok()).cloned());
+    names.retain(|name| is_visible(name));
+    let failure = listed.err();
+    let loads = names.clone().into_iter().map(|name| async {
+        // Each load from a catalog that is down could take its whole timeout.
+        let stored = match &failure {
+            Some(failure) => Stored { failure: Some(failure.clone()), ..Stored::default() },
+            None => Stored::load(shared, &name, false).await,
+        };
+        (name, stored)
+    });
+    let stored: BTreeMap<String, Stored> =
+        stream::iter(loads.collect::<Vec<_>>()).buffer_unordered(MAX_CONCURRENT_LOADS).collect().await;
+    let enabled = shared.topics.borrow().clone();
+    let topics = shared.describe(names.into_iter().filter(|name| enabled.contains_key(name)).collect()).await?;
+    let topics: BTreeMap<&str, &Topic> = topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
+    let conditions = conditions(shared, None).await;
+    let described = stored
+        .iter()
+        .filter_map(|(name, it)| it.describe(shared, name, topics.get(name.as_str()).copied(), &conditions));
+    Ok(described.collect())
+}
+
+pub(super) async fn one(shared: &Shared, name: &str, own_url: &str, shows_columns: bool) -> Result<Option<Value>> {
+    // The logs are described after the load, so that they are not behind the table.
+    let stored = Stored::load(shared, name, shows_columns).await;
+    let topic = shared.describe(vec![name.to_owned()]).await?.pop();
+    let conditions = conditions(shared, Some(name)).await;
+    let Some(mut fields) = stored.describe(shared, name, topic.as_ref(), &conditions) else { return Ok(None) };
+    let positions = stored.progress.as_ref().map_or(&[][..], |progress| &progress.positions);
+    let logs = topic.as_ref().map_or(&[][..], |topic| &topic.logs);
+    let partition = |index: usize| {
+        let (offset, log) = (positions.get(index).map(|position| position.0), logs.get(index).copied().flatten());
+        json!({"partition": index, "offset": offset, "end": log.map(|log| log.end)})
+    };
+    fields["partitions"] = (0..positions.len().max(logs.len())).map(partition).collect();
+    fields["columns"] = stored.columns.into();
+    fields["connect"] = connection_lines(shared, name, own_url);
+    Ok(Some(fields))
+}
+
+fn connection_lines(shared: &Shared, name: &str, own_url: &str) -> Value {
+    let (namespace, external) = (&shared.config.namespace, shared.config.catalog.as_ref().map(|it| &it.options));
+    let url = external.map_or(own_url, |options| &options.uri);
+    let warehouse = external.and_then(|options| options.warehouse.as_deref());
+    let has_login =
+        external.map_or(shared.config.requires_authentication(), |it| it.credential.is_some() || it.token.is_some());
+    let mut keys = vec![("uri", url)];
+    keys.extend(warehouse.map(|warehouse| ("warehouse", warehouse)));
+    keys.extend(has_login.then_some(("credential", "USER:PASSWORD")));
+    let login = if has_login { "CLIENT_ID 'USER', CLIENT_SECRET 'PASSWORD'" } else { "AUTHORIZATION_TYPE 'none'" };
+    let arguments: String = keys.iter().map(|(key, value)| format!(", {key}=\"{value}\"")).collect();
+    let flags: String =
+        keys.iter().map(|(key, value)| format!(" --conf spark.sql.catalog.lake.{key}={value}")).collect();
+    json!({
+        "duckdb": format!(
+            "ATTACH '{}' AS lake (TYPE iceberg, ENDPOINT '{url}', {login}); SELECT * FROM lake.\"{namespace}\".\"{name}\";",
+            warehouse.unwrap_or("vltava")
+        ),
+        "pyiceberg": format!("load_catalog(\"lake\"{arguments}).load_table((\"{namespace}\", \"{name}\")).scan().to_arrow()"),
+        "spark": format!(
+            "spark-sql --conf spark.sql.catalog.lake=org.apache.iceberg.spark.SparkCatalog \
+             --conf spark.sql.catalog.lake.type=rest{flags} -e 'SELECT * FROM lake.`{namespace}`.`{name}`'"
+        ),
+    })
+}

@@ -1,0 +1,66 @@
+//! Resumes and drops tables. Both change only the catalog, where the table's writer finds them.
+
+use iceberg::Change;
+
+use crate::Shared;
+use crate::error::{Error, Result};
+use crate::lake::{Lake, MAX_COMMIT_ATTEMPTS};
+use crate::progress::Progress;
+use crate::topics::is_standby;
+
+/// Returns the obstacle and the difference that it has accepted. `None` if there is no table.
+pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<String>>> {
+    check_not_standby(shared, name).await?;
+    let accepted = retried(&shared.lake, || async {
+        let Some(table) = shared.lake.catalog.load(name).await? else { return Ok(None) };
+        let Some(progress) = Progress::of(&table)? else { return Ok(Some(Vec::new())) };
+        // The logs are described after the load, so that they are not behind the table.
+        let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
+        let topic = shared.describe_whole(name).await?.ok_or_else(gone)?;
+        let accepted: Vec<String> = progress.obstacle(&topic).into_iter().chain(progress.difference.clone()).collect();
+        if !accepted.is_empty() {
+            let resumed = progress.resumed(&topic, shared.lake.clock.now_ms());
+            let resumed = Progress { commit: shared.lake.new_commit_id(), ..resumed };
+            shared.lake.commit(&table, Change::default(), Some(&resumed)).await?;
+            tracing::info!(topic = name, ?accepted, "resumed a table");
+        }
+        Ok(Some(accepted))
+    });
+    let accepted = accepted.await?;
+    if accepted.as_ref().is_some_and(|accepted| !accepted.is_empty()) {
+        shared.changed.lock().insert(name.to_owned());
+    }
+    Ok(accepted)
+}
+
+/// Returns whether there was a table.
+pub(super) async fn drop_table(shared: &Shared, name: &str) -> Result<bool> {
+    check_not_standby(shared, name).await?;
+    let existed = retried(&shared.lake, || async { Ok(shared.lake.catalog.drop_table(name).await?) }).await?;
+    if existed {
+        tracing::info!(topic = name, "dropped a table");
+        shared.changed.lock().insert(name.to_owned());
+    }
+    Ok(existed)
+}
+
+async fn check_not_standby(shared: &Shared, name: &str) -> Result<()> {
+    let is_enabled = shared.topics.borrow().contains_key(name);
+    match is_enabled && is_standby(&shared.admin, name).await? {
+        true => Err(Error::Stopped(format!(
+            "the topic {name} is a read-only copy; change its table from the primary cluster"
+        ))),
+        false => Ok(()),
+    }
+}
+
+async fn retried<T, F: Future<Output = Result<T>>>(lake: &Lake, attempt: impl Fn() -> F) -> Result<T> {
+    let mut failures = 0;
+    loop {
+        match attempt().await {
+            Err(Error::Table(iceberg::Error::Conflict(_))) if failures + 1 < MAX_COMMIT_ATTEMPTS => failures += 1,
+            outcome => return outcome,
+        }
+        lake.back_off(failures).await;
+    }
+}

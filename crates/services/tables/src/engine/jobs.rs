@@ -1,0 +1,53 @@
+//! The work on a table that waits for I/O. It runs in a task of its own, which has the table's writer meanwhile.
+
+use std::sync::Arc;
+
+use vltava_client::ConsumerRecord;
+
+use crate::Shared;
+use crate::error::{Error, Result};
+use crate::lake::TableState;
+use crate::topics::is_standby;
+use crate::writer::{Need, Writer};
+
+pub(super) enum Job {
+    Open(Arc<TableState>),
+    /// Provides what is needed, and then appends the record that has needed it.
+    Provide(Box<Writer>, Need, Option<ConsumerRecord>),
+    /// Commits what the writer has, and ends it with this outcome.
+    Close(Box<Writer>, Error),
+}
+
+impl Job {
+    pub(super) async fn run(self, shared: &Shared, name: &str) -> Result<Box<Writer>> {
+        match self {
+            Job::Open(state) => {
+                let topic = shared.describe_whole(name).await?.ok_or(Error::Dormant)?;
+                if is_standby(&shared.admin, name).await? {
+                    return Err(Error::Dormant);
+                }
+                Writer::open(shared.lake.clone(), state, Arc::new(topic)).await.map(Box::new)
+            }
+            Job::Provide(mut writer, mut need, record) => loop {
+                provide(shared, &mut writer, need).await?;
+                match record.as_ref().map(|record| writer.append(record)) {
+                    Some(Err(next)) => need = next,
+                    _ => return Ok(writer),
+                }
+            },
+            Job::Close(mut writer, outcome) => {
+                if writer.has_changes() {
+                    provide(shared, &mut writer, Need::Commit).await?;
+                }
+                Err(outcome)
+            }
+        }
+    }
+}
+
+async fn provide(shared: &Shared, writer: &mut Writer, need: Need) -> Result<()> {
+    if matches!(need, Need::Commit) && writer.has_changes() {
+        shared.confirm(&writer.topic).await?;
+    }
+    writer.provide(need).await
+}

@@ -1,0 +1,296 @@
+//! Feeds the writers of a process from one consumer, within one memory limit.
+//!
+//! ```text
+//!            open                    a record needs I/O, or a commit is due
+//!  Closed ─────────▶ Busy ◀──────────────────────────────────────────────── Reading
+//!     ▲   any error   │                       the job has succeeded            ▲
+//!     └───────────────┴────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! Only the partitions of a table in `Reading` are fetched. A closed table has no writer, no assignment and no memory, so
+//! any number of them can wait for a catalog or an operator. Few are busy at a time.
+
+mod jobs;
+mod schedule;
+
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use conditions::table::tables::{TABLE_DIFFERS, TABLE_STALLED, TABLE_STOPPED};
+use conditions::{Raiser, Retry};
+use futures_util::FutureExt;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+use types::TopicPartition;
+use vltava_client::{Consumer, ConsumerError, ConsumerRecord};
+
+use self::jobs::Job;
+use crate::Shared;
+use crate::error::{Error, Result};
+use crate::lake::TableState;
+use crate::progress::Position;
+use crate::writer::Writer;
+
+/// While this many tables are busy, no records are read.
+const MAX_JOBS: usize = 8;
+const TICK: Duration = Duration::from_millis(200);
+/// The records between two looks at the jobs and the clock.
+const MAX_BURST: usize = 2000;
+/// How often a stopped or dormant table is looked at.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for the last commits.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+enum Phase {
+    /// Until this time.
+    Closed(Instant),
+    Reading(Box<Writer>),
+    Busy,
+}
+
+/// A table of this process.
+struct Slot {
+    state: Arc<TableState>,
+    phase: Phase,
+    /// Those that are assigned to the consumer.
+    partitions: Vec<TopicPartition>,
+    /// What the writer adds to the engine's memory.
+    memory: usize,
+    opened: Instant,
+    /// The end of the last job.
+    worked: Instant,
+    /// The start of the writer's last commit.
+    committed: Option<Instant>,
+    /// When the writer was opened or has last moved, and the sum of its offsets then.
+    moved: (Instant, i64),
+    /// It holds `table-stalled` or `table-stopped`.
+    retry: Retry,
+    /// The number of commits when the last failure happened.
+    failed_at: Option<u64>,
+    was_stopped: bool,
+    /// It holds `table-differs`.
+    difference: Raiser,
+}
+
+pub(crate) struct Engine {
+    shared: Arc<Shared>,
+    slots: HashMap<String, Slot>,
+    /// It exists only while it has partitions.
+    consumer: Option<Consumer>,
+    jobs: JoinSet<(String, Result<Box<Writer>>)>,
+    /// The memory of all writers.
+    memory: usize,
+}
+
+impl Engine {
+    pub(crate) async fn run(shared: Arc<Shared>, stop: CancellationToken) {
+        let mut engine = Engine { shared, slots: HashMap::new(), consumer: None, jobs: JoinSet::new(), memory: 0 };
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let may_read = engine.jobs.len() < MAX_JOBS && engine.memory <= engine.shared.config.buffer_bytes;
+            let consumer = engine.consumer.as_mut().filter(|_| may_read);
+            let record = async { Some(consumer?.stream().next().await) };
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some(Ok((name, outcome))) = engine.jobs.join_next() => {
+                    engine.finish(&name, outcome);
+                    engine.schedule();
+                }
+                _ = ticks.tick() => {
+                    engine.follow();
+                    engine.schedule();
+                }
+                Some(first) = record => {
+                    match engine.read(first) {
+                        Ok(()) => tokio::task::yield_now().await,
+                        Err(error) => engine.on_consumer_error(error).await,
+                    }
+                    engine.relieve_memory();
+                }
+            }
+        }
+        // What is not committed in time is read again by the next writer.
+        let _ = tokio::time::timeout(STOP_TIMEOUT, engine.commit_all()).await;
+    }
+
+    async fn commit_all(&mut self) {
+        loop {
+            let reading = self.slots.iter().filter(|(_, slot)| matches!(slot.phase, Phase::Reading(_)));
+            let names: Vec<String> =
+                reading.map(|(name, _)| name.clone()).take(MAX_JOBS.saturating_sub(self.jobs.len())).collect();
+            names.iter().for_each(|name| self.start(name, |writer| Job::Close(writer, Error::Dormant)));
+            let Some(Ok((name, outcome))) = self.jobs.join_next().await else { return };
+            self.finish(&name, outcome);
+        }
+    }
+
+    /// Appends the records that have arrived, until one needs a job.
+    fn read(
+        &mut self,
+        first: std::result::Result<ConsumerRecord, ConsumerError>,
+    ) -> std::result::Result<(), ConsumerError> {
+        let Some(consumer) = &mut self.consumer else { return Ok(()) };
+        let mut stream = consumer.stream();
+        let mut record = first?;
+        for count in 1.. {
+            let Some(Slot { phase: Phase::Reading(writer), memory, .. }) = self.slots.get_mut(&*record.partition.topic)
+            else {
+                unreachable!("the partitions of other tables are paused or not assigned");
+            };
+            if let Err(need) = writer.append(&record) {
+                drop(stream);
+                let name = record.partition.topic.clone();
+                self.start(&name, |writer| Job::Provide(writer, need, Some(record)));
+                break;
+            }
+            self.memory = self.memory - *memory + writer.memory();
+            *memory = writer.memory();
+            if count == MAX_BURST || self.memory > self.shared.config.buffer_bytes {
+                break;
+            }
+            let Some(next) = stream.next().now_or_never() else { break };
+            record = next?;
+        }
+        Ok(())
+    }
+
+    async fn on_consumer_error(&mut self, error: ConsumerError) {
+        let name = match &error {
+            ConsumerError::Topic { topic, .. } => Some(topic.as_str()),
+            _ => error.partition().map(|partition| &*partition.topic),
+        };
+        let slot = name.and_then(|name| self.slots.get_mut(name));
+        let (Some(name), Some(Slot { phase: Phase::Reading(writer), .. })) = (name, slot) else {
+            // If it lasts, the tables report that they do not move.
+            tracing::debug!(%error, "the consumer of the tables has failed");
+            return tokio::time::sleep(TICK / 10).await;
+        };
+        match &error {
+            ConsumerError::Truncated { partition, end, .. } => {
+                tracing::warn!(%partition, end, "the log was truncated below what its table has read");
+                writer.rewind(partition.partition, end.unwrap_or(0));
+                self.consumer.iter_mut().for_each(|consumer| _ = consumer.seek(partition, end.unwrap_or(0)));
+            }
+            _ => self.start(name, |writer| Job::Close(writer, Error::Unavailable(error.to_string()))),
+        }
+    }
+
+    /// Hands the writer of a table in `Reading` to a job.
+    fn start(&mut self, name: &str, job: impl FnOnce(Box<Writer>) -> Job) {
+        let Some(slot) = self.slots.get_mut(name).filter(|slot| matches!(slot.phase, Phase::Reading(_))) else {
+            return;
+        };
+        let Phase::Reading(writer) = std::mem::replace(&mut slot.phase, Phase::Busy) else { return };
+        // This fails only for partitions that are not assigned.
+        self.consumer.iter_mut().for_each(|consumer| _ = consumer.pause(&slot.partitions));
+        self.spawn(name, job(writer));
+    }
+
+    fn spawn(&mut self, name: &str, job: Job) {
+        let (shared, name) = (self.shared.clone(), name.to_owned());
+        self.jobs.spawn(async move {
+            let outcome = AssertUnwindSafe(job.run(&shared, &name)).catch_unwind().await;
+            (
+                name,
+                outcome.unwrap_or_else(|_| Err(Error::Unavailable("its writer has panicked; see the log".to_owned()))),
+            )
+        });
+    }
+
+    fn finish(&mut self, name: &str, outcome: Result<Box<Writer>>) {
+        let Some(slot) = self.slots.get_mut(name) else { return };
+        let writer = match outcome {
+            Ok(writer) => writer,
+            Err(error) => return self.close(name, &error),
+        };
+        self.memory = self.memory - slot.memory + writer.memory();
+        slot.memory = writer.memory();
+        slot.worked = Instant::now();
+        if slot.partitions.is_empty() {
+            slot.opened = slot.worked;
+            slot.moved.0 = slot.worked;
+        }
+        if std::mem::take(&mut slot.was_stopped)
+            || slot.failed_at.is_some_and(|it| slot.state.commits.load(Relaxed) > it)
+        {
+            slot.recover();
+        }
+        slot.difference.set(writer.committed.difference.as_ref().map(|cause| TABLE_DIFFERS.because(cause).topic(name)));
+        self.shared.writing.lock().insert(name.to_owned(), writer.topic.options.retention_ms);
+        slot.phase = Phase::Reading(writer);
+        self.consumer.iter_mut().for_each(|consumer| _ = consumer.resume(&slot.partitions));
+        self.assign_new_partitions(name);
+    }
+
+    /// Drops a table's writer with all that it has not committed.
+    fn close(&mut self, name: &str, error: &Error) {
+        let Some(slot) = self.slots.get_mut(name) else { return };
+        let was_stopped = std::mem::replace(&mut slot.was_stopped, matches!(error, Error::Stopped(_)));
+        let pause = match error {
+            Error::Superseded => TICK,
+            Error::Dormant => {
+                slot.recover();
+                RECHECK_INTERVAL
+            }
+            // The topic is described before the table is loaded, so one look can be wrong while another writer commits.
+            Error::Stopped(_) if !was_stopped => TICK,
+            Error::Stopped(cause) => slot.retry.lasting(TABLE_STOPPED.because(cause).topic(name)).min(RECHECK_INTERVAL),
+            _ => {
+                slot.failed_at = Some(slot.state.commits.load(Relaxed));
+                slot.retry.passing(TABLE_STALLED.because(error).topic(name))
+            }
+        };
+        tracing::debug!(topic = name, %error, "closed the writer of a table");
+        if matches!(error, Error::Dormant | Error::Stopped(_)) {
+            self.shared.writing.lock().remove(name);
+        }
+        slot.phase = Phase::Closed(Instant::now() + pause);
+        slot.committed = None;
+        self.memory -= std::mem::take(&mut slot.memory);
+        if !std::mem::take(&mut slot.partitions).is_empty() {
+            self.assign();
+        }
+    }
+
+    /// Starts to read the partitions that a table's writer knows and the consumer does not.
+    fn assign_new_partitions(&mut self, name: &str) {
+        let Some(Slot { phase: Phase::Reading(writer), partitions, .. }) = self.slots.get_mut(name) else { return };
+        let known = writer.progress.positions.iter().take(writer.topic.logs.len()).enumerate().skip(partitions.len());
+        let new: Vec<(TopicPartition, Position)> =
+            known.map(|(index, it)| (TopicPartition::new(name, index as i32), *it)).collect();
+        if new.is_empty() {
+            return;
+        }
+        partitions.extend(new.iter().map(|(partition, _)| partition.clone()));
+        self.assign();
+        for (partition, Position(offset, epoch)) in new {
+            if let Some(Err(error)) = self.consumer.as_mut().map(|it| it.seek_with_epoch(&partition, offset, epoch)) {
+                return self.close(name, &Error::Unavailable(error.to_string()));
+            }
+        }
+    }
+
+    fn assign(&mut self) {
+        let partitions: Vec<TopicPartition> = self.slots.values().flat_map(|slot| slot.partitions.clone()).collect();
+        if partitions.is_empty() {
+            self.consumer = None;
+            return;
+        }
+        let new =
+            || Consumer::new(self.shared.config.consumer.clone()).expect("the configuration was checked at the start");
+        self.consumer.get_or_insert_with(new).assign(partitions).expect("the consumer has no subscription");
+    }
+}
+
+impl Slot {
+    fn recover(&mut self) {
+        self.failed_at = None;
+        self.retry.succeeded();
+    }
+}

@@ -1,0 +1,182 @@
+//! Which tables the engine has, and which of them get a job next.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use types::Backoff;
+
+use super::jobs::Job;
+use super::{Engine, MAX_JOBS, Phase, RECHECK_INTERVAL, Slot};
+use crate::error::Error;
+use crate::lake::TableState;
+use crate::progress::Position;
+use crate::writer::Need;
+
+/// Scheduled jobs leave room for those that records need, so that reading goes on.
+const MAX_SCHEDULED_JOBS: usize = MAX_JOBS - 2;
+/// A new writer commits soon, whatever its interval: the table appears, or a failure turns out to be over.
+const FIRST_COMMIT_DELAY: Duration = Duration::from_secs(1);
+/// An idle writer notices within five intervals, or within this time, that the table was dropped through another process.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// A table that has records to read and gets none for this long is stalled.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+
+impl Engine {
+    /// Follows the topics, the group and the consumer's positions.
+    pub(super) fn follow(&mut self) {
+        let (shared, now) = (self.shared.clone(), Instant::now());
+        let (topics, members) = (shared.topics.borrow().clone(), shared.members.borrow().clone());
+        for name in topics.keys().filter(|name| members.owns(name)) {
+            if !self.slots.contains_key(name) {
+                self.add(name, now);
+            }
+        }
+        for (partition, next) in self.consumer.iter().flat_map(vltava_client::Consumer::positions) {
+            if let Some(Slot { phase: Phase::Reading(writer), .. }) = self.slots.get_mut(&*partition.topic) {
+                writer.skip_to(partition.partition, Position(next.offset, next.leader_epoch));
+            }
+        }
+        let changed = std::mem::take(&mut *shared.changed.lock());
+        for name in self.slots.keys().cloned().collect::<Vec<_>>() {
+            let (topic, has_room) = (topics.get(&name), self.jobs.len() < MAX_SCHEDULED_JOBS);
+            let Some(slot) = self.slots.get_mut(&name) else { continue };
+            match (&mut slot.phase, topic.filter(|_| members.owns(&name))) {
+                (Phase::Busy, _) => shared.changed.lock().extend(changed.get(&name).cloned()),
+                (Phase::Closed(_), None) => self.remove(&name),
+                (Phase::Closed(_), Some(topic)) => slot.state.measure_lag(topic),
+                // The new owner reads the rest again.
+                (Phase::Reading(_), None) if topic.is_some() => self.close(&name, &Error::Dormant),
+                (Phase::Reading(_), None) if has_room => self.start(&name, |writer| Job::Close(writer, Error::Dormant)),
+                (Phase::Reading(_), None) => {}
+                (Phase::Reading(_), Some(_)) if changed.contains(&name) => self.close(&name, &Error::Superseded),
+                (Phase::Reading(writer), Some(topic)) => {
+                    if topic.described_ms > writer.topic.described_ms {
+                        if topic.id != writer.topic.id {
+                            self.close(&name, &Error::Superseded);
+                            continue;
+                        }
+                        writer.observe(topic.clone());
+                        shared.writing.lock().insert(name.clone(), topic.options.retention_ms);
+                    }
+                    if slot.is_stuck(now) {
+                        let error = Error::Unavailable("the brokers do not return its records".to_owned());
+                        self.start(&name, |writer| Job::Close(writer, error));
+                    }
+                    self.assign_new_partitions(&name);
+                }
+            }
+        }
+        shared.buffered_bytes.store(self.memory, Relaxed);
+    }
+
+    fn add(&mut self, name: &str, now: Instant) {
+        let state = Arc::new(TableState::new(&self.shared.lake));
+        self.shared.assigned.lock().insert(name.to_owned(), state.clone());
+        let slot = Slot {
+            state,
+            phase: Phase::Closed(now),
+            partitions: Vec::new(),
+            memory: 0,
+            opened: now,
+            worked: now,
+            committed: None,
+            moved: (now, 0),
+            retry: self.shared.conditions.retry(RETRY_BACKOFF),
+            failed_at: None,
+            was_stopped: false,
+            difference: self.shared.conditions.raiser(),
+        };
+        self.slots.insert(name.to_owned(), slot);
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.slots.remove(name);
+        self.shared.assigned.lock().remove(name);
+        self.shared.writing.lock().remove(name);
+    }
+
+    /// Starts the jobs that are due, the most overdue first.
+    pub(super) fn schedule(&mut self) {
+        self.relieve_memory();
+        let now = Instant::now();
+        let due = self.slots.iter().filter_map(|(name, slot)| Some((slot.due(now).filter(|it| *it <= now)?, name)));
+        let mut due: Vec<(Instant, &String)> = due.collect();
+        due.sort_unstable();
+        let room = MAX_SCHEDULED_JOBS.saturating_sub(self.jobs.len());
+        for name in due.into_iter().take(room).map(|(_, name)| name.clone()).collect::<Vec<_>>() {
+            let Some(slot) = self.slots.get_mut(&name) else { continue };
+            match &slot.phase {
+                Phase::Reading(writer) => {
+                    // A check must not delay the next commit.
+                    slot.committed = if writer.has_changes() { Some(now) } else { slot.committed };
+                    self.start(&name, |writer| Job::Provide(writer, Need::Commit, None));
+                }
+                _ => {
+                    slot.phase = Phase::Busy;
+                    let job = Job::Open(slot.state.clone());
+                    self.spawn(&name, job);
+                }
+            }
+        }
+    }
+
+    /// Over the limit, no records are read, and the largest writers flush or commit.
+    pub(super) fn relieve_memory(&mut self) {
+        if self.memory <= self.shared.config.buffer_bytes {
+            return;
+        }
+        let is_reading = |slot: &Slot| matches!(slot.phase, Phase::Reading(_));
+        let mut idle_memory: usize = self.slots.values().filter(|slot| is_reading(slot)).map(|slot| slot.memory).sum();
+        while idle_memory > self.shared.config.buffer_bytes / 4 * 3 && self.jobs.len() < MAX_JOBS {
+            let largest = self.slots.iter().filter(|(_, slot)| is_reading(slot)).max_by_key(|(_, slot)| slot.memory);
+            let Some((name, memory)) = largest.map(|(name, slot)| (name.clone(), slot.memory)) else { return };
+            idle_memory -= memory;
+            self.start(&name, |writer| {
+                let need = writer.relief();
+                Job::Provide(writer, need, None)
+            });
+        }
+    }
+}
+
+impl Slot {
+    /// When it is opened, committed or checked next.
+    fn due(&self, now: Instant) -> Option<Instant> {
+        let writer = match &self.phase {
+            Phase::Closed(until) => return Some(*until),
+            Phase::Busy => return None,
+            Phase::Reading(writer) => writer,
+        };
+        let interval = writer.topic.options.commit_interval;
+        if !writer.has_changes() {
+            let has_difference = writer.committed.difference.is_some();
+            return Some(
+                self.worked
+                    + if has_difference { 2 * RECHECK_INTERVAL } else { (5 * interval).min(MAX_CHECK_INTERVAL) },
+            );
+        }
+        Some(match self.committed {
+            _ if writer.has_old_files() || writer.progress.difference != writer.committed.difference => now,
+            Some(committed) => committed + interval,
+            None => self.opened + FIRST_COMMIT_DELAY,
+        })
+    }
+
+    /// Also updates the lag, and ends a condition whose table has nothing left to do.
+    fn is_stuck(&mut self, now: Instant) -> bool {
+        let Phase::Reading(writer) = &self.phase else { return false };
+        let offsets = writer.progress.offset_sum();
+        let has_read_all = writer.topic.lag(&writer.progress) == Some(0);
+        self.state.measure_lag(&writer.topic);
+        if has_read_all || offsets != self.moved.1 {
+            self.moved = (now, offsets);
+        }
+        if has_read_all && !writer.has_changes() {
+            self.recover();
+        }
+        now > self.moved.0 + READ_TIMEOUT
+    }
+}

@@ -1,0 +1,28 @@
+//! Why work on a table fails.
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    /// The catalog, the store or a local file.
+    #[error(transparent)]
+    Table(#[from] iceberg::Error),
+    /// The cluster or the registry.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Another writer has committed, or the table was dropped or resumed. The writer starts again from the table.
+    #[error("the table was changed elsewhere")]
+    Superseded,
+    /// The topic is gone, belongs to another process, or is a mirror's copy.
+    #[error("the table is not written here")]
+    Dormant,
+    /// Only an operator can decide how the table continues.
+    #[error("{0}")]
+    Stopped(String),
+}
+
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Error {
+        Error::Table(error.into())
+    }
+}

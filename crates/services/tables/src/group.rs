@@ -1,0 +1,85 @@
+//! Divides the tables among the processes of a group.
+//!
+//! The leader sends everyone the list of members, and each member computes its own tables by rendezvous hashing. So a new
+//! topic needs no rebalance, and a change of members moves few tables. The group only avoids wasted work: two writers of
+//! one table are safe.
+
+use std::hash::Hasher;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use conditions::table::tables::TABLE_WRITER_STALLED;
+use siphasher::sip::SipHasher13;
+use types::Backoff;
+use vltava_client::{ClassicMember, MemberError};
+
+use crate::Shared;
+
+/// The group's protocol type, and the name of its only protocol.
+pub(crate) const PROTOCOL: &str = "vltava-tables";
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The member ids of one generation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Members {
+    own: String,
+    all: Vec<String>,
+}
+
+impl Members {
+    pub(crate) fn owns(&self, topic: &str) -> bool {
+        // All versions of a group's members must compute the same weight.
+        let weight = |member: &&String| {
+            let mut hasher = SipHasher13::new();
+            hasher.write(member.as_bytes());
+            hasher.write(topic.as_bytes());
+            hasher.finish()
+        };
+        self.all.iter().max_by_key(weight) == Some(&self.own)
+    }
+}
+
+pub(crate) async fn run(shared: Arc<Shared>, member: ClassicMember) {
+    // A cluster without tables gets no group, and no `__consumer_offsets` for it.
+    drop(shared.topics.subscribe().wait_for(|topics| !topics.is_empty()).await);
+    let mut retry = shared.conditions.retry(Backoff::new(Duration::from_millis(100), Duration::from_secs(5)));
+    let mut is_joined = false;
+    loop {
+        let outcome = match is_joined {
+            true => member.heartbeat().await,
+            false => join(&member).await.map(|members| drop(shared.members.send_replace(members))),
+        };
+        let pause = match outcome {
+            Ok(()) => {
+                retry.succeeded();
+                is_joined = true;
+                HEARTBEAT_INTERVAL
+            }
+            Err(MemberError::Rebalance) => {
+                is_joined = false;
+                Duration::ZERO
+            }
+            Err(MemberError::Lost(_)) => {
+                shared.members.send_replace(Members::default());
+                is_joined = false;
+                retry.expected()
+            }
+            Err(error) => {
+                is_joined &= matches!(error, MemberError::Retriable(_));
+                retry.passing(TABLE_WRITER_STALLED.because(error).key("join its group"))
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn join(member: &ClassicMember) -> Result<Members, MemberError> {
+    let joined = member.join(vec![(PROTOCOL, Bytes::new())]).await?;
+    // Only the leader gets the members.
+    let ids: Vec<String> = joined.members.iter().map(|member| member.member_id.to_string()).collect();
+    let list = Bytes::from(ids.join("\n"));
+    let assignment = member.sync(&joined, ids.into_iter().map(|id| (id, list.clone())).collect()).await?;
+    let all = String::from_utf8_lossy(&assignment).lines().map(str::to_owned).collect();
+    Ok(Members { own: joined.member_id.to_string(), all })
+}

@@ -1,0 +1,109 @@
+//! What all tables of a process share, and the one way in which they are changed.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::time::Duration;
+
+use iceberg::catalog::Catalog;
+use iceberg::{Change, Expiry, Table};
+use runtime::{Clock, Random};
+use types::Backoff;
+
+use crate::error::Result;
+use crate::progress::Progress;
+use crate::topics::Topic;
+use crate::values::debezium::Placeholder;
+use crate::writer::KeyIndex;
+
+/// How often one commit is attempted. After that, its rows are read from the topic again.
+pub(crate) const MAX_COMMIT_ATTEMPTS: u32 = 6;
+const COMMIT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+
+/// The keys of maintenance.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Maintenance {
+    pub(crate) is_enabled: bool,
+    pub(crate) interval: Duration,
+    pub(crate) min_files: usize,
+    pub(crate) target_bytes: i64,
+    pub(crate) expiry: Expiry,
+    pub(crate) orphan_retention_ms: i64,
+}
+
+pub(crate) struct Lake {
+    pub(crate) catalog: Catalog,
+    pub(crate) registry: Option<formats::Decoder>,
+    pub(crate) maintenance: Maintenance,
+    pub(crate) placeholder: Placeholder,
+    pub(crate) state_dir: PathBuf,
+    pub(crate) clock: Clock,
+    pub(crate) random: Random,
+}
+
+/// What a process keeps about one of its tables. It outlives the table's writer, which any error discards.
+pub(crate) struct TableState {
+    /// It is held during a commit, so that the writer and maintenance do not conflict with each other.
+    pub(crate) index: tokio::sync::Mutex<KeyIndex>,
+    pub(crate) records: AtomicU64,
+    pub(crate) error_records: AtomicU64,
+    pub(crate) commits: AtomicU64,
+    pub(crate) conflicts: AtomicU64,
+    pub(crate) merged_files: AtomicU64,
+    pub(crate) lag: AtomicI64,
+    /// The sum of the committed offsets, which gives the lag also while there is no writer. -1 if it is unknown.
+    committed_offsets: AtomicI64,
+    pub(crate) committed_ms: AtomicI64,
+}
+
+impl TableState {
+    pub(crate) fn new(lake: &Lake) -> TableState {
+        TableState {
+            index: KeyIndex::new(lake.state_dir.clone(), lake.random.next_16()).into(),
+            records: 0.into(),
+            error_records: 0.into(),
+            commits: 0.into(),
+            conflicts: 0.into(),
+            merged_files: 0.into(),
+            lag: 0.into(),
+            committed_offsets: (-1).into(),
+            committed_ms: 0.into(),
+        }
+    }
+
+    pub(crate) fn set_committed(&self, progress: &Progress, time_ms: i64) {
+        self.committed_offsets.store(progress.offset_sum(), Relaxed);
+        self.committed_ms.store(time_ms, Relaxed);
+    }
+
+    pub(crate) fn measure_lag(&self, topic: &Topic) {
+        let ends = topic.logs.iter().try_fold(0_i64, |sum, log| Some(sum.saturating_add((*log)?.end)));
+        if let (Some(ends), committed @ 0..) = (ends, self.committed_offsets.load(Relaxed)) {
+            self.lag.store((ends - committed).max(0), Relaxed);
+        }
+    }
+}
+
+impl Lake {
+    /// Commits a snapshot if the table still has this version. The snapshot and the table's properties get the progress.
+    pub(crate) async fn commit(&self, table: &Table, change: Change<'_>, progress: Option<&Progress>) -> Result<Table> {
+        let summary = progress.map(Progress::entries).unwrap_or_default();
+        let expiry = self.maintenance.is_enabled.then_some(self.maintenance.expiry);
+        let commit = table.prepare(Change { properties: summary.clone(), summary, expiry, ..change }).await?;
+        Ok(self.catalog.commit(table, &commit).await?)
+    }
+
+    pub(crate) fn new_commit_id(&self) -> String {
+        format!("{:032x}", u128::from_be_bytes(self.random.next_16()))
+    }
+
+    /// Waits before the next attempt of a commit.
+    pub(crate) async fn back_off(&self, failures: u32) {
+        tokio::time::sleep(COMMIT_BACKOFF.delay(failures, self.random.next_u64())).await;
+    }
+
+    /// Whether a file that was begun at this time may still be committed. Maintenance deletes it at twice that age.
+    pub(crate) fn is_fresh(&self, begun_ms: i64) -> bool {
+        self.clock.now_ms() - begun_ms < self.maintenance.orphan_retention_ms / 2
+    }
+}

@@ -1,0 +1,214 @@
+//! Merges small files, rewrites those with many deleted rows, and removes those beyond the table's retention.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::Ordering::Relaxed;
+
+use iceberg::data_file::{DataReader, DataWriter, write_deleted_positions};
+use iceberg::{Batch, Change, DataFile, LiveFile, LiveFiles, Schema, Table};
+
+use crate::error::{Error, Result};
+use crate::lake::{Lake, MAX_COMMIT_ATTEMPTS, Maintenance, TableState};
+use crate::options::Mode;
+use crate::progress::Progress;
+use crate::rows::{KafkaColumn, check_schema, kafka_field};
+
+/// A file is rewritten when this share of its rows is deleted.
+const MAX_DELETED_PERCENT: i64 = 30;
+const MAX_MERGED_FILES: usize = 200;
+/// The most merges of one table before the next table has its turn.
+const MAX_MERGES: usize = 8;
+/// A row group of at least this size is copied without decoding it, if it has no deletes and the current schema.
+const MIN_COPIED_BYTES: i64 = 256 << 10;
+/// The memory of a new row group.
+const GROUP_BYTES: usize = 8 << 20;
+
+/// A file that was merged.
+struct Input {
+    path: String,
+    /// Its delete files when it was read, and their positions.
+    delete_paths: Vec<String>,
+    deleted: Vec<u32>,
+    /// The position of its first kept row in the new file.
+    first: u32,
+}
+
+/// Returns false if there may be more to do.
+pub(crate) async fn merge_and_trim(
+    lake: &Lake,
+    state: &TableState,
+    name: &str,
+    retention_ms: Option<i64>,
+) -> Result<bool> {
+    for _ in 0..MAX_MERGES {
+        let Some(table) = lake.catalog.load(name).await? else { return Ok(true) };
+        let schema = table.metadata.schema()?;
+        check_schema(&schema).map_err(iceberg::Error::Invalid)?;
+        let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;
+        let retention_ms = retention_ms.filter(|_| Mode::of(&table) == Some(Mode::Append));
+        let cutoff = retention_ms.map(|it| lake.clock.now_ms().saturating_sub(it).saturating_mul(1000));
+        let old = live.data.iter().filter(|data| data.upper_bound.zip(cutoff).is_some_and(|(newest, it)| newest < it));
+        let old: Vec<String> = old.map(|data| data.file.path.clone()).collect();
+        if !old.is_empty() {
+            commit(lake, state, name, Work::Trim(&old)).await?;
+            continue;
+        }
+        let Some(group) = plan(&live, &lake.maintenance) else { return Ok(true) };
+        let begun_ms = lake.clock.now_ms();
+        let (file, inputs) = rewrite(&table, &schema, &live, &group).await?;
+        if commit(lake, state, name, Work::Merge { file: &file, inputs: &inputs, begun_ms }).await? {
+            state.merged_files.fetch_add(inputs.len() as u64, Relaxed);
+            tracing::debug!(topic = name, files = inputs.len(), rows = file.rows, "merged files of a table");
+        }
+    }
+    Ok(false)
+}
+
+/// The files that should become one. Merging only those of similar size rewrites a row about three times.
+fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance) -> Option<Vec<&'a LiveFile>> {
+    // A new file would escape these deletes, which apply only to older ones.
+    if live.has_equality_deletes {
+        return None;
+    }
+    let mut classes: BTreeMap<(u32, Option<i32>), Vec<&LiveFile>> = BTreeMap::new();
+    let readable = || live.data.iter().filter(|data| data.file.format.eq_ignore_ascii_case("parquet"));
+    for data in readable().filter(|data| data.file.bytes <= settings.target_bytes / 2) {
+        classes.entry((data.file.bytes.max(100_000).ilog10(), data.file.partition)).or_default().push(data);
+    }
+    if let Some(mut files) = classes.into_values().find(|files| files.len() >= settings.min_files) {
+        let mut bytes = 0;
+        files.truncate(MAX_MERGED_FILES);
+        files.retain(|data| {
+            bytes += data.file.bytes;
+            bytes <= settings.target_bytes
+        });
+        return Some(files);
+    }
+    let deleted = |data: &LiveFile| live.deletes_of(data).iter().map(|it| it.file.rows).fold(0, i64::saturating_add);
+    let is_sparse = |data: &&LiveFile| {
+        deleted(data) > 0 && deleted(data) as f64 * 100.0 >= data.file.rows as f64 * MAX_DELETED_PERCENT as f64
+    };
+    readable().find(is_sparse).map(|data| vec![data])
+}
+
+fn delete_paths(live: &LiveFiles, data: &LiveFile) -> Vec<String> {
+    let mut paths: Vec<String> = live.all_deletes_of(data).map(|it| it.file.path.clone()).collect();
+    paths.sort_unstable();
+    paths
+}
+
+/// Writes the live rows of the files in their order.
+async fn rewrite(
+    table: &Table,
+    schema: &Schema,
+    live: &LiveFiles,
+    group: &[&LiveFile],
+) -> Result<(DataFile, Vec<Input>)> {
+    let mut writer = DataWriter::new(&table.files, schema, group[0].file.partition)?;
+    let (mut inputs, mut first, mut batch) = (Vec::new(), 0, Batch::of(schema));
+    for data in group {
+        let deleted = live.deleted_positions(&table.files, data).await?;
+        let mut reader = DataReader::open(&table.files, &data.file, schema).await?;
+        for (index, (rows, bytes)) in reader.groups().into_iter().enumerate() {
+            let has_deletes =
+                deleted.get(deleted.partition_point(|it| *it < rows.start)).is_some_and(|it| *it < rows.end);
+            if !has_deletes && bytes >= MIN_COPIED_BYTES && writer.can_copy(&reader) {
+                writer.write(std::mem::replace(&mut batch, Batch::of(schema))).await?;
+                writer.copy_group(&reader, index).await?;
+                continue;
+            }
+            reader.select_group(index);
+            let mut position = rows.start;
+            while let Some(read) = reader.next().await? {
+                let positions = position..position + read.rows as u32;
+                let is_live: Vec<bool> = positions.map(|it| deleted.binary_search(&it).is_err()).collect();
+                batch.extend(&read, |row| is_live[row]);
+                position += read.rows as u32;
+                if batch.bytes() >= GROUP_BYTES {
+                    writer.write(std::mem::replace(&mut batch, Batch::of(schema))).await?;
+                }
+            }
+        }
+        let kept = data.file.rows as u32 - deleted.len() as u32;
+        inputs.push(Input { path: data.file.path.clone(), delete_paths: delete_paths(live, data), deleted, first });
+        first =
+            first.checked_add(kept).ok_or_else(|| iceberg::Error::Invalid("the files have too many rows".into()))?;
+    }
+    writer.write(batch).await?;
+    Ok((writer.finish().await?, inputs))
+}
+
+#[derive(Clone, Copy)]
+enum Work<'a> {
+    /// Removes these data files.
+    Trim(&'a [String]),
+    Merge {
+        file: &'a DataFile,
+        inputs: &'a [Input],
+        begun_ms: i64,
+    },
+}
+
+/// Returns false if the table has changed so that the work is void. That includes an attempt whose response was lost.
+async fn commit(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> Result<bool> {
+    let mut failures = 0;
+    loop {
+        match attempt(lake, state, name, work).await {
+            Err(Error::Table(_)) if failures + 1 < MAX_COMMIT_ATTEMPTS => failures += 1,
+            outcome => return outcome,
+        }
+        lake.back_off(failures).await;
+    }
+}
+
+async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> Result<bool> {
+    let _writer_waits = state.index.lock().await;
+    let Some(table) = lake.catalog.load(name).await? else { return Ok(false) };
+    let live = table.live_files(0).await?;
+    let by_path: HashMap<&str, &LiveFile> = live.data.iter().map(|data| (data.file.path.as_str(), data)).collect();
+    let paths: Vec<&String> = match work {
+        Work::Trim(paths) => paths.iter().collect(),
+        Work::Merge { inputs, .. } => inputs.iter().map(|input| &input.path).collect(),
+    };
+    let replaced: Option<Vec<&LiveFile>> = paths.iter().map(|path| by_path.get(path.as_str()).copied()).collect();
+    let Some(replaced) = replaced else { return Ok(false) };
+    let mut change = Change::default();
+    if let Work::Merge { file, inputs, begun_ms } = work {
+        if !lake.is_fresh(begun_ms) {
+            return Err(Error::Unavailable("a merge took longer than half of `orphan.retention.ms`".to_owned()));
+        }
+        let mut positions = Vec::new();
+        for (input, data) in inputs.iter().zip(&replaced) {
+            if delete_paths(&live, data) != input.delete_paths {
+                let Some(moved) = input.later_deletes(&live.deleted_positions(&table.files, data).await?) else {
+                    return Ok(false);
+                };
+                positions.extend(moved);
+            }
+        }
+        if live.has_equality_deletes {
+            return Ok(false);
+        }
+        change.keeps_rows = true;
+        if (positions.len() as i64) < file.rows {
+            change.added.push(file.clone());
+            if !positions.is_empty() {
+                change.added.push(write_deleted_positions(&table.files, file, &positions).await?);
+            }
+        }
+    }
+    for data in replaced {
+        change.removed.push(data);
+        change.removed.extend(live.deletes_of(data));
+    }
+    lake.commit(&table, change, Progress::of(&table)?.as_ref()).await.map(|_| true)
+}
+
+impl Input {
+    /// The positions in the new file of the rows that were deleted during the merge. `None` if a deleted row is back, as
+    /// after a rollback.
+    fn later_deletes(&self, deleted: &[u32]) -> Option<Vec<u32>> {
+        let later =
+            deleted.iter().filter_map(|it| Some(self.first + it - self.deleted.binary_search(it).err()? as u32));
+        Some(later.collect::<Vec<_>>()).filter(|later| later.len() + self.deleted.len() == deleted.len())
+    }
+}

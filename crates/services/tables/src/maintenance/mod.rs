@@ -1,0 +1,74 @@
+//! Keeps tables quick to read and their storage bounded. It runs beside the writers, one table at a time, and commits
+//! like any other engine. Snapshots expire with each commit.
+
+mod merge;
+mod sweep;
+
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use conditions::Raiser;
+use conditions::table::tables::TABLE_UNMAINTAINED;
+use futures_util::FutureExt;
+use tokio::time::Instant;
+
+pub(crate) use self::merge::merge_and_trim;
+pub(crate) use self::sweep::sweep;
+use crate::Shared;
+
+/// When a table was last maintained.
+struct History {
+    /// The number of commits at the last merge that has left nothing to do.
+    commits: Option<u64>,
+    swept: Instant,
+    /// Ends with the table's assignment.
+    raiser: Raiser,
+}
+
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let settings = shared.lake.maintenance;
+    let sweep_interval = Duration::from_millis(settings.orphan_retention_ms.unsigned_abs() / 4);
+    let mut histories: HashMap<String, History> = HashMap::new();
+    loop {
+        tokio::time::sleep(settings.interval).await;
+        let tables = shared.writing.lock().clone();
+        let assigned: Vec<String> = shared.assigned.lock().keys().cloned().collect();
+        histories.retain(|name, _| assigned.binary_search(name).is_ok());
+        for (name, retention_ms) in tables {
+            let Some(state) = shared.assigned.lock().get(&name).cloned() else { continue };
+            // A process that restarts often must sweep too, and not all its tables at once.
+            let earlier = sweep_interval.mul_f64(shared.lake.random.next_u64() as f64 / u64::MAX as f64);
+            let history = histories.entry(name.clone()).or_insert_with(|| History {
+                commits: None,
+                swept: Instant::now().checked_sub(earlier).unwrap_or_else(Instant::now),
+                raiser: shared.conditions.raiser(),
+            });
+            let (commits, sweeps) = (state.commits.load(Relaxed), history.swept.elapsed() >= sweep_interval);
+            if history.commits == Some(commits) && !sweeps {
+                continue;
+            }
+            let work = async {
+                // A merge that keeps failing must not keep old files from being deleted.
+                let merged = merge_and_trim(&shared.lake, &state, &name, retention_ms).await;
+                if sweeps {
+                    sweep(&shared.lake, &state, &name).await?;
+                }
+                merged
+            };
+            let outcome = match AssertUnwindSafe(work).catch_unwind().await {
+                Ok(outcome) => outcome.map_err(|error| error.to_string()),
+                Err(_) => Err("it has panicked; see the log".to_owned()),
+            };
+            history.commits = (outcome == Ok(true)).then_some(commits);
+            match outcome {
+                Ok(_) if sweeps => history.swept = Instant::now(),
+                Ok(_) => {}
+                Err(ref cause) => tracing::debug!(topic = name, cause, "the maintenance of a table has failed"),
+            }
+            history.raiser.set(outcome.err().map(|cause| TABLE_UNMAINTAINED.because(cause).topic(&name)));
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Deletes this service's files that no snapshot needs: those of expired snapshots, and those that were never committed.
+//!
+//! A paused writer may still want to commit such a file. It checks the file's age after it has loaded the table, and its
+//! commit fails if the table has a later snapshot. So a file is safe to delete if it was already too old when the current
+//! snapshot was made.
+
+use std::collections::BTreeSet;
+
+use iceberg::{Change, creation_time};
+
+use crate::error::{Error, Result};
+use crate::lake::{Lake, TableState};
+use crate::progress::Progress;
+
+pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result<()> {
+    let Some(mut table) = lake.catalog.load(name).await? else { return Ok(()) };
+    // A table without commits expires no snapshot by itself.
+    if let Some(update) = table.expire(lake.maintenance.expiry) {
+        let mut commit = table.conditional_commit();
+        commit.updates.push(update);
+        match lake.catalog.commit(&table, &commit).await {
+            Err(iceberg::Error::Conflict(_)) => {}
+            committed => table = committed?,
+        }
+    }
+    let retention_ms = lake.maintenance.orphan_retention_ms;
+    let is_old_at = |path: &str, time_ms: i64| creation_time(path).is_some_and(|it| it < time_ms - retention_ms);
+    let now_ms = lake.clock.now_ms();
+    let mut orphans = BTreeSet::new();
+    for directory in ["data", "manifests"] {
+        orphans.extend(table.files.list(directory).await?.into_iter().filter(|path| is_old_at(path, now_ms)));
+    }
+    table.remove_referenced(&mut orphans).await?;
+    let snapshot_ms = table.metadata.snapshot().map_or(0, |snapshot| snapshot.timestamp_ms);
+    // The empty snapshot leaves a manifest list behind. So only data is worth one, or an idle table would never rest.
+    let has_recent_data = orphans.iter().any(|path| path.ends_with(".parquet") && !is_old_at(path, snapshot_ms));
+    let is_fenced = has_recent_data && {
+        let _writer_waits = state.index.lock().await;
+        let change = Change { keeps_rows: true, ..Change::default() };
+        match lake.commit(&table, change, Progress::of(&table)?.as_ref()).await {
+            Err(Error::Table(iceberg::Error::Conflict(_))) => false,
+            committed => committed.map(|_| true)?,
+        }
+    };
+    for path in orphans.iter().filter(|path| is_fenced || is_old_at(path, snapshot_ms)) {
+        table.files.delete(path).await?;
+    }
+    Ok(())
+}

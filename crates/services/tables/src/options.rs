@@ -1,0 +1,79 @@
+//! The keys `vltava.table.*` of a topic.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use config::Scope;
+
+pub(crate) const PREFIX: &str = "vltava.table.";
+
+/// How values are decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Auto,
+    Registry,
+    Json,
+    Bytes,
+}
+
+/// What a table holds. It is fixed when the table is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Every record.
+    Append,
+    /// The last record of each key in each partition, as after compaction.
+    Upsert,
+    /// The rows that Debezium's events describe, by their key.
+    Changes,
+}
+
+impl Mode {
+    /// The table property.
+    pub(crate) const PROPERTY: &str = "vltava.mode";
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Mode::Append => "append",
+            Mode::Upsert => "upsert",
+            Mode::Changes => "changes",
+        }
+    }
+
+    /// `None` for a table that this service has not created.
+    pub(crate) fn of(table: &iceberg::Table) -> Option<Mode> {
+        let name = table.metadata.properties.get(Mode::PROPERTY)?;
+        [Mode::Append, Mode::Upsert, Mode::Changes].into_iter().find(|mode| mode.name() == name)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Options {
+    /// `None` is `auto`.
+    pub(crate) upserts: Option<bool>,
+    pub(crate) format: Format,
+    /// The name of Iceberg's transform.
+    pub(crate) partition_by: Option<String>,
+    pub(crate) commit_interval: Duration,
+    pub(crate) retention_ms: Option<i64>,
+}
+
+impl Options {
+    /// `values` has valid values, by the keys without [`PREFIX`].
+    pub(crate) fn new(values: &BTreeMap<String, String>) -> Options {
+        let text = |name: &str| {
+            let default = || config::find(Scope::Topic, &format!("{PREFIX}{name}"))?.default_text();
+            values.get(name).map(|value| value.trim()).or_else(default).unwrap_or_default()
+        };
+        let formats = [("registry", Format::Registry), ("json", Format::Json), ("bytes", Format::Bytes)];
+        Options {
+            upserts: (text("mode") != "auto").then(|| text("mode") == "upsert"),
+            format: formats
+                .iter()
+                .find(|(name, _)| *name == text("format"))
+                .map_or(Format::Auto, |(_, format)| *format),
+            partition_by: (text("partition.by") != "none").then(|| text("partition.by").to_owned()),
+            commit_interval: Duration::from_millis(text("commit.interval.ms").parse().unwrap_or(u64::from(u32::MAX))),
+            retention_ms: text("retention.ms").parse().ok().filter(|retention| *retention >= 0),
+        }
+    }
+}

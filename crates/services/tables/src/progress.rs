@@ -1,0 +1,100 @@
+//! How far a table has read its topic. It is committed together with the rows, which makes the writes exactly once.
+
+use std::collections::BTreeMap;
+
+use iceberg::Table;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::topics::Topic;
+
+/// The key in each snapshot's summary, and of the table property that outlives the snapshots.
+const KEY: &str = "vltava.progress";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// Identifies the commit. Maintenance copies it, because it moves no offset.
+    pub(crate) commit: String,
+    pub(crate) topic_id: String,
+    /// By partition.
+    pub(crate) positions: Vec<Position>,
+    /// The table has all records that the topic had at this time.
+    pub(crate) caught_up_ms: i64,
+    /// Why the table may have rows that the topic lacks. `resume` clears it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) difference: Option<String>,
+}
+
+/// The next offset, and the leader epoch of the record before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position(pub(crate) i64, pub(crate) Option<i32>);
+
+impl Progress {
+    /// That of a table without a commit, which starts at the log's start.
+    pub(crate) fn initial(topic: &Topic, now_ms: i64) -> Progress {
+        let positions = topic.logs.iter().map(|log| Position(log.map_or(0, |log| log.start), None)).collect();
+        Progress {
+            commit: String::new(),
+            topic_id: topic.id.to_string(),
+            positions,
+            caught_up_ms: now_ms,
+            difference: None,
+        }
+    }
+
+    /// The progress of the current snapshot. After a rollback, that is not the latest one.
+    pub(crate) fn of(table: &Table) -> Result<Option<Progress>> {
+        let in_snapshot = table.metadata.ancestors().find_map(|snapshot| snapshot.summary.get(KEY));
+        let parsed = in_snapshot.or(table.metadata.properties.get(KEY)).map(|text| serde_json::from_str(text));
+        parsed.transpose().map_err(|error| Error::Stopped(format!("the table's {KEY} is corrupt: {error}")))
+    }
+
+    pub(crate) fn offset_sum(&self) -> i64 {
+        self.positions.iter().fold(0, |sum, position| sum.saturating_add(position.0))
+    }
+
+    /// The entries for a snapshot's summary and for the table's properties.
+    pub(crate) fn entries(&self) -> BTreeMap<String, String> {
+        BTreeMap::from([(KEY.to_owned(), serde_json::to_string(self).expect("it has only strings and numbers"))])
+    }
+
+    /// Why the table cannot continue without a gap, if it cannot.
+    pub(crate) fn obstacle(&self, topic: &Topic) -> Option<String> {
+        if !topic.has_id(&self.topic_id) {
+            return Some(format!(
+                "the topic has the id {}, but the table was written from {}",
+                topic.id, self.topic_id
+            ));
+        }
+        (0..topic.logs.len()).find_map(|partition| self.obstacle_in(topic, partition))
+    }
+
+    fn obstacle_in(&self, topic: &Topic, partition: usize) -> Option<String> {
+        let log = topic.logs[partition]?;
+        let Position(offset, epoch) = self.positions.get(partition).copied().unwrap_or_default();
+        if offset < log.start {
+            let last = log.start - 1;
+            return Some(format!(
+                "offsets {offset} to {last} of partition {partition} were deleted before they were written"
+            ));
+        }
+        // A later leader can say where its log diverges, and the consumer asks it.
+        let order = log.leader_epoch.zip(epoch).map(|(leader, stored)| leader.cmp(&stored));
+        let is_ahead = order.is_some_and(|it| it.is_lt()) || (offset > log.end && !order.is_some_and(|it| it.is_gt()));
+        is_ahead
+            .then(|| format!("the table has read partition {partition} up to offset {offset} from a log that is gone"))
+    }
+
+    /// Accepts every obstacle and difference. The affected partitions continue at their log's start.
+    pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
+        let mut resumed = Progress::initial(topic, now_ms);
+        if topic.has_id(&self.topic_id) {
+            for (partition, (position, kept)) in resumed.positions.iter_mut().zip(&self.positions).enumerate() {
+                if self.obstacle_in(topic, partition).is_none() {
+                    *position = *kept;
+                }
+            }
+        }
+        resumed
+    }
+}

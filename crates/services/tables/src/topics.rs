@@ -1,0 +1,232 @@
+//! Finds the topics that have a table, with their keys and the ends of their logs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conditions::table::tables::TABLE_WRITER_STALLED;
+use types::{Backoff, ErrorCode, TopicPartition, Uuid};
+use vltava_client::{
+    Admin, AdminError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, IsolationLevel, OffsetSpec,
+    TopicDescription,
+};
+use wire::MirrorRequest;
+
+use crate::Shared;
+use crate::config::Selection;
+use crate::error::{Error, Result};
+use crate::options::{Options, PREFIX};
+use crate::progress::Progress;
+
+/// The pause between two looks at the cluster. Each topic adds to it, because each look describes all their keys.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_PER_TOPIC: Duration = Duration::from_millis(5);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+const TOPICS_PER_REQUEST: usize = 100;
+/// The topic's ids in the clusters from which it was mirrored.
+const FORMER_IDS: &str = "vltava.former.topic.ids";
+
+/// By name.
+pub(crate) type Topics = BTreeMap<String, Arc<Topic>>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Topic {
+    pub(crate) name: String,
+    pub(crate) id: Uuid,
+    pub(crate) former_ids: Vec<String>,
+    pub(crate) is_enabled: bool,
+    pub(crate) options: Options,
+    /// `delete.retention.ms`, if the topic is compacted.
+    pub(crate) tombstone_retention_ms: Option<i64>,
+    /// By partition. `None` if the leader has not responded.
+    pub(crate) logs: Vec<Option<Log>>,
+    /// The logs were described after this time.
+    pub(crate) described_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Log {
+    pub(crate) start: i64,
+    /// The last stable offset.
+    pub(crate) end: i64,
+    pub(crate) leader_epoch: Option<i32>,
+}
+
+impl Topic {
+    /// A mirror keeps the offsets, so a table continues from the topic's copy.
+    pub(crate) fn has_id(&self, id: &str) -> bool {
+        self.id.to_string() == id || self.former_ids.iter().any(|former| former == id)
+    }
+
+    /// The offsets that are not read yet. `None` if an end is unknown.
+    pub(crate) fn lag(&self, progress: &Progress) -> Option<i64> {
+        let position = |partition: usize| progress.positions.get(partition).map_or(0, |position| position.0);
+        self.logs.iter().enumerate().map(|(partition, log)| Some(((*log)?.end - position(partition)).max(0))).sum()
+    }
+
+    fn new(description: &TopicDescription, entries: &[ConfigEntry], selection: &Selection, now_ms: i64) -> Topic {
+        let value = |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|it| it.value.as_deref());
+        let mut values = selection.defaults.clone();
+        for entry in entries.iter().filter(|entry| entry.source == ConfigSource::DynamicTopic) {
+            values.extend(entry.name.strip_prefix(PREFIX).map(str::to_owned).zip(entry.value.clone()));
+        }
+        let is_compacted = value("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        let retention_ms = value("delete.retention.ms").and_then(|text| text.parse().ok()).unwrap_or(i64::MAX);
+        let is_enabled = values.get("enable").map(|flag| flag.trim().eq_ignore_ascii_case("true"));
+        Topic {
+            name: description.name.clone(),
+            id: description.id,
+            former_ids: value(FORMER_IDS).unwrap_or_default().split_terminator(',').map(str::to_owned).collect(),
+            is_enabled: is_enabled.unwrap_or_else(|| selection.matches(&description.name)),
+            options: Options::new(&values),
+            tombstone_retention_ms: is_compacted.then_some(retention_ms),
+            logs: vec![None; description.partitions.len()],
+            described_ms: now_ms,
+        }
+    }
+}
+
+fn is_unknown(error: &AdminError) -> bool {
+    error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+}
+
+fn unavailable(error: &AdminError) -> Error {
+    Error::Unavailable(format!("cannot describe the topic: {error}"))
+}
+
+impl Shared {
+    /// Publishes the enabled topics until the process stops.
+    pub(crate) async fn follow_topics(self: Arc<Self>) {
+        let mut retry = self.conditions.retry(Backoff::new(MIN_INTERVAL, 5 * MIN_INTERVAL));
+        loop {
+            let pause = match self.admin.describe_all_topics().await {
+                Ok(mut all) => {
+                    all.retain(|topic| !topic.is_internal);
+                    let interval = (MIN_INTERVAL + INTERVAL_PER_TOPIC * all.len() as u32).min(MAX_INTERVAL);
+                    match self.publish(&all).await {
+                        Some(cause) => {
+                            retry.passing(TABLE_WRITER_STALLED.because(cause).key("describe topics")).max(interval)
+                        }
+                        None => {
+                            retry.succeeded();
+                            interval
+                        }
+                    }
+                }
+                Err(error) => retry.passing(TABLE_WRITER_STALLED.because(error).key("list topics")),
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Returns the first failure. A topic that cannot be described keeps its last description.
+    async fn publish(&self, all: &[TopicDescription]) -> Option<String> {
+        let (mut topics, failures) = self.with_configs(all).await;
+        topics.retain(|topic| topic.is_enabled);
+        self.describe_logs(&mut topics).await;
+        let mut topics: Topics = topics.into_iter().map(|topic| (topic.name.clone(), Arc::new(topic))).collect();
+        let (previous, mut cause) = (self.topics.borrow().clone(), None);
+        for (name, error) in failures {
+            // A principal may see topics that are none of its business.
+            let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
+            if !is_denied || previous.contains_key(&name) || self.config.selection.matches(&name) {
+                cause.get_or_insert_with(|| error.to_string());
+            }
+            topics.extend(previous.get(&name).map(|topic| (name, topic.clone())));
+        }
+        self.topics.send_replace(Arc::new(topics));
+        cause
+    }
+
+    async fn with_configs(&self, descriptions: &[TopicDescription]) -> (Vec<Topic>, Vec<(String, AdminError)>) {
+        let (mut topics, mut failures) = (Vec::new(), Vec::new());
+        for chunk in descriptions.chunks(TOPICS_PER_REQUEST) {
+            let resources: Vec<ConfigResource> = chunk.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
+            let mut configs = self.admin.describe_configs(resources, DescribeConfigs::default()).await;
+            for topic in chunk {
+                match configs.remove(&ConfigResource::topic(&topic.name)) {
+                    Some(Ok(entries)) => {
+                        topics.push(Topic::new(topic, &entries, &self.config.selection, self.lake.clock.now_ms()))
+                    }
+                    Some(Err(error)) if !is_unknown(&error) => failures.push((topic.name.clone(), error)),
+                    _ => {}
+                }
+            }
+        }
+        (topics, failures)
+    }
+
+    async fn describe_logs(&self, topics: &mut [Topic]) {
+        let partition = |topic: &Topic, index: usize| TopicPartition::new(topic.name.as_str(), index as i32);
+        let all: Vec<TopicPartition> =
+            topics.iter().flat_map(|it| (0..it.logs.len()).map(|index| partition(it, index))).collect();
+        let list = |spec| {
+            let partitions: Vec<_> = all.iter().map(|partition| (partition.clone(), spec)).collect();
+            self.admin.list_offsets(partitions, IsolationLevel::ReadCommitted)
+        };
+        let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
+        for topic in topics {
+            let log = |index| {
+                let partition = partition(topic, index);
+                let (start, end) = (starts.get(&partition)?.as_ref().ok()?, ends.get(&partition)?.as_ref().ok()?);
+                Some(Log { start: start.offset?, end: end.offset?, leader_epoch: end.leader_epoch })
+            };
+            topic.logs = (0..topic.logs.len()).map(log).collect();
+        }
+    }
+
+    /// Describes these topics now, whether they are enabled or not. Those that do not exist are left out.
+    pub(crate) async fn describe(&self, names: Vec<String>) -> Result<Vec<Topic>> {
+        let mut descriptions = Vec::new();
+        for described in self.admin.describe_topics(names).await.into_values() {
+            match described {
+                Ok(description) => descriptions.push(description),
+                Err(error) if is_unknown(&error) || error.code() == Some(ErrorCode::InvalidTopicException) => {}
+                Err(error) => return Err(unavailable(&error)),
+            }
+        }
+        let (mut topics, failures) = self.with_configs(&descriptions).await;
+        if let Some((_, error)) = failures.first() {
+            return Err(unavailable(error));
+        }
+        self.describe_logs(&mut topics).await;
+        Ok(topics)
+    }
+
+    /// Describes a topic with all its logs.
+    pub(crate) async fn describe_whole(&self, name: &str) -> Result<Option<Topic>> {
+        let topic = self.describe(vec![name.to_owned()]).await?.pop();
+        match topic.as_ref().and_then(|topic| topic.logs.iter().position(Option::is_none)) {
+            Some(partition) => {
+                Err(Error::Unavailable(format!("the leader of partition {partition} does not return its offsets")))
+            }
+            None => Ok(topic),
+        }
+    }
+
+    /// Fails if the topic has been recreated, because the consumer may then have read records of both.
+    pub(crate) async fn confirm(&self, topic: &Topic) -> Result<()> {
+        match self.admin.describe_topics([topic.name.clone()]).await.remove(&topic.name) {
+            Some(Ok(description)) if description.id != topic.id => Err(Error::Superseded),
+            Some(Err(error)) if !is_unknown(&error) => Err(unavailable(&error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether the topic is a mirror's copy, or part of a rehearsal. Its table then belongs to the other cluster.
+pub(crate) async fn is_standby(admin: &Admin, topic: &str) -> Result<bool> {
+    use ErrorCode::{
+        ClusterAuthorizationFailed, InvalidRequest, PolicyViolation, ResourceNotFound, UnsupportedVersion,
+    };
+    let request = MirrorRequest { action: "owner".into(), name: topic.into(), ..Default::default() };
+    match health::mirrors::request(admin, &request).await {
+        Ok(response) => Ok(!response.mirrors.is_empty()),
+        Err(error) => match error.code() {
+            // Apache Kafka, and earlier versions of Vltava.
+            Some(UnsupportedVersion | ClusterAuthorizationFailed | InvalidRequest | ResourceNotFound) => Ok(false),
+            Some(PolicyViolation) => Ok(true),
+            _ => Err(Error::Unavailable(format!("cannot find out whether the topic is mirrored: {error}"))),
+        },
+    }
+}

@@ -1,0 +1,165 @@
+//! Avro's schemas as shapes, and its payloads as data.
+
+use formats::DataError;
+use formats::avro::binary::Reader;
+use formats::avro::{AvroSchema, Kind as Avro, Logical, Name, Node, NodeId, TimeUnit};
+use formats::wire::Guid;
+use iceberg::Kind;
+
+use super::{Budget, Datum, Encoding, Shape, connect};
+
+/// Empty records and nulls take no bytes, so a short payload can claim many values.
+const MAX_VALUES: usize = 1 << 20;
+
+pub(super) fn shape(schema: &AvroSchema) -> Shape {
+    shape_of(schema, schema.root(), &mut Vec::new(), &mut Budget::default())
+}
+
+fn is_null(schema: &AvroSchema, id: NodeId) -> bool {
+    matches!(schema.node(id).kind, Avro::Null)
+}
+
+/// `path` has the enclosing types.
+fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mut Budget) -> Shape {
+    if path.contains(&id) || !budget.allows(path.len()) {
+        return Shape::default();
+    }
+    let node = schema.node(id);
+    if let Some(shape) = logical(node) {
+        return shape;
+    }
+    path.push(id);
+    let mut inner = |id: NodeId| shape_of(schema, id, path, budget);
+    let shape = match &node.kind {
+        Avro::Null => Shape::default(),
+        Avro::Boolean => Shape::of(Kind::Boolean),
+        Avro::Int => Shape::of(Kind::Int),
+        Avro::Long => Shape::of(Kind::Long),
+        Avro::Float => Shape::of(Kind::Float),
+        Avro::Double => Shape::of(Kind::Double),
+        Avro::Bytes | Avro::Fixed(_) => Shape::of(Kind::Binary),
+        Avro::String | Avro::Enum(_) => Shape::of(Kind::String),
+        Avro::Array(item) => Shape::nested(Kind::List, [inner(*item)]),
+        Avro::Map(value) => Shape::nested(Kind::Map, [Shape::of(Kind::String), inner(*value)]),
+        Avro::Record(record) => {
+            Shape::nested(Kind::Struct, record.fields.iter().map(|it| inner(it.node).named(&it.name)))
+        }
+        Avro::Union(branches) => {
+            let others: Vec<NodeId> = branches.iter().copied().filter(|id| !is_null(schema, *id)).collect();
+            let name = |id: NodeId| schema.node(id).name().map_or(schema.node(id).label(), Name::short);
+            match others[..] {
+                [only] => inner(only),
+                _ => Shape::nested(Kind::Struct, others.into_iter().map(|id| inner(id).named(name(id)))),
+            }
+        }
+    };
+    path.pop();
+    let connect_name = node.properties().find(|(key, _)| *key == "connect.name").map(|(_, name)| name);
+    let name = connect_name.as_deref().map_or(node.label(), |name| name.trim_matches('"'));
+    connect::with_logical_name(shape, name)
+}
+
+/// Nanoseconds stay a long, because a table of format version 2 has only microseconds.
+fn logical(node: &Node) -> Option<Shape> {
+    let (kind, unit) = match node.logical.as_ref()? {
+        Logical::Decimal { precision, scale } => {
+            // Confluent's converter writes 64 if the precision is unknown.
+            let is_unknown = *precision == 64 && node.properties().any(|(key, _)| key == "connect.name");
+            return Some(Shape::decimal((!is_unknown).then_some(*precision), (*scale).try_into().ok()?));
+        }
+        Logical::Uuid => return Some(Shape::of(Kind::String)),
+        Logical::Date => return Some(Shape::of(Kind::Date)),
+        Logical::Time(unit) => (Kind::Time, unit),
+        Logical::Timestamp(unit) => (Kind::TimestampTz, unit),
+        Logical::LocalTimestamp(unit) => (Kind::Timestamp, unit),
+        #[allow(unreachable_patterns, reason = "the library may get further logical types")]
+        _ => return None,
+    };
+    match unit {
+        TimeUnit::Millis => Some(Shape::encoded(kind, Encoding::Millis)),
+        TimeUnit::Micros => Some(Shape::of(kind)),
+        TimeUnit::Nanos => None,
+    }
+}
+
+pub(super) fn decode<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Result<Datum<'a>, DataError> {
+    // Confluent's serializers write top-level bytes without their length.
+    if matches!(schema.node(schema.root()), Node { kind: Avro::Bytes, .. }) {
+        return Ok(Datum::Bytes(payload.into()));
+    }
+    let mut input = Input { schema, reader: Reader::new(payload), values: 0 };
+    let datum = input.read(schema.root())?;
+    input.reader.finish().map(|()| datum)
+}
+
+struct Input<'s, 'a> {
+    schema: &'s AvroSchema,
+    reader: Reader<'a>,
+    values: usize,
+}
+
+impl<'a> Input<'_, 'a> {
+    fn count(&mut self, values: usize) -> Result<(), DataError> {
+        self.values += values;
+        if self.values > MAX_VALUES { Err(DataError::new("it has more than 2^20 values")) } else { Ok(()) }
+    }
+
+    fn read(&mut self, id: NodeId) -> Result<Datum<'a>, DataError> {
+        let schema = self.schema;
+        let node = schema.node(id);
+        self.count(1)?;
+        Ok(match &node.kind {
+            Avro::Null => Datum::Null,
+            Avro::Boolean => Datum::Boolean(self.reader.boolean()?),
+            Avro::Int => Datum::Integer(self.reader.int()?.into()),
+            Avro::Long => Datum::Integer(self.reader.long()?.into()),
+            Avro::Float => Datum::Float(self.reader.float()?.into()),
+            Avro::Double => Datum::Float(self.reader.double()?),
+            Avro::Bytes => Datum::Bytes(self.reader.bytes()?.into()),
+            Avro::String => Datum::Text(self.reader.string()?.into()),
+            Avro::Enum(symbols) => Datum::Text(self.reader.symbol(symbols)?.to_owned().into()),
+            Avro::Fixed(fixed) => {
+                let bytes = self.reader.fixed(fixed.size)?;
+                match (&node.logical, bytes.try_into()) {
+                    (Some(Logical::Uuid), Ok(uuid)) => Datum::Text(Guid(uuid).to_string().into()),
+                    _ => Datum::Bytes(bytes.into()),
+                }
+            }
+            Avro::Array(item) | Avro::Map(item) => {
+                self.reader.enter(0)?;
+                let mut items = Vec::new();
+                while let count @ 1.. = self.reader.block()? {
+                    for _ in 0..count {
+                        if matches!(node.kind, Avro::Map(_)) {
+                            items.push(Datum::Text(self.reader.string()?.into()));
+                        }
+                        items.push(self.read(*item)?);
+                    }
+                }
+                self.reader.leave();
+                Datum::Items(items)
+            }
+            Avro::Record(record) => {
+                self.reader.enter(record.fields.len())?;
+                let mut fields = Vec::with_capacity(record.fields.len());
+                for field in &record.fields {
+                    fields.push(self.read(field.node)?);
+                }
+                self.reader.leave();
+                Datum::Items(fields)
+            }
+            Avro::Union(branches) => {
+                let branch = self.reader.branch(branches)?;
+                let datum = self.read(branch)?;
+                let others = branches.iter().filter(|id| !is_null(schema, **id));
+                if others.clone().nth(1).is_none() || is_null(schema, branch) {
+                    return Ok(datum);
+                }
+                self.count(branches.len())?;
+                let mut fields = vec![Datum::Null; others.take_while(|id| **id != branch).count()];
+                fields.push(datum);
+                Datum::Items(fields)
+            }
+        })
+    }
+}

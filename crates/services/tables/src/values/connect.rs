@@ -1,0 +1,147 @@
+//! Kafka Connect's schemas as shapes, and the JSON of its converters as data.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use data::json::{Scanner, UNION};
+use data::{Logical, Result, Schema, Type};
+use iceberg::Kind;
+
+use super::{Budget, Datum, Encoding, Shape, scanner};
+
+pub(super) fn shape(schema: &Schema) -> Shape {
+    shape_of(schema, 0, &mut Budget::default())
+}
+
+fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
+    let name = schema.name.as_deref().unwrap_or_default();
+    // The members of a union have no names in JSON.
+    if !budget.allows(depth) || name == UNION {
+        return Shape::default();
+    }
+    let mut inner = |schema: &Schema| shape_of(schema, depth + 1, budget);
+    let shape = match (schema.logical(), &schema.kind) {
+        (Some(Logical::Decimal(scale)), _) => {
+            Shape::decimal(schema.parameter("connect.decimal.precision").and_then(|digits| digits.parse().ok()), scale)
+        }
+        (Some(Logical::Date), _) => Shape::of(Kind::Date),
+        (Some(Logical::Time), _) => Shape::encoded(Kind::Time, Encoding::Millis),
+        (Some(Logical::Timestamp), _) => Shape::encoded(Kind::TimestampTz, Encoding::Millis),
+        (None, Type::Int8 | Type::Int16 | Type::Int32) => Shape::of(Kind::Int),
+        (None, Type::Int64) => Shape::of(Kind::Long),
+        (None, Type::Float32) => Shape::of(Kind::Float),
+        (None, Type::Float64) => Shape::of(Kind::Double),
+        (None, Type::Boolean) => Shape::of(Kind::Boolean),
+        (None, Type::String) => Shape::of(Kind::String),
+        (None, Type::Bytes) => Shape::of(Kind::Binary),
+        (None, Type::Array(item)) => Shape::nested(Kind::List, [inner(item)]),
+        (None, Type::Map(key, value)) => Shape::nested(Kind::Map, [inner(key), inner(value)]),
+        (None, Type::Struct(fields)) => {
+            Shape::nested(Kind::Struct, fields.iter().map(|it| inner(&it.schema).named(&it.name)))
+        }
+    };
+    with_logical_name(shape, name)
+}
+
+/// Applies Debezium's logical types, which every format carries as a name.
+pub(super) fn with_logical_name(shape: Shape, name: &str) -> Shape {
+    let is_variable_scale = name.ends_with("VariableScaleDecimal")
+        && (shape.position("scale"), shape.position("value"), shape.children.len()) == (Some(0), Some(1), 2);
+    match (name.strip_prefix("io.debezium.time.").unwrap_or_default(), shape.kind) {
+        ("Date", Some(Kind::Int)) => Shape::of(Kind::Date),
+        ("Time", Some(Kind::Int)) => Shape::encoded(Kind::Time, Encoding::Millis),
+        ("Timestamp", Some(Kind::Long)) => Shape::encoded(Kind::Timestamp, Encoding::Millis),
+        ("MicroTimestamp", Some(Kind::Long)) => Shape::of(Kind::Timestamp),
+        ("MicroTime", Some(Kind::Long)) => Shape::of(Kind::Time),
+        ("ZonedTimestamp", Some(Kind::String)) => Shape::encoded(Kind::TimestampTz, Encoding::Iso),
+        // Each value has its own scale, so only text can hold them all.
+        _ if is_variable_scale => Shape { kind: Some(Kind::String), encoding: Encoding::VariableScale, ..shape },
+        _ => shape,
+    }
+}
+
+pub(super) fn decode<'a>(shape: &Shape, text: &'a str) -> Result<Datum<'a>> {
+    let mut scanner = scanner(text);
+    let datum = read(shape, &mut scanner)?;
+    scanner.finish().map(|()| datum)
+}
+
+fn read<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
+    let is_struct = shape.kind == Some(Kind::Struct) || shape.encoding == Encoding::VariableScale;
+    Ok(match (scanner.peek(), shape.kind, &shape.children[..]) {
+        (Some(b'n'), ..) => scanner.word("null").map(|()| Datum::Null)?,
+        (Some(b't' | b'f'), ..) => Datum::Boolean(scanner.skip()? == "true"),
+        (Some(b'"'), kind, _) => {
+            let text = scanner.string()?;
+            let has_bytes = kind == Some(Kind::Binary) || matches!(shape.encoding, Encoding::Unscaled(_));
+            match (kind, &*text) {
+                _ if has_bytes => {
+                    STANDARD.decode(&*text).map_or(Datum::unfit("it is not base64"), |it| Datum::Bytes(it.into()))
+                }
+                (Some(Kind::Float | Kind::Double), "NaN") => Datum::Float(f64::NAN),
+                (Some(Kind::Float | Kind::Double), "Infinity") => Datum::Float(f64::INFINITY),
+                (Some(Kind::Float | Kind::Double), "-Infinity") => Datum::Float(f64::NEG_INFINITY),
+                _ => Datum::Text(text),
+            }
+        }
+        (Some(b'{'), ..) if is_struct => read_struct(shape, scanner)?,
+        (Some(b'{'), Some(Kind::Map), [_, value]) => {
+            let mut items = Vec::new();
+            let mut has_more = scanner.open(b'}')?;
+            while has_more {
+                items.push(Datum::Text(scanner.name()?));
+                items.push(read(value, scanner)?);
+                has_more = scanner.more(b'}')?;
+            }
+            Datum::Items(items)
+        }
+        // A map whose keys are no strings is an array of pairs.
+        (Some(b'['), Some(Kind::Map), parts) => {
+            let mut items = Vec::new();
+            let mut has_more = scanner.open(b']')?;
+            while has_more {
+                let pair = if scanner.peek() == Some(b'[') { read_array(parts, scanner)? } else { Vec::new() };
+                if pair.len() != 2 {
+                    return Err(scanner.expected("a key and a value"));
+                }
+                items.extend(pair);
+                has_more = scanner.more(b']')?;
+            }
+            Datum::Items(items)
+        }
+        (Some(b'['), Some(Kind::List), element) => Datum::Items(read_array(element, scanner)?),
+        (Some(b'{' | b'['), ..) => scanner.skip().map(|_| Datum::unfit("it does not have its schema's type"))?,
+        _ => Datum::Number(scanner.number()?.0),
+    })
+}
+
+/// The items have the shapes in turn.
+fn read_array<'a>(shapes: &[std::sync::Arc<Shape>], scanner: &mut Scanner<'a>) -> Result<Vec<Datum<'a>>> {
+    let mut items = Vec::new();
+    let mut has_more = scanner.open(b']')?;
+    while has_more {
+        items.push(read(&shapes[items.len() % shapes.len()], scanner)?);
+        has_more = scanner.more(b']')?;
+    }
+    Ok(items)
+}
+
+fn read_struct<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
+    let mut fields = Vec::new();
+    let mut is_complete = true;
+    let mut has_more = scanner.open(b'}')?;
+    while has_more {
+        let name = scanner.name()?;
+        let is_next = shape.children.get(fields.len()).is_some_and(|child| child.name == name);
+        let index = if is_next { Some(fields.len()) } else { shape.position(&name) };
+        match index.filter(|index| matches!(fields.get(*index), None | Some(Datum::Null))) {
+            Some(index) => {
+                fields.resize(fields.len().max(index + 1), Datum::Null);
+                fields[index] = read(&shape.children[index], scanner)?;
+            }
+            None => is_complete &= scanner.skip()? == "null",
+        }
+        has_more = scanner.more(b'}')?;
+    }
+    let datum = Datum::Items(fields);
+    Ok(if is_complete { datum } else { Datum::Incomplete(Box::new(datum), "it has fields that its schema lacks") })
+}

@@ -1,0 +1,122 @@
+//! Debezium's change events, in any format.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use formats::wire::Guid;
+use iceberg::{Column, Field, Kind};
+use md5::{Digest, Md5};
+
+use super::{Datum, Value, payload_of, scanner, split_envelope};
+
+/// What a value asks an upsert table to do.
+pub(crate) enum Event<'a> {
+    /// The value is no envelope.
+    Plain(Value<'a>),
+    /// The row after an insert, an update or a snapshot's read.
+    Row(Value<'a>),
+    Delete,
+    Truncate,
+}
+
+/// Takes the change out of an envelope.
+pub(crate) fn unwrap(value: Value<'_>) -> Event<'_> {
+    match value {
+        Value::Json(text, shape) => match members(text) {
+            Some((operation, after)) => {
+                let shape = shape.and_then(|shape| Some(shape.children[shape.position("after")?].clone()));
+                event(operation.trim_matches('"'), (after != "null").then_some(Value::Json(after, shape)))
+            }
+            None => Event::Plain(Value::Json(text, shape)),
+        },
+        Value::Typed(Datum::Items(mut fields), shape) => {
+            let positions = ["op", "after", "source"].map(|name| shape.position(name));
+            if let [Some(operation), Some(after), Some(_)] = positions
+                && let Some(Datum::Text(operation)) = fields.get(operation).cloned()
+            {
+                let row = fields.get_mut(after).map(|row| std::mem::replace(row, Datum::Null));
+                let row = row.filter(|row| !matches!(row, Datum::Null));
+                return event(&operation, row.map(|row| Value::Typed(row, shape.children[after].clone())));
+            }
+            Event::Plain(Value::Typed(Datum::Items(fields), shape))
+        }
+        other => Event::Plain(other),
+    }
+}
+
+/// Whether a table that starts with this value is one of changes. The test is stricter than that of [`unwrap`], because
+/// other records can have such field names too.
+pub(crate) fn is_envelope(value: Value<'_>) -> bool {
+    !matches!(unwrap(value), Event::Plain(_) | Event::Row(Value::Invalid(_)))
+}
+
+fn event<'a>(operation: &str, after: Option<Value<'a>>) -> Event<'a> {
+    match (operation, after) {
+        ("c" | "r" | "u", Some(row)) => Event::Row(row),
+        ("d", _) => Event::Delete,
+        ("t", _) => Event::Truncate,
+        _ => Event::Row(Value::Invalid("the change event has an unknown operation, or no row".to_owned())),
+    }
+}
+
+/// The JSON of `op` and `after`, if the text is an envelope.
+fn members(text: &str) -> Option<(&str, &str)> {
+    let mut scanner = scanner(text);
+    let (mut operation, mut after, mut has_source) = (None, "null", false);
+    let mut has_more = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()?;
+    while has_more {
+        let (name, value) = (scanner.name().ok()?, scanner.skip().ok()?);
+        match &*name {
+            "op" => operation = Some(value),
+            "after" => after = value,
+            "source" => has_source = value.starts_with('{'),
+            _ => {}
+        }
+        has_more = scanner.more(b'}').ok()?;
+    }
+    scanner.finish().ok()?;
+    Some((operation.filter(|_| has_source)?, after))
+}
+
+/// A key without its schema, so that a row keeps its identity when the key's schema changes.
+pub(crate) fn key_payload(key: &[u8]) -> &[u8] {
+    let in_envelope = || payload_of(split_envelope(std::str::from_utf8(key).ok()?)?.1);
+    match key {
+        // Ids start at 1, so a key that starts with five zeros is a number.
+        [0, a, b, c, d, rest @ ..] if [*a, *b, *c, *d] != [0; 4] && !rest.is_empty() => rest,
+        [b'{', ..] => in_envelope().map_or(key, str::as_bytes),
+        _ => key,
+    }
+}
+
+/// Recognizes the value that stands for a TOAST column which an update has not changed.
+pub(crate) struct Placeholder {
+    /// The text, and its other forms: base64, hex, the JSON of an hstore, and the UUID in an array of UUIDs.
+    variants: [String; 5],
+}
+
+impl Placeholder {
+    pub(crate) fn new(text: &str) -> Placeholder {
+        let mut uuid: [u8; 16] = Md5::digest(text).into();
+        uuid[6] = uuid[6] & 0x0f | 0x30;
+        uuid[8] = uuid[8] & 0x3f | 0x80;
+        let hex = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let hstore = serde_json::json!({text: text}).to_string();
+        Placeholder { variants: [text.to_owned(), STANDARD.encode(text), hex, hstore, Guid(uuid).to_string()] }
+    }
+
+    /// Whether a field of the last row is the placeholder.
+    pub(crate) fn is_last_of(&self, field: &Field, columns: &[Column]) -> bool {
+        let leaf = if matches!(field.kind, Kind::List | Kind::Map) { &field.children[0] } else { field };
+        let column = &columns[leaf.columns.start];
+        match leaf.kind {
+            Kind::String | Kind::Binary => {
+                let values = column.last_span().values;
+                values.len() == 1 && self.variants.iter().any(|it| it.as_bytes() == column.bytes_at(values.start))
+            }
+            Kind::Int | Kind::Long if field.kind == Kind::List => {
+                column.words()[column.last_span().values].iter().copied().eq(self.variants[0].bytes().map(i64::from))
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Protobuf's messages as shapes, and its payloads as data.
+
+use formats::protobuf::has_presence;
+use formats::protobuf::prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind as Proto, MapKey, MessageDescriptor, ReflectMessage, Value,
+};
+use iceberg::Kind;
+
+use super::{Budget, Datum, Encoding, Shape, connect};
+
+/// A message that stands for one value.
+#[derive(Clone, Copy)]
+enum WellKnown {
+    Wrapper,
+    Timestamp,
+    Date,
+    TimeOfDay,
+    Decimal,
+}
+
+fn well_known(message: &MessageDescriptor) -> Option<WellKnown> {
+    let wrapped = message.full_name().strip_prefix("google.protobuf.").and_then(|name| name.strip_suffix("Value"));
+    let is_scalar = |field: FieldDescriptor| !field.is_list() && field.kind().as_message().is_none();
+    match message.full_name() {
+        "google.protobuf.Timestamp" => Some(WellKnown::Timestamp),
+        "google.type.Date" => Some(WellKnown::Date),
+        "google.type.TimeOfDay" => Some(WellKnown::TimeOfDay),
+        "confluent.type.Decimal" => Some(WellKnown::Decimal),
+        _ if wrapped.is_some() && message.fields().len() == 1 && message.fields().all(is_scalar) => {
+            Some(WellKnown::Wrapper)
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn shape(message: &MessageDescriptor) -> Shape {
+    message_shape(message, None, &mut Vec::new(), &mut Budget::default())
+}
+
+/// `path` has the enclosing messages.
+fn message_shape(
+    message: &MessageDescriptor,
+    field: Option<&FieldDescriptor>,
+    path: &mut Vec<MessageDescriptor>,
+    budget: &mut Budget,
+) -> Shape {
+    match well_known(message) {
+        Some(WellKnown::Timestamp) => Shape::of(Kind::TimestampTz),
+        Some(WellKnown::Date) => Shape::of(Kind::Date),
+        Some(WellKnown::TimeOfDay) => Shape::of(Kind::Time),
+        Some(WellKnown::Decimal) => {
+            let number = |key| parameter(field?, key)?.parse::<u16>().ok();
+            let shape = number("scale").map(|scale| Shape::decimal(number("precision").map(u32::from), scale.into()));
+            Shape { encoding: Encoding::VariableScale, ..shape.unwrap_or(Shape::of(Kind::String)) }
+        }
+        Some(WellKnown::Wrapper) => message.fields().map(|it| item_shape(&it, path, budget)).next().unwrap_or_default(),
+        None if path.contains(message) => Shape::default(),
+        None => {
+            path.push(message.clone());
+            let fields: Vec<Shape> = message.fields().map(|field| field_shape(&field, path, budget)).collect();
+            path.pop();
+            Shape::nested(Kind::Struct, fields)
+        }
+    }
+}
+
+fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget: &mut Budget) -> Shape {
+    let shape = match field.kind() {
+        // A repeated message takes two levels.
+        _ if !budget.allows(2 * path.len()) => Shape::default(),
+        Proto::Message(entry) if field.is_map() => {
+            let parts = [entry.map_entry_key_field(), entry.map_entry_value_field()];
+            Shape::nested(Kind::Map, parts.map(|part| item_shape(&part, path, budget)))
+        }
+        _ if field.is_list() => Shape::nested(Kind::List, [item_shape(field, path, budget)]),
+        _ => item_shape(field, path, budget),
+    };
+    let number = format!("Field {} of {}", field.number(), field.parent_message().full_name());
+    Shape { number: Some(number), ..shape.named(field.name()) }
+}
+
+fn item_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget: &mut Budget) -> Shape {
+    let shape = match field.kind() {
+        Proto::Bool => Shape::of(Kind::Boolean),
+        Proto::Int32 | Proto::Sint32 | Proto::Sfixed32 => Shape::of(Kind::Int),
+        Proto::Int64 | Proto::Sint64 | Proto::Sfixed64 | Proto::Uint32 | Proto::Fixed32 => Shape::of(Kind::Long),
+        Proto::Uint64 | Proto::Fixed64 => Shape::of(Kind::Decimal { precision: 20, scale: 0 }),
+        Proto::Float => Shape::of(Kind::Float),
+        Proto::Double => Shape::of(Kind::Double),
+        Proto::String | Proto::Enum(_) => Shape::of(Kind::String),
+        Proto::Bytes => Shape::of(Kind::Binary),
+        Proto::Message(message) => message_shape(&message, Some(field), path, budget),
+    };
+    let message_name = field.kind().as_message().map(|message| message.name().to_owned());
+    connect::with_logical_name(shape, &parameter(field, "connect.name").or(message_name).unwrap_or_default())
+}
+
+/// A parameter in the option `confluent.field_meta`.
+fn parameter(field: &FieldDescriptor, key: &str) -> Option<String> {
+    let (extension, options) = (field.parent_pool().get_extension_by_name("confluent.field_meta")?, field.options());
+    let (_, meta) = options.extensions().find(|(found, _)| *found == extension)?;
+    let parameters = meta.as_message()?.get_field_by_name("params")?;
+    Some(parameters.as_map()?.get(&MapKey::String(key.to_owned()))?.as_str()?.to_owned())
+}
+
+pub(super) fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'static>, String> {
+    let message = DynamicMessage::decode(message.clone(), payload).map_err(|it| format!("invalid Protobuf: {it}"))?;
+    Ok(message_datum(message))
+}
+
+fn message_datum(mut message: DynamicMessage) -> Datum<'static> {
+    let descriptor = message.descriptor();
+    let is_complete = message.unknown_fields().next().is_none() && message.extensions().next().is_none();
+    let mut fields: Vec<Datum<'static>> = descriptor.fields().map(|field| field_datum(&mut message, &field)).collect();
+    let number = |index: usize| if let Some(Datum::Integer(number)) = fields.get(index) { *number } else { 0 };
+    let micros = |seconds: i128, nanos: i128| {
+        let datum = Datum::Integer(seconds * 1_000_000 + nanos.div_euclid(1000));
+        if nanos % 1000 == 0 { datum } else { Datum::Incomplete(Box::new(datum), "its nanoseconds are cut off") }
+    };
+    let datum = match well_known(&descriptor) {
+        Some(WellKnown::Timestamp) => micros(number(0), number(1)),
+        Some(WellKnown::TimeOfDay) => micros(number(0) * 3600 + number(1) * 60 + number(2), number(3)),
+        Some(WellKnown::Date) => {
+            let days = data::time::days_of([0, 1, 2].map(|index| number(index) as i64));
+            days.map_or(Datum::unfit("it is no whole date"), |days| Datum::Integer(days.into()))
+        }
+        Some(WellKnown::Decimal) => {
+            Datum::Items(vec![Datum::Integer(number(2)), fields.into_iter().next().unwrap_or(Datum::Null)])
+        }
+        Some(WellKnown::Wrapper) => fields.pop().unwrap_or(Datum::Null),
+        None => Datum::Items(fields),
+    };
+    if is_complete { datum } else { Datum::Incomplete(Box::new(datum), "it has fields that its schema lacks") }
+}
+
+fn field_datum(message: &mut DynamicMessage, field: &FieldDescriptor) -> Datum<'static> {
+    match message.take_field(field) {
+        Some(value) => value_datum(value, field),
+        None if has_presence(field) => Datum::Null,
+        None => value_datum(Value::default_value_for_field(field), field),
+    }
+}
+
+fn value_datum(value: Value, field: &FieldDescriptor) -> Datum<'static> {
+    match value {
+        Value::Bool(flag) => Datum::Boolean(flag),
+        Value::I32(number) => Datum::Integer(number.into()),
+        Value::I64(number) => Datum::Integer(number.into()),
+        Value::U32(number) => Datum::Integer(number.into()),
+        Value::U64(number) => Datum::Integer(number.into()),
+        Value::F32(number) => Datum::Float(number.into()),
+        Value::F64(number) => Datum::Float(number),
+        Value::String(text) => Datum::Text(text.into()),
+        Value::Bytes(bytes) => Datum::Bytes(Vec::from(bytes).into()),
+        Value::EnumNumber(number) => {
+            let known = field.kind().as_enum().and_then(|symbols| symbols.get_value(number));
+            Datum::Text(known.map_or_else(|| number.to_string(), |symbol| symbol.name().to_owned()).into())
+        }
+        Value::Message(message) => message_datum(message),
+        Value::List(items) => Datum::Items(items.into_iter().map(|item| value_datum(item, field)).collect()),
+        Value::Map(entries) => {
+            let Proto::Message(entry) = field.kind() else { return Datum::unfit("it is no map") };
+            let (key_field, value_field) = (entry.map_entry_key_field(), entry.map_entry_value_field());
+            // The same payload must give the same row.
+            let mut entries: Vec<(MapKey, Value)> = entries.into_iter().collect();
+            entries.sort_by(|(key, _), (other, _)| key.cmp(other));
+            let pairs = entries.into_iter();
+            Datum::Items(
+                pairs
+                    .flat_map(|(key, it)| [value_datum(key.into(), &key_field), value_datum(it, &value_field)])
+                    .collect(),
+            )
+        }
+    }
+}

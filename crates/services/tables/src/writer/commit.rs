@@ -1,0 +1,94 @@
+//! Commits the pending files, exactly once.
+//!
+//! Each attempt loads the table first. If it has this commit's id, an earlier attempt has succeeded. If it has the
+//! progress that this writer started from, at most maintenance has changed it, and the commit is built on that version.
+//! Otherwise another writer has moved the offsets, and the pending files are abandoned.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use iceberg::{Change, LiveFiles, Table};
+
+use super::{Target, Writer};
+use crate::error::{Error, Result};
+use crate::lake::MAX_COMMIT_ATTEMPTS;
+use crate::options::Mode;
+use crate::progress::Progress;
+
+impl Writer {
+    /// Without changes, it only checks that the table is as this writer knows it.
+    pub(crate) async fn commit(&mut self) -> Result<()> {
+        if !self.has_changes() {
+            return self.check(self.lake.catalog.load(&self.topic.name).await?.as_ref());
+        }
+        self.flush().await?;
+        self.progress.commit = self.lake.new_commit_id();
+        let mut failures = 0;
+        let table = loop {
+            let error = match self.attempt().await {
+                Ok(table) => break table,
+                Err(Error::Table(error)) => error,
+                Err(other) => return Err(other),
+            };
+            if matches!(error, iceberg::Error::Conflict(_)) {
+                self.state.conflicts.fetch_add(1, Relaxed);
+            }
+            failures += 1;
+            if failures == MAX_COMMIT_ATTEMPTS {
+                return Err(error.into());
+            }
+            tracing::debug!(topic = self.topic.name, %error, "retrying a commit");
+            self.lake.back_off(failures).await;
+        };
+        self.committed = self.progress.clone();
+        self.state.commits.fetch_add(1, Relaxed);
+        self.state.set_committed(&self.committed, self.lake.clock.now_ms());
+        let Some(target) = &mut self.target else { return Ok(()) };
+        target.pending = Vec::new();
+        target.pending_since_ms = None;
+        target.upserts.clear();
+        target.schema_id = table.metadata.current_schema_id;
+        // Another engine may have changed the schema since a commit whose response was lost.
+        if table.metadata.schema()? == target.rows.schema { Ok(()) } else { Err(Error::Superseded) }
+    }
+
+    /// Fails unless the table has the progress and the schema that this writer started from.
+    pub(super) fn check(&self, table: Option<&Table>) -> Result<()> {
+        let is_same = match (table, &self.target) {
+            (Some(table), Some(target)) => {
+                Progress::of(table)?.map(|progress| progress.commit).unwrap_or_default() == self.committed.commit
+                    && table.metadata.table_uuid == target.uuid
+                    && table.metadata.current_schema_id == target.schema_id
+                    && table.metadata.spec()?.fields.first().map(|field| &field.transform) == target.transform.as_ref()
+            }
+            (table, target) => table.is_none() && target.is_none(),
+        };
+        if is_same { Ok(()) } else { Err(Error::Superseded) }
+    }
+
+    async fn attempt(&self) -> Result<Table> {
+        let mut index = self.state.index.lock().await;
+        let table = self.lake.catalog.load(&self.topic.name).await?.ok_or(Error::Superseded)?;
+        if Progress::of(&table)?.is_some_and(|progress| progress.commit == self.progress.commit) {
+            return Ok(table);
+        }
+        self.check(Some(&table))?;
+        let target: &Target = self.target.as_ref().ok_or(Error::Superseded)?;
+        // This comes after the load, because maintenance commits a snapshot before it deletes files.
+        if target.pending_since_ms.is_some_and(|since_ms| !self.lake.is_fresh(since_ms)) {
+            return Err(Error::Unavailable(
+                "its files were not committed within half of `orphan.retention.ms`".to_owned(),
+            ));
+        }
+        let has_deletes = target.mode != Mode::Append && target.upserts.memory() > 0;
+        let live = if has_deletes { table.live_files(0).await? } else { LiveFiles::default() };
+        // The deletes name rows by file and position, so each attempt computes them for the version that it has loaded.
+        let mut change = match has_deletes {
+            true => target.with_deletes(&live, &mut index).await?,
+            false => Change { added: target.pending.clone(), ..Change::default() },
+        };
+        if table.metadata.schema()? != target.rows.schema {
+            change.schema = Some((&target.rows.schema, target.rows.last_id));
+        }
+        self.lake.commit(&table, change, Some(&self.progress)).await
+    }
+}

@@ -1,0 +1,214 @@
+//! Finds the rows of keys in an upsert table's files.
+//!
+//! Data files never change, so the index of one is valid for as long as the file is in the table, whoever wrote it and
+//! whichever commits have failed. A file is indexed when it is first seen, from its key column. So a takeover, a merge and
+//! another engine's rewrite need no code of their own. Deleted rows stay in the index, and deleting them again does nothing.
+//!
+//! The entries are in one anonymous local file, in sorted runs. Hashes are uniform, so an entry's hash gives its slot in a
+//! run, or a slot shortly before it, and nothing of a run is in memory.
+
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::hash::Hasher;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use iceberg::data_file::DataReader;
+use iceberg::{DataFile, Files, LiveFiles, Schema};
+use siphasher::sip128::{Hasher128, SipHasher13};
+
+use crate::error::Result;
+use crate::options::Mode;
+use crate::rows::{KafkaColumn, kafka_field};
+use crate::values::debezium::key_payload;
+
+/// A run is sorted in memory.
+const MAX_RUN_ENTRIES: usize = 1 << 19;
+const ENTRY_BYTES: usize = 16;
+/// The slots of one read or write: few for a single key, and many for a sequential pass.
+const SHORT_WINDOW: usize = 64;
+const LONG_WINDOW: usize = 4096;
+/// The local file is rewritten when more than half of it, and more than this, is garbage.
+const MIN_GARBAGE_BYTES: u64 = 4 << 20;
+
+/// The hash of a key in the upper 96 bits, and a number in the lower 32. It is never 0.
+///
+/// The hash has a secret random key, so a producer cannot make two record keys collide.
+pub(super) type Entry = u128;
+
+pub(super) fn hash_of(entry: Entry) -> Entry {
+    entry & !Entry::from(u32::MAX)
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct KeyHasher(SipHasher13);
+
+impl KeyHasher {
+    #[inline]
+    pub(super) fn hash(self, mode: Mode, partition: i32, key: &[u8]) -> Entry {
+        let mut hasher = self.0;
+        match mode {
+            // A database's row stays the same row when new partitions move its key.
+            Mode::Changes => hasher.write(key_payload(key)),
+            _ => {
+                hasher.write_i32(partition);
+                hasher.write(key);
+            }
+        }
+        hash_of(hasher.finish128().as_u128()) | 1 << 32
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Run {
+    /// The position in the local file.
+    start: u64,
+    /// The hashes are spread over this many slots. Some entries lie behind them.
+    spread: usize,
+    slots: usize,
+}
+
+impl Run {
+    fn home(&self, entry: Entry) -> usize {
+        (((entry >> 64) * self.spread as u128) >> 64) as usize
+    }
+
+    fn bytes(&self) -> u64 {
+        (self.slots * ENTRY_BYTES) as u64
+    }
+}
+
+pub(crate) struct KeyIndex {
+    directory: PathBuf,
+    hasher: KeyHasher,
+    /// Append tables never open it.
+    file: Option<File>,
+    end: u64,
+    /// By the URL of the data file.
+    runs: HashMap<String, Vec<Run>>,
+}
+
+impl KeyIndex {
+    pub(crate) fn new(directory: PathBuf, secret: [u8; 16]) -> KeyIndex {
+        KeyIndex {
+            directory,
+            hasher: KeyHasher(SipHasher13::new_with_key(&secret)),
+            file: None,
+            end: 0,
+            runs: HashMap::new(),
+        }
+    }
+
+    pub(super) fn hasher(&self) -> KeyHasher {
+        self.hasher
+    }
+
+    /// Indexes the data files that are new, and forgets those that are gone.
+    pub(super) async fn follow(&mut self, live: &LiveFiles, files: &Files, schema: &Schema, mode: Mode) -> Result<()> {
+        let paths: HashSet<&str> = live.data.iter().map(|data| data.file.path.as_str()).collect();
+        self.runs.retain(|path, _| paths.contains(path.as_str()));
+        self.compact()?;
+        let ids = [KafkaColumn::Partition, KafkaColumn::Key].map(|column| kafka_field(schema, column).id);
+        let keys = schema.project(|leaf| ids.contains(&leaf.id));
+        for data in &live.data {
+            if !self.runs.contains_key(&data.file.path) {
+                let runs = self.index(&data.file, files, &keys, mode).await?;
+                self.runs.insert(data.file.path.clone(), runs);
+            }
+        }
+        Ok(())
+    }
+
+    async fn index(&mut self, file: &DataFile, files: &Files, keys: &Schema, mode: Mode) -> Result<Vec<Run>> {
+        let mut reader = DataReader::open(files, file, keys).await?;
+        let (mut runs, mut entries, mut position) = (Vec::new(), Vec::new(), 0_u32);
+        while let Some(batch) = reader.next().await? {
+            let (partitions, keys) = (&batch.columns[0], &batch.columns[1]);
+            for (partition, key) in partitions.spans().zip(keys.spans()) {
+                if let ([partition], Some(key)) = (&partitions.words()[partition.values], key.values.last()) {
+                    entries.push(self.hasher.hash(mode, *partition as i32, keys.bytes_at(key)) | Entry::from(position));
+                }
+                position += 1;
+                if entries.len() == MAX_RUN_ENTRIES {
+                    runs.push(self.write_run(&mut entries)?);
+                }
+            }
+        }
+        runs.push(self.write_run(&mut entries)?);
+        Ok(runs)
+    }
+
+    fn write_run(&mut self, entries: &mut Vec<Entry>) -> io::Result<Run> {
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(tempfile::tempfile_in(&self.directory)?),
+        };
+        entries.sort_unstable();
+        let mut run = Run { start: self.end, spread: entries.len() + entries.len() / 4, slots: 0 };
+        let mut buffer = Vec::new();
+        for window in entries.chunks(LONG_WINDOW) {
+            let position = run.start + run.bytes();
+            buffer.clear();
+            for entry in window {
+                let empty = run.home(*entry).saturating_sub(run.slots);
+                buffer.resize(buffer.len() + empty * ENTRY_BYTES, 0);
+                buffer.extend(entry.to_le_bytes());
+                run.slots += empty + 1;
+            }
+            file.write_all_at(&buffer, position)?;
+        }
+        entries.clear();
+        self.end += run.bytes();
+        Ok(run)
+    }
+
+    fn compact(&mut self) -> io::Result<()> {
+        let used: u64 = self.runs.values().flatten().map(Run::bytes).sum();
+        let Some(old) = self.file.as_ref().filter(|_| self.end - used > used.max(MIN_GARBAGE_BYTES)) else {
+            return Ok(());
+        };
+        let (new, mut runs, mut end) = (tempfile::tempfile_in(&self.directory)?, self.runs.clone(), 0);
+        let mut buffer = vec![0; LONG_WINDOW * ENTRY_BYTES];
+        for run in runs.values_mut().flatten() {
+            for offset in (0..run.bytes()).step_by(buffer.len()) {
+                let part = &mut buffer[..(LONG_WINDOW * ENTRY_BYTES).min((run.bytes() - offset) as usize)];
+                old.read_exact_at(part, run.start + offset)?;
+                new.write_all_at(part, end + offset)?;
+            }
+            run.start = end;
+            end += run.bytes();
+        }
+        self.file = Some(new);
+        self.runs = runs;
+        self.end = end;
+        Ok(())
+    }
+
+    /// The rows of an indexed file that have one of these keys, which are sorted. Each result is the key's hash with the
+    /// row's position.
+    pub(super) fn find(&self, data: &DataFile, keys: &[Entry]) -> io::Result<Vec<Entry>> {
+        let mut found = Vec::new();
+        let (Some(file), Some(runs)) = (&self.file, self.runs.get(&data.path)) else { return Ok(found) };
+        let mut window = Vec::new();
+        for run in runs {
+            let window_slots = if keys.len() * 4 * SHORT_WINDOW > run.slots { LONG_WINDOW } else { SHORT_WINDOW };
+            let mut loaded = 0..0;
+            for key in keys.iter().copied().map(hash_of) {
+                for slot in run.home(key)..run.slots {
+                    if !loaded.contains(&slot) {
+                        loaded = slot..run.slots.min(slot + window_slots);
+                        window.resize(loaded.len() * ENTRY_BYTES, 0);
+                        file.read_exact_at(&mut window, run.start + (slot * ENTRY_BYTES) as u64)?;
+                    }
+                    let entry = Entry::from_le_bytes(window.as_chunks().0[slot - loaded.start]);
+                    if entry == 0 || hash_of(entry) > key {
+                        break;
+                    }
+                    found.extend((hash_of(entry) == key).then_some(entry));
+                }
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,389 @@
+//! The writer of one table: it buffers rows, uploads them as files, and commits the files with the offsets.
+//!
+//! ```text
+//! record ─append─▶ Rows ─flush─▶ pending files ─commit─▶ a snapshot with the progress
+//! ```
+//!
+//! Nothing before the commit is durable or visible. After any error the writer is dropped, and the next one starts from
+//! the table's progress. Safety rests only on the conditional commit, so two writers of one table do no harm.
+
+mod commit;
+mod key_index;
+mod unchanged;
+mod upserts;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use formats::wire::SchemaId;
+use iceberg::data_file::DataWriter;
+use iceberg::metadata::{NewTable, PartitionField, PartitionSpec};
+use iceberg::{Batch, DataFile, Files, Table};
+use vltava_client::ConsumerRecord;
+
+pub(crate) use self::key_index::KeyIndex;
+use self::upserts::Upserts;
+use crate::error::{Error, Result};
+use crate::lake::{Lake, TableState};
+use crate::options::Mode;
+use crate::progress::{Position, Progress};
+use crate::rows::{KAFKA, KafkaColumn, Rows, check_schema, initial_schema, kafka_field, timestamp_of};
+use crate::topics::Topic;
+use crate::values::debezium::{self, Event};
+use crate::values::{Decoder, Value};
+
+/// The buffered rows become a file at this size.
+const MAX_BUFFER_BYTES: usize = 16 << 20;
+/// Each table partition in the buffer becomes a file.
+const MAX_BUFFERED_PARTITIONS: usize = 32;
+/// With this many pending files, the writer commits before the interval ends.
+const MAX_PENDING_FILES: usize = 256;
+/// The memory of a pending file's statistics, for each column.
+const PENDING_COLUMN_BYTES: usize = 200;
+/// A shorter absence is no reason to suspect lost tombstones, whatever `delete.retention.ms` is.
+const MIN_TOMBSTONE_MS: i64 = 30_000;
+/// The header with which Vltava's Connect marks a record that it writes to every partition.
+const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
+
+/// What must happen before a record can be appended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Need {
+    Table(Mode),
+    Schema(SchemaId),
+    Flush,
+    Commit,
+}
+
+pub(crate) struct Writer {
+    lake: Arc<Lake>,
+    state: Arc<TableState>,
+    pub(crate) topic: Arc<Topic>,
+    decoder: Decoder,
+    /// `None` until the table exists.
+    target: Option<Target>,
+    /// Includes the buffered rows and the pending files.
+    pub(crate) progress: Progress,
+    /// The progress in the table. Its commit id is empty before the first commit.
+    pub(crate) committed: Progress,
+    /// The ends of the partitions at some time. When the writer has passed them, it has caught up to that time.
+    milestone: Option<Arc<Topic>>,
+}
+
+/// An existing table, and what is on its way into it.
+struct Target {
+    uuid: String,
+    schema_id: i32,
+    mode: Mode,
+    /// The name of the partition transform.
+    transform: Option<String>,
+    files: Files,
+    rows: Rows,
+    /// The table partitions of the buffered rows.
+    partitions: BTreeSet<Option<i32>>,
+    pending: Vec<DataFile>,
+    /// When the first pending file was begun.
+    pending_since_ms: Option<i64>,
+    upserts: Upserts,
+}
+
+impl Writer {
+    /// Loads the table. `topic` must know all its logs.
+    pub(crate) async fn open(lake: Arc<Lake>, state: Arc<TableState>, topic: Arc<Topic>) -> Result<Writer> {
+        let table = lake.catalog.load(&topic.name).await?;
+        let stored = table.as_ref().map(Progress::of).transpose()?.flatten();
+        let committed = stored.unwrap_or_else(|| Progress::initial(&topic, lake.clock.now_ms()));
+        let snapshot = table.as_ref().and_then(|table| table.metadata.snapshot());
+        state.set_committed(&committed, snapshot.map_or(0, |snapshot| snapshot.timestamp_ms));
+        if let Some(obstacle) = committed.obstacle(&topic) {
+            return Err(Error::Stopped(obstacle));
+        }
+        let hasher = state.index.lock().await.hasher();
+        let target = table.as_ref().map(|table| Target::new(table, Upserts::new(hasher))).transpose()?;
+        let progress = Progress { topic_id: topic.id.to_string(), ..committed.clone() };
+        let decoder = Decoder::new(lake.registry.clone());
+        let mut writer =
+            Writer { lake, state, topic: topic.clone(), decoder, target, progress, committed, milestone: None };
+        writer.observe(topic);
+        Ok(writer)
+    }
+
+    /// Takes a newer description of the same topic.
+    pub(crate) fn observe(&mut self, topic: Arc<Topic>) {
+        let partitions = self.progress.positions.len().max(topic.logs.len());
+        self.progress.positions.resize(partitions, Position::default());
+        for candidate in [self.milestone.take(), Some(topic.clone())].into_iter().flatten() {
+            if candidate.lag(&self.progress) == Some(0) {
+                self.progress.caught_up_ms = self.progress.caught_up_ms.max(candidate.described_ms);
+            } else if candidate.logs.iter().all(Option::is_some) {
+                self.milestone.get_or_insert(candidate);
+            }
+        }
+        self.topic = topic;
+    }
+
+    /// The memory of what is not committed. Growing vectors take up to twice their length.
+    pub(crate) fn memory(&self) -> usize {
+        self.target.as_ref().map_or(0, |target| {
+            let pending = target.pending.len() * target.rows.batch.columns.len().min(100) * PENDING_COLUMN_BYTES;
+            2 * (target.rows.bytes + target.upserts.memory()) + pending
+        })
+    }
+
+    /// What frees the most memory.
+    pub(crate) fn relief(&self) -> Need {
+        if self.target.as_ref().is_some_and(|it| 4 * it.rows.bytes > self.memory()) {
+            Need::Flush
+        } else {
+            Need::Commit
+        }
+    }
+
+    /// Whether a commit would change the table.
+    pub(crate) fn has_changes(&self) -> bool {
+        let Some(target) = &self.target else { return false };
+        let (now, before) = (&self.progress, &self.committed);
+        // An idle table records that it has missed no tombstone, so that a restart raises no false alarm.
+        let is_outdated =
+            |retention_ms: i64| now.caught_up_ms - before.caught_up_ms > (retention_ms / 2).max(3_600_000);
+        now.positions != before.positions
+            || now.difference != before.difference
+            || now.topic_id != before.topic_id
+            || target.has_rows()
+            || (target.mode != Mode::Append && self.topic.tombstone_retention_ms.is_some_and(is_outdated))
+    }
+
+    /// Whether the pending files must be committed soon, before maintenance takes them for orphans.
+    pub(crate) fn has_old_files(&self) -> bool {
+        let since_ms = self.target.as_ref().and_then(|target| target.pending_since_ms);
+        since_ms.is_some_and(|it| self.lake.clock.now_ms() - it > self.lake.maintenance.orphan_retention_ms / 4)
+    }
+
+    /// Appends a record, unless something is needed first.
+    #[inline]
+    pub(crate) fn append(&mut self, record: &ConsumerRecord) -> std::result::Result<(), Need> {
+        if let Some(need) = self.target.as_ref().and_then(Target::need) {
+            return Err(need);
+        }
+        let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
+        let is_compacted = self.topic.tombstone_retention_ms.is_some();
+        match &mut self.target {
+            Some(target) => {
+                let is_exact = target.append(record, value, &self.lake);
+                self.state.records.fetch_add(1, Relaxed);
+                if !is_exact {
+                    self.state.error_records.fetch_add(1, Relaxed);
+                }
+                let is_local =
+                    || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
+                if target.upserts.take_truncate_mark() && is_local() {
+                    let (partition, offset) = (record.partition.partition, record.offset);
+                    self.differ(format!(
+                        "the truncate at offset {offset} has removed only the rows of partition {partition}"
+                    ));
+                }
+            }
+            // It deletes nothing, and does not show whether the topic has change events.
+            None if matches!(value, Value::Tombstone) && self.topic.options.upserts.unwrap_or(is_compacted) => {}
+            None => {
+                return Err(Need::Table(match self.topic.options.upserts {
+                    Some(false) => Mode::Append,
+                    _ if debezium::is_envelope(value) => Mode::Changes,
+                    None if !is_compacted => Mode::Append,
+                    _ => Mode::Upsert,
+                }));
+            }
+        }
+        self.skip_to(record.partition.partition, Position(record.offset, None));
+        self.progress.positions[record.partition.partition as usize] = Position(record.offset + 1, record.leader_epoch);
+        Ok(())
+    }
+
+    /// Passes offsets without records: transaction markers, aborted records, or what compaction has removed.
+    #[inline]
+    pub(crate) fn skip_to(&mut self, partition: i32, next: Position) {
+        let position = &mut self.progress.positions[partition as usize];
+        if next.0 <= position.0 {
+            return;
+        }
+        *position = next;
+        let has_keys = self.target.as_ref().is_some_and(|target| target.mode != Mode::Append);
+        if let Some(retention_ms) = self.topic.tombstone_retention_ms.filter(|_| has_keys)
+            && self.lake.clock.now_ms() - self.progress.caught_up_ms > retention_ms.max(MIN_TOMBSTONE_MS)
+            && self.progress.difference.is_none()
+        {
+            self.differ(
+                "it was behind for longer than delete.retention.ms, so it may have missed tombstones".to_owned(),
+            );
+        }
+    }
+
+    /// Continues where a new leader's log diverges from what was read. The rows of the lost records stay.
+    pub(crate) fn rewind(&mut self, partition: i32, offset: i64) {
+        let Position(read, _) =
+            std::mem::replace(&mut self.progress.positions[partition as usize], Position(offset, None));
+        self.milestone = None;
+        self.differ(format!(
+            "partition {partition} was truncated from offset {read} to {offset}, as by a restore or a failover; the table \
+             keeps the rows of the lost records"
+        ));
+    }
+
+    fn differ(&mut self, cause: String) {
+        self.progress.difference.get_or_insert(cause);
+    }
+
+    /// Does what [`Writer::append`] or [`Writer::relief`] has asked for.
+    pub(crate) async fn provide(&mut self, need: Need) -> Result<()> {
+        match (need, &self.lake.registry) {
+            (Need::Table(mode), _) => self.create(mode).await,
+            (Need::Flush, _) => self.flush().await,
+            (Need::Commit, _) => self.commit().await,
+            (Need::Schema(_), None) => Ok(()),
+            (Need::Schema(id), Some(registry)) => match registry.fetch(id).await {
+                // The decoder remembers these errors for a while, and the record's row gets them.
+                Ok(_) | Err(formats::Error::UnknownSchema(_) | formats::Error::InvalidSchema(_)) => Ok(()),
+                Err(error) => Err(Error::Unavailable(error.to_string())),
+            },
+        }
+    }
+
+    async fn create(&mut self, mode: Mode) -> Result<()> {
+        let schema = initial_schema();
+        // An upsert can hit a row of any age, so time would only spread its deletes.
+        let transform = self.topic.options.partition_by.clone().filter(|_| mode == Mode::Append);
+        let field = transform.map(|transform| PartitionField {
+            source_id: kafka_field(&schema, KafkaColumn::Timestamp).id,
+            field_id: 1000,
+            name: format!("{KAFKA}_{transform}"),
+            transform,
+        });
+        let new = NewTable {
+            name: self.topic.name.clone(),
+            location: None,
+            schema: schema.to_json(0),
+            partition_spec: Some(PartitionSpec { spec_id: 0, fields: field.into_iter().collect() }),
+            properties: [("format-version", "2"), (Mode::PROPERTY, mode.name())]
+                .map(|(a, b)| (a.into(), b.into()))
+                .into(),
+            stage_create: false,
+        };
+        let table = match self.lake.catalog.create(new).await {
+            Err(iceberg::Error::Conflict(_)) => return Err(Error::Superseded),
+            created => created?,
+        };
+        tracing::info!(
+            topic = self.topic.name,
+            mode = mode.name(),
+            location = table.files.location(),
+            "created a table"
+        );
+        let hasher = self.state.index.lock().await.hasher();
+        self.target = Some(Target::new(&table, Upserts::new(hasher))?);
+        Ok(())
+    }
+
+    /// Uploads the buffered rows.
+    async fn flush(&mut self) -> Result<()> {
+        let Some(target) = &mut self.target else { return Ok(()) };
+        let batch = target.rows.take();
+        let partitions = std::mem::take(&mut target.partitions);
+        if batch.rows > 0 {
+            target.pending_since_ms.get_or_insert(self.lake.clock.now_ms());
+        }
+        if target.mode != Mode::Append {
+            return self.flush_upserts(batch).await;
+        }
+        if let [partition] = Vec::from_iter(partitions.iter().copied())[..] {
+            return target.upload(batch, partition).await;
+        }
+        let timestamps = &batch.columns[kafka_field(&target.rows.schema, KafkaColumn::Timestamp).columns.start];
+        let micros = timestamps.spans().map(|span| timestamps.words()[span.values].first().copied());
+        let of_rows: Vec<Option<i32>> = micros.map(|micros| target.partition_of(micros)).collect();
+        for partition in partitions {
+            let mut part = Batch::of(&target.rows.schema);
+            part.extend(&batch, |row| of_rows[row] == partition);
+            target.upload(part, partition).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Target {
+    fn new(table: &Table, upserts: Upserts) -> Result<Target> {
+        let unusable = |cause: String| Error::Table(iceberg::Error::Invalid(cause));
+        let foreign = || {
+            unusable(
+                "a table with this name exists, and was not created from a topic; choose another `namespace`".into(),
+            )
+        };
+        let mode = Mode::of(table).ok_or_else(foreign)?;
+        let schema = table.metadata.schema()?;
+        check_schema(&schema).map_err(unusable)?;
+        let field = table.metadata.spec()?.fields.first();
+        if field
+            .is_some_and(|it| mode != Mode::Append || it.source_id != kafka_field(&schema, KafkaColumn::Timestamp).id)
+        {
+            return Err(unusable("the table's partitioning has been changed, which is not supported".to_owned()));
+        }
+        Ok(Target {
+            uuid: table.metadata.table_uuid.clone(),
+            schema_id: table.metadata.current_schema_id,
+            mode,
+            transform: field.map(|field| field.transform.clone()),
+            files: table.files.clone(),
+            rows: Rows::new(schema, table.metadata.last_column_id),
+            partitions: BTreeSet::new(),
+            pending: Vec::new(),
+            pending_since_ms: None,
+            upserts,
+        })
+    }
+
+    #[inline]
+    fn need(&self) -> Option<Need> {
+        if self.pending.len() >= MAX_PENDING_FILES || self.upserts.needs_commit() {
+            return Some(Need::Commit);
+        }
+        let is_full = self.rows.bytes >= MAX_BUFFER_BYTES || self.partitions.len() >= MAX_BUFFERED_PARTITIONS;
+        (is_full || self.upserts.needs_flush()).then_some(Need::Flush)
+    }
+
+    fn has_rows(&self) -> bool {
+        self.rows.batch.rows > 0 || !self.pending.is_empty() || self.upserts.memory() > 0
+    }
+
+    /// Returns false if the record's row has an error.
+    #[inline]
+    fn append(&mut self, record: &ConsumerRecord, value: Value<'_>, lake: &Lake) -> bool {
+        let event = match self.mode {
+            Mode::Append => {
+                self.partitions.insert(self.partition_of(timestamp_of(record)));
+                return self.rows.append(record, &value);
+            }
+            Mode::Upsert => Event::Plain(value),
+            Mode::Changes => debezium::unwrap(value),
+        };
+        self.upserts.append(&mut self.rows, self.mode, record, event, &lake.placeholder)
+    }
+
+    #[inline]
+    fn partition_of(&self, micros: Option<i64>) -> Option<i32> {
+        let hours = micros? / 3_600_000_000;
+        let date = || data::time::date_of(hours / 24);
+        Some(match self.transform.as_deref()? {
+            "hour" => hours,
+            "day" => hours / 24,
+            "month" => date().map(|[year, month, _]| (year - 1970) * 12 + month - 1)?,
+            _ => date()?[0] - 1970,
+        } as i32)
+    }
+
+    async fn upload(&mut self, batch: Batch, partition: Option<i32>) -> Result<()> {
+        let mut file = DataWriter::new(&self.files, &self.rows.schema, partition)?;
+        file.write(batch).await?;
+        let file = file.finish().await?;
+        self.pending.push(file);
+        Ok(())
+    }
+}

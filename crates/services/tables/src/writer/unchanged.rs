@@ -1,0 +1,230 @@
+//! Fills in the fields for which Debezium has sent a placeholder, from the previous row of the key.
+//!
+//! That row is in the buffer, in a pending file or in the table. The rows are completed while those files are read, so that
+//! many large values are never in memory together.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use iceberg::data_file::{DataReader, DataWriter};
+use iceberg::{Batch, DataFile, Field, Schema, Span};
+
+use super::key_index::{Entry, hash_of};
+use super::upserts::{by_key, row_of};
+use super::{MAX_BUFFER_BYTES, Target, Writer};
+use crate::error::{Error, Result};
+use crate::rows::{KAFKA, KafkaColumn, kafka_field};
+
+/// A buffered row with placeholders.
+pub(super) struct Unchanged {
+    /// The ids of the top-level fields.
+    pub(super) fields: Vec<i32>,
+    /// The record's value, in case that the previous row is not found.
+    pub(super) raw: Vec<u8>,
+}
+
+/// Where a field's value is.
+#[derive(Clone, Copy, PartialEq)]
+enum Origin {
+    Buffer(usize),
+    /// In the key's row from before the buffer.
+    Stored,
+    /// The key was deleted, as happens when an update changes the primary key.
+    Unknown,
+}
+
+/// A row to complete.
+struct Patch<'a> {
+    row: usize,
+    raw: &'a [u8],
+    /// By the field's id.
+    origins: Vec<(i32, Origin)>,
+}
+
+/// Some rows of a batch, with their spans in each column.
+struct Picked<'a> {
+    batch: &'a Batch,
+    spans: HashMap<usize, Vec<Span>>,
+}
+
+impl<'a> Picked<'a> {
+    fn new(batch: &'a Batch, rows: &BTreeSet<usize>) -> Picked<'a> {
+        let mut spans: HashMap<usize, Vec<Span>> = HashMap::new();
+        for column in batch.columns.iter().filter(|_| !rows.is_empty()) {
+            for (row, span) in column.spans().enumerate().filter(|(row, _)| rows.contains(row)) {
+                spans.entry(row).or_default().push(span);
+            }
+        }
+        Picked { batch, spans }
+    }
+}
+
+/// The completed rows.
+struct Output<'a> {
+    schema: &'a Schema,
+    buffer: Picked<'a>,
+    batch: Batch,
+    /// The buffer's rows in the order in which they were completed.
+    order: Vec<usize>,
+}
+
+impl Output<'_> {
+    fn complete(&mut self, patch: &Patch<'_>, stored: Option<(&Picked<'_>, usize)>) {
+        let [value, error] =
+            [KafkaColumn::Value, KafkaColumn::Error].map(|it| kafka_field(self.schema, it).columns.start);
+        let source_of = |field: &Field| match patch.origins.iter().find(|(id, _)| *id == field.id) {
+            None => Some((&self.buffer, patch.row)),
+            Some((_, origin)) => {
+                let source = match origin {
+                    Origin::Buffer(row) => Some((&self.buffer, *row)),
+                    Origin::Stored => stored,
+                    Origin::Unknown => None,
+                };
+                // In a row with an error, a null may stand for a value that did not fit.
+                source.filter(|(picked, row)| {
+                    let spans = &picked.spans[row];
+                    spans[error].values.is_empty()
+                        || spans[field.columns.clone()].iter().any(|it| !it.values.is_empty())
+                })
+            }
+        };
+        let mut unknown = None;
+        for field in &self.schema.root().children {
+            let source = source_of(field);
+            for index in field.columns.clone() {
+                match source {
+                    Some((from, row)) => {
+                        self.batch.columns[index].push_row(&from.batch.columns[index], &from.spans[&row][index])
+                    }
+                    None => self.batch.columns[index].push_levels(0, 0),
+                }
+            }
+            unknown = unknown.or(source.is_none().then_some(&field.name));
+        }
+        if let Some(name) = unknown {
+            let cause =
+                format!("{name}: the event leaves it unchanged, but the table does not have its previous value");
+            for (index, bytes) in [(value, patch.raw), (error, cause.as_bytes())] {
+                let column = &mut self.batch.columns[index];
+                column.pop_row();
+                column.push_levels(self.schema.root().child(KAFKA).map_or(0, |kafka| kafka.definition) + 1, 0);
+                column.push_bytes(bytes);
+            }
+        }
+        self.batch.rows += 1;
+        self.order.push(patch.row);
+    }
+
+    async fn write_if_full(&mut self, file: &mut DataWriter<'_>, limit: usize) -> Result<()> {
+        if self.batch.bytes() >= limit {
+            file.write(std::mem::replace(&mut self.batch, Batch::of(self.schema))).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Writer {
+    /// Writes the kept rows that have placeholders, and returns them in the order of the file. `events` are the sorted
+    /// events of the buffer.
+    pub(super) async fn write_unchanged(
+        &self,
+        buffer: &Batch,
+        events: &[Entry],
+        is_kept: &[bool],
+        file: &mut DataWriter<'_>,
+    ) -> Result<Vec<usize>> {
+        let Some(target) = self.target.as_ref().filter(|it| !it.upserts.unchanged.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let mut patches = target.patches(events, is_kept);
+        let origins = patches.values().flat_map(|patch| &patch.origins);
+        let mut rows: BTreeSet<usize> = patches.values().map(|patch| patch.row).collect();
+        rows.extend(origins.filter_map(|(_, origin)| if let Origin::Buffer(row) = origin { Some(*row) } else { None }));
+        let schema = &target.rows.schema;
+        let mut output =
+            Output { schema, buffer: Picked::new(buffer, &rows), batch: Batch::of(schema), order: Vec::new() };
+        let stored = patches.iter().filter(|(_, patch)| patch.origins.iter().any(|(_, it)| *it == Origin::Stored));
+        let keys: Vec<Entry> = stored.map(|(key, _)| *key).collect();
+        for (source, wanted) in self.stored_rows(target, keys).await? {
+            let mut reader = DataReader::open(&target.files, &source, schema).await?;
+            for (index, (group, _)) in reader.groups().into_iter().enumerate() {
+                reader.select_group(index);
+                let mut first = group.start;
+                while wanted.range(first..group.end).next().is_some()
+                    && let Some(batch) = reader.next().await?
+                {
+                    let here: Vec<(usize, Entry)> = wanted
+                        .range(first..first + batch.rows as u32)
+                        .map(|(it, key)| ((it - first) as usize, *key))
+                        .collect();
+                    let picked = Picked::new(&batch, &here.iter().map(|(row, _)| *row).collect());
+                    for (row, key) in here {
+                        patches
+                            .remove(&key)
+                            .into_iter()
+                            .for_each(|patch| output.complete(&patch, Some((&picked, row))));
+                    }
+                    first += batch.rows as u32;
+                    output.write_if_full(file, MAX_BUFFER_BYTES / 2).await?;
+                }
+            }
+        }
+        patches.values().for_each(|patch| output.complete(patch, None));
+        output.write_if_full(file, 0).await?;
+        Ok(output.order)
+    }
+
+    /// The files that have the live rows of these sorted keys, each with the key of each position.
+    async fn stored_rows(&self, target: &Target, keys: Vec<Entry>) -> Result<Vec<(DataFile, BTreeMap<u32, Entry>)>> {
+        let mut found: Vec<_> = target.pending.iter().map(|file| (file.clone(), BTreeMap::new())).collect();
+        let mut committed = Vec::new();
+        for key in keys {
+            let flushed = &target.upserts.flushed;
+            let last =
+                flushed[..flushed.partition_point(|it| hash_of(*it) <= key)].last().filter(|it| hash_of(**it) == key);
+            match last.map(|last| row_of(*last).map(|row| target.locate(row))) {
+                Some(Some((index, position))) => drop(found[index].1.insert(position, key)),
+                Some(None) => {}
+                None => committed.push(key),
+            }
+        }
+        if !committed.is_empty() {
+            let mut index = self.state.index.lock().await;
+            let table = self.lake.catalog.load(&self.topic.name).await?.ok_or(Error::Superseded)?;
+            self.check(Some(&table))?;
+            let live = table.live_files(0).await?;
+            index.follow(&live, &target.files, &target.rows.schema, target.mode).await?;
+            for data in &live.data {
+                let mut rows = index.find(&data.file, &committed)?;
+                if !rows.is_empty() {
+                    let deleted = live.deleted_positions(&target.files, data).await?;
+                    rows.retain(|entry| deleted.binary_search(&(*entry as u32)).is_err());
+                    found.push((data.file.clone(), rows.into_iter().map(|it| (it as u32, hash_of(it))).collect()));
+                }
+            }
+        }
+        found.retain(|(_, rows)| !rows.is_empty());
+        Ok(found)
+    }
+}
+
+impl Target {
+    /// The kept rows with placeholders, by their key.
+    fn patches(&self, events: &[Entry], is_kept: &[bool]) -> BTreeMap<Entry, Patch<'_>> {
+        let unchanged = &self.upserts.unchanged;
+        let patch = |events: &[Entry]| {
+            let (last, earlier) = events.split_last()?;
+            let row = row_of(*last).filter(|row| is_kept[*row])?;
+            let own = unchanged.get(&row)?;
+            let origin = |id: &i32| {
+                let found = earlier.iter().rev().find_map(|event| match row_of(*event) {
+                    Some(row) if unchanged.get(&row).is_some_and(|it| it.fields.contains(id)) => None,
+                    Some(row) => Some(Origin::Buffer(row)),
+                    None => Some(Origin::Unknown),
+                });
+                (*id, found.unwrap_or(Origin::Stored))
+            };
+            Some((hash_of(*last), Patch { row, raw: &own.raw, origins: own.fields.iter().map(origin).collect() }))
+        };
+        by_key(events).filter_map(patch).collect()
+    }
+}
