@@ -119,7 +119,11 @@ async fn overrides_cannot_send_the_workers_identity_to_unlisted_servers() {
         ("vltava.allowed.login.servers", "listed.test:9098"),
     ];
     let rig = Rig::new(&worker).await;
-    let TaskEnvironment { settings, plugins, files, .. } = &*rig.environment;
+    let TaskEnvironment { settings, plugins, .. } = &*rig.environment;
+    let own_servers = settings.bootstrap_servers().unwrap().as_str();
+    let all = worker.into_iter().chain([("bootstrap.servers", own_servers)]);
+    let files =
+        crate::files::AllowedFiles::new(&all.map(|(key, value)| (key.into(), value.into())).collect(), None, &[]);
     let servers = "consumer.override.bootstrap.servers";
     let jaas = "consumer.override.sasl.jaas.config";
     let kerberos = ("consumer.override.sasl.mechanism", "GSSAPI");
@@ -137,7 +141,7 @@ async fn overrides_cannot_send_the_workers_identity_to_unlisted_servers() {
     ];
     for (more, expected) in cases {
         let config = sink(more);
-        let errors = check_pipeline(settings, plugins, &**files, &*find_connector(plugins, &config).unwrap(), &config);
+        let errors = check_pipeline(settings, plugins, &files, &*find_connector(plugins, &config).unwrap(), &config);
         assert_eq!(errors.iter().map(|error| &error.key).collect::<Vec<_>>(), expected, "{more:?}");
     }
 }
