@@ -15,11 +15,11 @@ RUN rm -f rust-toolchain.toml && cargo build --profile dist --locked --package v
  && install -D -m 0755 target/dist/vltava /out/vltava
 
 FROM docker.io/library/debian:bookworm-slim AS base
-# The health check and the Helm chart use curl. Connectors look up named time zones in tzdata.
+# The health check and the Helm chart use curl. Connectors look up named time zones in tzdata. GSSAPI loads MIT's library.
 # Health checks that were written for apache/kafka call `nc -z`, `wget` or `ps`. Debian's BusyBox lacks that flag.
 RUN apt-get -q update \
  && DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends \
-    busybox ca-certificates curl netcat-openbsd tzdata \
+    busybox ca-certificates curl libgssapi-krb5-2 netcat-openbsd tzdata \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
  && for name in $(busybox --list); do command -v "$name" >/dev/null || ln -s /bin/busybox "/usr/bin/$name"; done
 
