@@ -167,7 +167,7 @@ fn image_is_built_with_the_dist_profile_and_has_what_its_scripts_need() {
     // deploy/release/build splits the file at this stage.
     let (build, base) = stages.split_once(" AS base\n").expect("a stage `base`");
     assert!(build.contains("--profile dist"));
-    assert!(base.contains(" busybox ca-certificates curl netcat-openbsd tzdata "));
+    assert!(base.contains(" busybox ca-certificates curl libgssapi-krb5-2 netcat-openbsd tzdata "));
     for script in last.split("\"/etc/kafka/docker/").skip(1).filter_map(|rest| rest.split('"').next()) {
         assert!(deploy(&format!("image/{script}")).starts_with("#!/bin/bash\n"), "{script}");
     }
