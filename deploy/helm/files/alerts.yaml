@@ -146,6 +146,14 @@ groups:
           summary: 'The certificate of a listener has expired, or expires soon.'
           description: 'Replace its file, which the node loads within 10 s, and check with `vltava cluster conditions --name certificate-expiring`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaGroupDenialsIgnored
+        expr: 'vltava_condition{job!="",name="group-denials-ignored"} > 0'
+        for: 0s
+        labels: {condition: group-denials-ignored, severity: warning}
+        annotations:
+          summary: 'An ACL denies a group something, but a broker ignores groups.'
+          description: 'Set vltava.acl.groups.claim on it, or deny the groups'' users by name; `vltava acls list` shows the ACLs.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTokenKeysFailing
         expr: 'vltava_condition{job!="",name="token-keys-failing"} > 0'
         for: 0s
@@ -674,6 +682,22 @@ groups:
           summary: 'A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded.'
           description: 'Correct the registry''s address, credentials or ACLs, or the topic that `vltava topics describe TOPIC` shows.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaProxyFailing
+        expr: 'vltava_condition{job!="",name="proxy-failing"} > 0'
+        for: 0s
+        labels: {condition: proxy-failing, severity: error}
+        annotations:
+          summary: 'A REST proxy cannot deliver records, or cannot join the group in which proxies find each other.'
+          description: 'Correct the proxy''s address, credentials or ACLs, or what `vltava cluster health` finds.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaProxyAtLimit
+        expr: 'vltava_condition{job!="",name="proxy-at-limit"} > 0'
+        for: 0s
+        labels: {condition: proxy-at-limit, severity: warning}
+        annotations:
+          summary: 'A REST proxy has just rejected requests with status 429.'
+          description: 'Raise KEY or add a proxy; `vltava groups list` shows the consumers and queues.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaServiceStopped
         expr: 'vltava_condition{job!="",name="service-stopped"} > 0'
         for: 0s
@@ -681,4 +705,44 @@ groups:
         annotations:
           summary: 'Connect, the registry or the console is configured in a node, but could not start or has ended.'
           description: 'Remove the cause, stop the node, test its configuration with `vltava serve FILE --check`, and start it.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableStopped
+        expr: 'vltava_condition{job!="",name="table-stopped"} > 0'
+        for: 0s
+        labels: {condition: table-stopped, severity: error}
+        annotations:
+          summary: 'A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written.'
+          description: 'Keep its rows and continue with `vltava tables resume TOPIC --url URL`, or rebuild it from the topic with `vltava tables drop TOPIC --url URL`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableStalled
+        expr: 'vltava_condition{job!="",name="table-stalled"} > 0'
+        for: 0s
+        labels: {condition: table-stalled, severity: error}
+        annotations:
+          summary: 'A table''s writer keeps retrying the catalog, the store, the Schema Registry or the topic.'
+          description: 'Remove the cause, and the table continues; `vltava tables describe TOPIC --url URL` shows its lag.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableDiffers
+        expr: 'vltava_condition{job!="",name="table-differs"} > 0'
+        for: 0s
+        labels: {condition: table-differs, severity: warning}
+        annotations:
+          summary: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.'
+          description: 'Accept the difference with `vltava tables resume TOPIC --url URL`, or rebuild the table from the topic with `vltava tables drop TOPIC --url URL`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableUnmaintained
+        expr: 'vltava_condition{job!="",name="table-unmaintained"} > 0'
+        for: 0s
+        labels: {condition: table-unmaintained, severity: warning}
+        annotations:
+          summary: 'Merging a table''s files or deleting its old ones fails.'
+          description: 'Remove the cause, and it continues; `vltava tables describe TOPIC --url URL` shows the files.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableWriterStalled
+        expr: 'vltava_condition{job!="",name="table-writer-stalled"} > 0'
+        for: 0s
+        labels: {condition: table-writer-stalled, severity: error}
+        annotations:
+          summary: 'A process that writes tables cannot list the topics or join its group.'
+          description: 'Correct its address, credentials or ACLs, or what `vltava cluster health` finds; it keeps retrying.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
