@@ -12,7 +12,7 @@ from harness.node import Node
 from harness.ports import reserve_address
 from harness.protocol import array, int32, string
 from harness.server import write_properties
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 from oauth.provider import RecordingProvider
 from security.node import OAUTH_LOGIN
 from security.provider import ISSUER
@@ -78,7 +78,8 @@ def exchange(address: str, token: str, *requests: bytes) -> bytes:
     message = f"n,,\x01auth=Bearer {token}\x01\x01".encode()
     handshake = header(17, 1) + string("OAUTHBEARER")
     authenticate = header(36, 2) + b"\0" + varint(len(message) + 1) + message + b"\x01" + PRINCIPAL_TAG + b"\0"
-    connection = socket.create_connection((host, int(port)), TIMEOUT_SECONDS)
+    # A node counts as started when its first listener is open.
+    connection = wait_for(address, lambda: socket.create_connection((host, int(port)), TIMEOUT_SECONDS))
     with connection, connection.makefile("rb") as reader:
         for request in (handshake, authenticate, *requests):
             connection.sendall(int32(len(request)) + request)
