@@ -6,8 +6,11 @@ use clap::Command;
 
 /// The headings of the top help with their commands. A build may lack some commands.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run a node", &["serve", "dev", "format", "store", "restore", "registry"]),
-    ("Records and applications", &["produce", "consume", "topics", "groups", "schemas", "connect", "transactions"]),
+    ("Run a node", &["serve", "dev", "format", "store", "restore", "registry", "proxy"]),
+    (
+        "Records and applications",
+        &["produce", "consume", "topics", "groups", "schemas", "connect", "tables", "transactions"],
+    ),
     ("Operate a cluster", &["cluster", "configs", "partitions", "quorum", "features", "mirrors"]),
     ("Security", &["users", "acls", "quotas", "tokens", "certs"]),
     ("Inspect and measure", &["logdirs", "log", "api-versions", "bench"]),
@@ -16,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 
 /// Lets the singular of each noun stand for it, `ls` for `list`, and `rm` for `delete`.
 pub(crate) fn with_aliases(command: Command) -> Command {
-    const SINGULARS: [&str; 14] = [
+    const SINGULARS: [&str; 15] = [
         "acl",
         "cert",
         "config",
@@ -27,6 +30,7 @@ pub(crate) fn with_aliases(command: Command) -> Command {
         "partition",
         "quota",
         "schema",
+        "table",
         "token",
         "topic",
         "transaction",

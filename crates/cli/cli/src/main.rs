@@ -56,6 +56,10 @@ enum Command {
     Certs(commands::certs::Certs),
     #[cfg(feature = "registry")]
     Registry(node::registry::Registry),
+    #[cfg(feature = "proxy")]
+    Proxy(node::proxy::Proxy),
+    #[cfg(feature = "tables")]
+    Tables(node::tables::Tables),
     Store(node::store_check::Store),
     Log(commands::log::Log),
     Bench(commands::bench::Bench),
@@ -112,6 +116,10 @@ fn main() -> ExitCode {
         Command::Certs(command) => command.run(),
         #[cfg(feature = "registry")]
         Command::Registry(command) => command.run(),
+        #[cfg(feature = "proxy")]
+        Command::Proxy(command) => command.run(),
+        #[cfg(feature = "tables")]
+        Command::Tables(command) => command.run(),
         Command::Store(command) => command.run(),
         Command::Log(command) => command.run(),
         Command::Bench(command) => command.run(),
@@ -139,7 +147,9 @@ fn missing_feature(words: &[OsString], error: &clap::Error) -> Option<Failure> {
     let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
     let feature = match unknown.as_str() {
         "connect" if !cfg!(feature = "connect") => "connect",
+        "proxy" if !cfg!(feature = "proxy") => "proxy",
         "registry" | "schemas" | "schema" if !cfg!(feature = "registry") => "registry",
+        "tables" | "table" if !cfg!(feature = "tables") => "tables",
         _ => return None,
     };
     let first = words.iter().skip(1).find(|word| *word != "help")?;
@@ -154,7 +164,7 @@ fn summary(error: &clap::Error) -> String {
 }
 
 // The examples use the flags and subcommands of these features.
-#[cfg(all(test, feature = "connect", feature = "registry"))]
+#[cfg(all(test, feature = "connect", feature = "proxy", feature = "registry", feature = "tables"))]
 mod tests {
     use super::*;
 
@@ -202,7 +212,12 @@ mod tests {
                 }
             }
             let speaks_json = verb.get_arguments().any(|it| it.get_long() == Some("json"));
-            assert_eq!(speaks_json, !["vltava completion", "vltava registry serve"].contains(&path), "{path}");
+            assert_eq!(
+                speaks_json,
+                !["vltava completion", "vltava proxy serve", "vltava registry serve", "vltava tables serve"]
+                    .contains(&path),
+                "{path}"
+            );
             count += 1;
         });
         assert!(count > 50, "{count}");

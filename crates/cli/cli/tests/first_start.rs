@@ -4,6 +4,7 @@
 mod cluster;
 mod console;
 mod containers;
+mod proxy;
 mod registry;
 mod samples;
 mod schemas;
@@ -61,6 +62,7 @@ impl Node {
         let mut command = Command::new(VLTAVA);
         command
             .args(["serve", "--set", "vltava.registry.listener=", "--set", "vltava.console.listener="])
+            .args(["--set", "vltava.proxy.listener="])
             .args(arguments);
         Node::run(command.args(["--set", "vltava.metrics.listener=localhost:0"]), directory)
     }

@@ -36,6 +36,7 @@ mod patterns;
 mod printed;
 mod producer_perf_test;
 mod reassign_partitions;
+mod rest;
 mod server;
 mod share_consumer_perf_test;
 mod share_groups;
@@ -120,7 +121,7 @@ pub fn run(words: &[OsString]) -> Option<ExitCode> {
 }
 
 fn all() -> impl Iterator<Item = &'static Tool> {
-    TOOLS.iter().chain(server::TOOLS).chain(connect::TOOLS)
+    TOOLS.iter().chain(server::TOOLS).chain(connect::TOOLS).chain(rest::TOOLS)
 }
 
 /// The tool of this name, with or without `.sh`.

@@ -3,6 +3,10 @@
 
 pub mod dev;
 pub mod format;
+#[cfg(any(feature = "connect", feature = "tables"))]
+mod http_login;
+#[cfg(feature = "proxy")]
+pub mod proxy;
 #[cfg(feature = "registry")]
 pub mod registry;
 pub mod restore;
@@ -12,5 +16,7 @@ pub mod serve;
 mod service;
 mod silent_owner;
 pub mod store_check;
+#[cfg(feature = "tables")]
+pub mod tables;
 #[cfg(feature = "connect")]
 pub mod worker;

@@ -4,11 +4,13 @@
 mod logs;
 mod mirrors;
 mod nodes;
+mod proxy;
 mod queues;
 mod services;
 mod state;
 mod store;
 mod table;
+mod tables;
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};

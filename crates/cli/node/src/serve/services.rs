@@ -23,6 +23,8 @@ pub(crate) const REGISTRY_PORT: u16 = 8081;
 pub(crate) const CONSOLE_KEY: &str = "vltava.console.listener";
 /// Where a node without a configuration file serves the console.
 pub(crate) const CONSOLE_PORT: u16 = 9080;
+/// Where a node without a configuration file serves the REST proxy.
+const PROXY_PORT: u16 = 8082;
 
 /// How long a node waits for a service to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -32,14 +34,18 @@ const MAX_THREADS: usize = 4;
 /// Runs a service until `Service::stop` completes.
 pub(crate) type Run = fn(Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
 
-/// The services of this build. `vltava.NAME.listener` turns one on. The console is last, because it needs the others' URLs.
+/// The services of this build. `vltava.NAME.listener` turns one on. The console follows those whose URLs it needs.
 const SERVICES: &[(&str, Run)] = &[
     #[cfg(feature = "connect")]
     ("connect", crate::worker::serve::in_node),
     #[cfg(feature = "registry")]
     ("registry", crate::registry::in_node),
+    #[cfg(feature = "tables")]
+    ("tables", crate::tables::serve::in_node),
     #[cfg(feature = "console")]
     ("console", super::console::in_node),
+    #[cfg(feature = "proxy")]
+    ("proxy", crate::proxy::in_node),
 ];
 
 /// Whether this build has a service. Its Cargo feature has the same name.
@@ -49,7 +55,7 @@ pub(crate) fn is_built(name: &str) -> bool {
 
 /// Rejects the keys of services that this build lacks. An empty listener turns a service off, so it is accepted.
 pub(crate) fn check_features(settings: &Settings) -> Result<(), Failure> {
-    for name in ["connect", "registry", "console"].into_iter().filter(|name| !is_built(name)) {
+    for name in ["connect", "registry", "console", "proxy", "tables"].into_iter().filter(|name| !is_built(name)) {
         let keys = settings.with_prefix(&format!("vltava.{name}."));
         if let Some((key, _)) = keys.iter().find(|(key, value)| key != "listener" || !value.is_empty()) {
             return Err(Failure::missing_feature(format!("the key vltava.{name}.{key}"), name));
@@ -62,11 +68,12 @@ pub(crate) fn check_features(settings: &Settings) -> Result<(), Failure> {
 pub(super) fn default_listeners(settings: &Settings) -> Vec<String> {
     let listeners = settings.listeners();
     let first = listeners.all.iter().find(|listener| !listeners.is_controller(&listener.name));
-    // With a secured listener, the registry would need credentials.
+    // With a secured listener, the registry and the proxy would need credentials.
     let is_plaintext = first.is_some_and(|listener| listener.security_protocol == SecurityProtocol::Plaintext);
     let services = [
         (is_built("registry") && is_plaintext, REGISTRY_KEY, REGISTRY_PORT),
         (is_built("console") && settings.is_broker(), CONSOLE_KEY, CONSOLE_PORT),
+        (is_built("proxy") && is_plaintext, "vltava.proxy.listener", PROXY_PORT),
     ];
     let unset = services.into_iter().filter(|(is_on, key, _)| *is_on && settings.explicit(key).is_none());
     unset.map(|(_, key, port)| format!("{key}=localhost:{port}")).collect()

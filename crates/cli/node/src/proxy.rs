@@ -1,0 +1,163 @@
+//! `vltava proxy serve`, `kafka-rest-start`, and the REST proxy inside a node.
+
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ::proxy::ProxyConfig;
+use clap::{Args, Subcommand};
+use observe::Loggers;
+use terminal::exit::Failure;
+use terminal::{config_file, pairs};
+
+use crate::service::{Listening, READY_LINE, Service, StopSignals};
+
+const MAX_THREADS: usize = 8;
+const VARIABLE_PREFIX: &str = "KAFKA_REST_";
+/// The starts of the variables for the JVM, for log4j, and for the scripts of Confluent's image, after the prefix.
+const NOT_KEYS: [&str; 6] = ["CUB_", "HEAP_OPTS", "JMX_", "JVM_", "LOG4J_", "OPTS"];
+
+/// Run a REST proxy.
+#[derive(Debug, Args)]
+pub struct Proxy {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Serve(Serve),
+}
+
+/// Start a REST proxy as its own process, for a Vltava or Apache Kafka cluster.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava proxy serve                          a proxy on localhost:8082 for localhost:9092
+  vltava proxy serve kafka-rest.properties    a proxy with Confluent's configuration file
+  vltava proxy serve --set listeners=http://0.0.0.0:8082 --set bootstrap.servers=kafka:9092")]
+pub struct Serve {
+    /// An unmodified kafka-rest.properties file.
+    file: Option<PathBuf>,
+    /// Read the KAFKA_REST_* variables of Confluent's image, overriding the file.
+    #[arg(long)]
+    from_env: bool,
+    /// Set a configuration key, overriding the file and the variables.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Log level: error, warn, info, debug, trace, or a filter such as `info,proxy=debug`.
+    #[arg(long, default_value = "info", value_name = "FILTER")]
+    log: String,
+}
+
+impl Proxy {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Verb::Serve(serve) = self.verb;
+        serve.run()
+    }
+}
+
+impl Serve {
+    /// The command with only this file.
+    pub fn of(file: Option<PathBuf>) -> Serve {
+        Serve { file, from_env: false, set: Vec::new(), log: "info".to_owned() }
+    }
+
+    /// Runs a proxy until it gets a signal.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let (mut pairs, mut warnings) = self.file.as_deref().map(pairs::with_warnings).transpose()?.unwrap_or_default();
+        let variables = if self.from_env { keys_of_environment()? } else { Vec::new() };
+        for (key, value) in variables.into_iter().chain(config_file::arguments("--set", &self.set)?) {
+            pairs::set(&mut pairs, &key, &value);
+        }
+        warnings.extend(config::comments_behind_values(&pairs));
+        warnings.extend(pairs::look_up(&mut pairs)?);
+        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        pairs.retain(|(key, _)| !config::is_about_providers(key));
+        let config = read_config(config::units::all_plain(pairs))?;
+        let _loggers = Loggers::start(&self.log)?;
+        let runtime = runtime::serving_threads("proxy", MAX_THREADS, Duration::ZERO)?;
+        let result = runtime.block_on(serve_alone(config));
+        runtime.shutdown_background();
+        result.map(|()| ExitCode::SUCCESS)
+    }
+}
+
+fn keys_of_environment() -> Result<Vec<(String, String)>, Failure> {
+    let mut keys = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let Some(name) = name.to_str().filter(|name| name.starts_with(VARIABLE_PREFIX)) else { continue };
+        let not_text = |_| Failure::new(format!("the environment variable {name} is not UTF-8 text"));
+        let value = value.into_string().map_err(not_text)?;
+        keys.extend(key_of(name, &value).map(|key| (key, value)));
+    }
+    Ok(keys)
+}
+
+/// One underscore is a dot, two are an underscore, and three are a hyphen.
+fn key_of(variable: &str, value: &str) -> Option<String> {
+    let name = variable.strip_prefix(VARIABLE_PREFIX)?;
+    // Kubernetes adds variables such as `KAFKA_REST_PORT=tcp://…` for a Service with that name.
+    let is_service_link = value.starts_with("tcp://")
+        || ["_TCP_", "SERVICE_"].iter().any(|it| name.contains(it) && !name.contains("KERBEROS"));
+    let is_key = !is_service_link && !NOT_KEYS.iter().any(|start| name.starts_with(start));
+    is_key.then(|| name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_"))
+}
+
+fn read_config(pairs: Vec<(String, String)>) -> Result<ProxyConfig, Failure> {
+    let (config, warnings) = ProxyConfig::from_properties(pairs).map_err(Failure::new)?;
+    warnings.iter().for_each(|warning| terminal::warn(&format!("REST proxy: {warning}")));
+    Ok(config)
+}
+
+async fn serve_alone(config: ProxyConfig) -> Result<(), Failure> {
+    let mut signals = StopSignals::listen()?;
+    let proxy = ::proxy::Proxy::start(config).await.map_err(Failure::new)?;
+    let listeners: String = proxy.urls().iter().map(|url| format!("  listener {url}\n")).collect();
+    terminal::tell(&format!("Vltava {} REST proxy\n{listeners}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION")));
+    signals.any().await;
+    terminal::note("stopping…");
+    proxy.stop().await;
+    Ok(())
+}
+
+/// Runs the proxy inside a node. It connects to the node when it gets its first request.
+pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
+    Box::pin(async move {
+        let registry = service.started.iter().find(|(name, _)| *name == "registry");
+        let registry = registry.map(|(_, listening)| listening.urls.replace("//0.0.0.0:", "//localhost:"));
+        let registry = registry.map(|urls| ("schema.registry.url".to_owned(), urls));
+        let own = service.properties.into_iter().map(|(key, value)| match key.as_str() {
+            "security.protocol" => (format!("client.{key}"), value),
+            _ => (key, value),
+        });
+        let config = read_config(registry.into_iter().chain(own).collect())?;
+        let requires_authentication = config.requires_authentication();
+        let proxy = ::proxy::Proxy::start(config).await.map_err(Failure::new)?;
+        // The node may have stopped waiting for the URL.
+        let _ = service.listening.send(Listening { urls: proxy.urls().join(", "), requires_authentication });
+        // The node drops the sender to stop the service.
+        let _ = service.stop.await;
+        proxy.stop().await;
+        Ok(())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_of_confluents_image_become_keys() {
+        for (variable, value, key) in [
+            ("KAFKA_REST_HOST_NAME", "a", Some("host.name")),
+            ("KAFKA_REST_CLIENT_SASL_KERBEROS_SERVICE_NAME", "kafka", Some("client.sasl.kerberos.service.name")),
+            ("KAFKA_REST_LOG4J_ROOT_LOGLEVEL", "WARN", None),
+            ("KAFKA_REST_PORT", "tcp://10.0.0.1:8082", None),
+            ("KAFKA_REST_SERVICE_HOST", "10.0.0.1", None),
+        ] {
+            assert_eq!(key_of(variable, value).as_deref(), key);
+        }
+    }
+}

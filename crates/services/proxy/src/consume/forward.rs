@@ -1,0 +1,137 @@
+//! Requests for an instance of another proxy.
+//!
+//! Only this proxy sees whether the caller gets a forwarded read, so it reports that to the instance.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{Method, StatusCode, header};
+use axum::response::Response;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use vltava_http::{Delivery, Outcome, encode_segment};
+
+use super::{Key, MAX_WAIT, not_found};
+use crate::call::{Call, no_content};
+use crate::callers::Who;
+use crate::error::{Code, Result};
+use crate::peers::Peer;
+use crate::shared::Shared;
+
+/// The header of a forwarded read that holds the serial number of the response.
+pub(super) const SERIAL: &str = "vltava-read";
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest read, and time for a commit or a lookup.
+const FORWARD_TIMEOUT: Duration = MAX_WAIT.saturating_mul(2);
+const OUTCOMES: [(&str, Outcome); 3] =
+    [("written", Outcome::Written), ("reset", Outcome::Reset), ("lost", Outcome::Lost)];
+
+fn internal_path(key: &Key) -> String {
+    format!("/vltava/instances/{}/{}", encode_segment(&key.group), encode_segment(&key.name))
+}
+
+/// Asks all peers for the instance. One that does not respond counts as dead.
+pub(super) async fn locate(call: &Call, key: &Key) -> Result<Option<Peer>> {
+    let mut probes = FuturesUnordered::new();
+    for peer in call.shared.other_peers().await? {
+        let request =
+            call.shared.request_to(&peer, &call.who, Method::GET, &internal_path(key))?.timeout(PROBE_TIMEOUT);
+        probes.push(async move { request.send().await.is_ok_and(|it| it.status().is_success()).then_some(peer) });
+    }
+    while let Some(probed) = probes.next().await {
+        if probed.is_some() {
+            return Ok(probed);
+        }
+    }
+    Ok(None)
+}
+
+pub(super) async fn forward(call: &Call, key: &Key) -> Result<Response> {
+    let locations = &call.shared.instances.locations;
+    if call.is_forwarded {
+        return Err(not_found());
+    }
+    let known = locations.lock().get(key).cloned();
+    if let Some(peer) = known {
+        if let Some(response) = send(call, key, peer).await? {
+            return Ok(response);
+        }
+        locations.lock().remove(key);
+    }
+    let peer = locate(call, key).await?.ok_or_else(not_found)?;
+    {
+        let mut locations = locations.lock();
+        if locations.len() >= 10 * call.shared.config.max_instances {
+            locations.clear();
+        }
+        locations.insert(key.clone(), peer.clone());
+    }
+    send(call, key, peer).await?.ok_or_else(not_found)
+}
+
+/// `None` if the peer is gone or does not have the instance.
+async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
+    let path = call.parts.uri.path_and_query().map_or("/", |it| it.as_str());
+    let mut request = call.shared.request_to(&peer, &call.who, call.parts.method.clone(), path)?;
+    for name in [header::ACCEPT, header::CONTENT_TYPE] {
+        if let Some(value) = call.parts.headers.get(&name) {
+            request = request.header(name, value);
+        }
+    }
+    call.shared.budget.check()?;
+    let Ok(mut received) = request.body(call.body.clone()).timeout(FORWARD_TIMEOUT).send().await else {
+        return Ok(None);
+    };
+    let mut charge = call.shared.budget.charge();
+    charge.set(received.content_length().unwrap_or(0).min(call.shared.config.memory_bytes as u64) as usize);
+    let body = http_client::read_body(&mut received, call.shared.config.memory_bytes).await;
+    let body = body.map_err(|error| Code::Retriable.with(format_args!("the instance's proxy has failed: {error}")))?;
+    let code = || serde_json::from_slice::<serde_json::Value>(&body).ok()?["error_code"].as_u64();
+    if received.status() == StatusCode::NOT_FOUND && code() == Some(Code::NoInstance as u64) {
+        return Ok(None);
+    }
+    call.shared.monitor.counters.forwarded.add(1);
+    let mut response = Response::new(charge.hold(body).into());
+    *response.status_mut() = received.status();
+    for name in [header::CONTENT_TYPE, header::CACHE_CONTROL, header::RETRY_AFTER] {
+        if let Some(value) = received.headers().get(&name) {
+            response.headers_mut().insert(name, value.clone());
+        }
+    }
+    if let Some(serial) = received.headers().get(SERIAL).and_then(|it| it.to_str().ok()?.parse::<u64>().ok()) {
+        let delivery = Delivery::default();
+        response.extensions_mut().insert(delivery.tracker());
+        let path = format!("{}?read={serial}", internal_path(key));
+        tokio::spawn(Box::pin(report(call.shared.clone(), call.who.clone(), peer, path, delivery)));
+    }
+    Ok(Some(response))
+}
+
+/// Without a report, the instance counts the response as lost.
+async fn report(shared: Arc<Shared>, who: Who, peer: Peer, path: String, delivery: Delivery) {
+    let mut outcome = Outcome::Sending;
+    while matches!(outcome, Outcome::Sending | Outcome::Written) {
+        let previous = std::mem::replace(&mut outcome, Outcome::Lost);
+        outcome = match delivery.after(previous).await {
+            Outcome::Received if previous == Outcome::Sending => Outcome::Written,
+            next => next,
+        };
+        let Some((name, _)) = OUTCOMES.iter().find(|(_, known)| *known == outcome) else { return };
+        let Ok(request) = shared.request_to(&peer, &who, Method::POST, &format!("{path}&outcome={name}")) else {
+            return;
+        };
+        let _ = request.timeout(PROBE_TIMEOUT).send().await;
+    }
+}
+
+/// A peer asks whether this proxy has an instance, or reports the outcome of a read.
+pub(crate) async fn internal(call: Call) -> Result<Response> {
+    let instance = call.shared.instances.find(&Key::of(&call)).filter(|_| call.is_forwarded).ok_or_else(not_found)?;
+    let outcome = OUTCOMES.iter().find(|(name, _)| call.query.get("outcome") == Some(name));
+    if let Some(((_, outcome), (serial, delivery))) = outcome.zip(instance.last_response.lock().as_ref())
+        && call.query.number("read")? == Some(*serial)
+    {
+        delivery.report(*outcome);
+    }
+    no_content()
+}

@@ -1,0 +1,451 @@
+//! The task of an instance. It runs one request at a time, and polls between requests, so that it follows rebalances.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use vltava_client::{Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, OffsetSpec, TopicPartition};
+use vltava_http::{Delivery, Operation, Outcome, Resource, Tracker};
+
+use super::ledger::{Ledger, Listener, Offsets};
+use crate::callers::Who;
+use crate::error::{Code, Error, Result};
+use crate::format::Printer;
+use crate::shared::Shared;
+
+/// How long a read that has records waits for those of other partitions.
+const LINGER: Duration = Duration::from_millis(20);
+/// How long a request waits until the previous response is written. After that, the response counts as lost.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Some load balancers reset every connection. After this many resets in a row, a reset no longer means a loss.
+const MAX_RESETS: u32 = 3;
+/// How long an automatic commit may delay requests. It continues in the background.
+const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+const ERROR_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) enum Command {
+    Read(Read, oneshot::Sender<Result<Page>>),
+    /// The result is the body of the response, if it has one.
+    Change(Action, oneshot::Sender<Result<Option<Value>>>),
+}
+
+pub(super) struct Read {
+    pub(super) who: Who,
+    pub(super) timeout: Duration,
+    pub(super) min_bytes: usize,
+    pub(super) max_bytes: usize,
+    pub(super) is_forwarded: bool,
+}
+
+pub(super) enum Action {
+    Nothing,
+    Subscribe(Mode),
+    Subscription,
+    Assignment,
+    /// `None` commits what the caller has received.
+    Commit(Option<Offsets>),
+    Committed(Vec<TopicPartition>),
+    Seek(BTreeMap<TopicPartition, Target>),
+    /// An empty set stands for all assigned partitions.
+    SeekAll(BTreeSet<TopicPartition>, OffsetSpec),
+}
+
+pub(super) enum Target {
+    Offset(i64),
+    Lookup(OffsetSpec),
+}
+
+/// What an instance reads.
+#[derive(Clone)]
+pub(super) enum Mode {
+    Nothing,
+    Topics(Vec<String>),
+    Pattern(String),
+    Partitions(BTreeSet<TopicPartition>),
+}
+
+/// The response to a read.
+pub(super) struct Page {
+    pub(super) body: Bytes,
+    /// For a response with records that this proxy writes to the caller.
+    pub(super) tracker: Option<Tracker>,
+    /// For a response with records that a peer writes. The peer reports the outcome with this number.
+    pub(super) serial: Option<u64>,
+}
+
+/// The last response with records, with its serial number.
+pub(super) type LastResponse = Arc<Mutex<Option<(u64, Delivery)>>>;
+
+pub(super) struct Task {
+    shared: Arc<Shared>,
+    consumer: Consumer,
+    printer: Printer,
+    mode: Mode,
+    ledger: Arc<Mutex<Ledger>>,
+    last_response: LastResponse,
+    responses: u64,
+    resets: u32,
+    /// An error of a poll that no read has returned yet.
+    failure: Option<ConsumerError>,
+    /// `None` without automatic commits.
+    commit_interval: Option<Duration>,
+    committed: Offsets,
+    closing: CancellationToken,
+}
+
+impl Task {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        mut config: ConsumerConfig,
+        printer: Printer,
+        last_response: LastResponse,
+        closing: CancellationToken,
+    ) -> Result<Task> {
+        let commits = std::mem::take(&mut config.auto_commit);
+        let commit_interval = commits.then_some(config.auto_commit_interval.max(LINGER));
+        let mut consumer = Consumer::new(config).map_err(|error| Code::InvalidConsumerConfig.with(error))?;
+        let ledger = Arc::<Mutex<Ledger>>::default();
+        consumer.on_rebalance(Listener { ledger: ledger.clone(), commits });
+        Ok(Task {
+            shared,
+            consumer,
+            printer,
+            mode: Mode::Nothing,
+            ledger,
+            last_response,
+            responses: 0,
+            resets: 0,
+            failure: None,
+            commit_interval,
+            committed: Offsets::new(),
+            closing,
+        })
+    }
+
+    /// Serves requests until the instance is deleted or has expired, and leaves the group.
+    pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+        let closing = self.closing.clone();
+        let mut expiry = Instant::now() + self.shared.config.instance_timeout;
+        let mut next_commit = Instant::now();
+        loop {
+            let commits = self.commit_interval.is_some();
+            tokio::select! {
+                biased;
+                () = closing.cancelled() => break,
+                () = sleep_until(next_commit), if commits => {
+                    self.auto_commit().await;
+                    next_commit = Instant::now() + self.commit_interval.unwrap_or_default();
+                }
+                Some(command) = commands.recv() => {
+                    self.serve(command).await;
+                    expiry = Instant::now() + self.shared.config.instance_timeout;
+                }
+                () = sleep_until(expiry) => break,
+                () = self.follow_group() => {}
+            }
+        }
+        drop(commands);
+        if let Err(error) = self.consumer.close().await {
+            tracing::debug!(%error, "a consumer instance has not closed cleanly");
+        }
+    }
+
+    /// A caller that has left gets no result.
+    async fn serve(&mut self, command: Command) {
+        match command {
+            Command::Read(_, reply) if reply.is_closed() => {}
+            Command::Read(read, mut reply) => {
+                let page = self.read(&read, &mut reply).await;
+                if let Err(Ok(Page { serial: Some(_), .. })) = reply.send(page) {
+                    self.last_response.lock().iter().for_each(|(_, delivery)| delivery.report(Outcome::Lost));
+                }
+            }
+            Command::Change(action, reply) => drop(reply.send(Box::pin(self.change(action)).await)),
+        }
+    }
+
+    /// Polls with all partitions paused. A new partition is not paused yet, so it can add one poll to the buffer.
+    async fn follow_group(&mut self) {
+        if let Mode::Nothing = self.mode {
+            return std::future::pending().await;
+        }
+        let assignment = Vec::from_iter(self.consumer.assignment());
+        // The partitions are assigned.
+        let _ = self.consumer.pause(&assignment);
+        if self.poll(Duration::from_hours(1)).await.is_none() {
+            sleep(ERROR_PAUSE).await;
+        }
+    }
+
+    /// Adds one poll to the buffer, and returns the memory that it takes. It is cancel safe.
+    async fn poll(&mut self, timeout: Duration) -> Option<usize> {
+        match self.consumer.poll(timeout).await {
+            Ok(records) => {
+                let bytes = records.iter().map(memory).sum();
+                self.ledger.lock().buffer.extend(records);
+                Some(bytes)
+            }
+            Err(error) => {
+                // The credentials have expired. The caller gets 40403, and creates the instance with its current ones.
+                if Error::from(error.clone()).is(Code::Unauthenticated) {
+                    self.closing.cancel();
+                }
+                self.failure = Some(error);
+                None
+            }
+        }
+    }
+
+    async fn auto_commit(&mut self) {
+        let points = self.ledger.lock().commit_points(self.consumer.positions());
+        let changed = points.iter().filter(|(partition, point)| self.committed.get(partition) != Some(point));
+        let changed: Offsets = changed.map(|(partition, point)| (partition.clone(), point.clone())).collect();
+        if changed.is_empty() {
+            return;
+        }
+        // After a failure, the next interval tries again.
+        if let Ok(Ok(())) = timeout(AUTO_COMMIT_TIMEOUT, self.consumer.commit_offsets(changed)).await {
+            self.committed = points;
+        }
+    }
+
+    /// The caller is back, so it has the last response, unless the connection says otherwise.
+    async fn confirm(&mut self) -> Result<()> {
+        let last = self.last_response.lock().clone();
+        let Some((_, delivery)) = last else { return Ok(()) };
+        let outcome = timeout(WRITE_TIMEOUT, delivery.after(Outcome::Sending)).await.unwrap_or(Outcome::Lost);
+        *self.last_response.lock() = None;
+        self.resets = if outcome == Outcome::Reset { self.resets.saturating_add(1) } else { 0 };
+        let unconfirmed = std::mem::take(&mut self.ledger.lock().unconfirmed);
+        if outcome == Outcome::Lost || (1..=MAX_RESETS).contains(&self.resets) {
+            self.shared.monitor.counters.lost.add(1);
+            self.seek(unconfirmed)?;
+        }
+        Ok(())
+    }
+
+    fn seek(&mut self, offsets: BTreeMap<TopicPartition, i64>) -> Result<()> {
+        self.ledger.lock().forget(|partition| offsets.contains_key(partition));
+        self.failure.take_if(|error| error.partition().is_some_and(|partition| offsets.contains_key(partition)));
+        Ok(offsets.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
+    }
+
+    async fn read(&mut self, read: &Read, reply: &mut oneshot::Sender<Result<Page>>) -> Result<Page> {
+        self.confirm().await?;
+        if let Mode::Nothing = self.mode {
+            return Err(Code::IllegalState.with("the instance has no subscription and no assignment"));
+        }
+        self.consumer.resume(&Vec::from_iter(self.consumer.assignment()))?;
+        let closing = self.closing.clone();
+        tokio::select! {
+            biased;
+            () = reply.closed() => return Err(Code::TooSlow.with("the caller has left")),
+            () = closing.cancelled() => return Err(super::not_found()),
+            () = self.fill_buffer(read) => {}
+        }
+        if self.ledger.lock().buffer.is_empty()
+            && let Some(error) = self.failure.take()
+        {
+            if error.is_fatal() {
+                // Subscribing again lets a later read succeed, for example after an ACL is added.
+                self.subscribe(self.mode.clone()).await?;
+            }
+            return Err(error.into());
+        }
+        let mut buffer = std::mem::take(&mut self.ledger.lock().buffer);
+        let printed = self.print(read, buffer.make_contiguous()).await;
+        self.ledger.lock().buffer = buffer;
+        let count = printed.as_ref().map_or(0, |(_, count)| *count);
+        self.ledger.lock().hand_out(count);
+        self.trim_buffer()?;
+        let mut page = Page { body: printed?.0, tracker: None, serial: None };
+        if count > 0 {
+            let delivery = Delivery::default();
+            self.responses += 1;
+            match read.is_forwarded {
+                true => page.serial = Some(self.responses),
+                false => page.tracker = Some(delivery.tracker()),
+            }
+            *self.last_response.lock() = Some((self.responses, delivery));
+            self.shared.monitor.counters.read.add(count);
+        }
+        Ok(page)
+    }
+
+    async fn fill_buffer(&mut self, read: &Read) {
+        let deadline = Instant::now() + read.timeout;
+        let max_bytes = read.max_bytes.min(self.shared.budget.max_response_bytes());
+        let mut bytes: usize = self.ledger.lock().buffer.iter().map(memory).sum();
+        let mut charge = self.shared.budget.charge();
+        while bytes < max_bytes && self.failure.is_none() && Instant::now() < deadline {
+            let left = deadline.saturating_duration_since(Instant::now());
+            // A rebalance may have emptied the buffer.
+            let has_enough = bytes >= read.min_bytes && !self.ledger.lock().buffer.is_empty();
+            match self.poll(if has_enough { left.min(LINGER) } else { left }).await {
+                Some(added @ 1..) if charge.grow(added).is_ok() => bytes += added,
+                _ => break,
+            }
+        }
+    }
+
+    /// Prints the first record, and then as many as the limits allow. An error ends the page, or fails an empty one.
+    async fn print(&mut self, read: &Read, records: &[ConsumerRecord]) -> Result<(Bytes, usize)> {
+        let mut charge = self.shared.budget.charge();
+        let mut out = vec![b'['];
+        let mut payload_bytes = 0;
+        let mut count = 0;
+        for record in records {
+            payload_bytes += payload(record);
+            if count > 0 && (payload_bytes > read.max_bytes || out.len() >= self.shared.budget.max_response_bytes()) {
+                break;
+            }
+            let start = out.len();
+            let mut printed = read.who.require(Operation::Read, Resource::topic(&record.partition.topic));
+            if printed.is_ok() {
+                printed = self.printer.print(record, &mut out).await.and_then(|()| charge.grow(out.len() - start));
+            }
+            match printed {
+                Ok(()) => out.extend_from_slice(b"},"),
+                Err(error) if count == 0 => return Err(error),
+                Err(_) => {
+                    out.truncate(start);
+                    break;
+                }
+            }
+            count += 1;
+        }
+        out.pop_if(|last| *last == b',');
+        out.push(b']');
+        Ok((charge.hold(out), count))
+    }
+
+    /// Between requests an instance keeps about one poll, because its buffer is not charged to the budget.
+    fn trim_buffer(&mut self) -> Result<()> {
+        let mut ledger = self.ledger.lock();
+        if ledger.buffer.len() > self.shared.config.consumer.max_poll_records {
+            ledger.buffered().iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?;
+            ledger.buffer.clear();
+        }
+        ledger.buffer.shrink_to(self.shared.config.consumer.max_poll_records);
+        Ok(())
+    }
+
+    async fn change(&mut self, action: Action) -> Result<Option<Value>> {
+        let name = |it: &TopicPartition| json!({"topic": &*it.topic, "partition": it.partition});
+        Ok(match action {
+            Action::Nothing => None,
+            Action::Subscribe(mode) => self.subscribe(mode).await.map(|()| None)?,
+            Action::Seek(targets) => self.seek_to(targets).await.map(|()| None)?,
+            Action::SeekAll(partitions, spec) => {
+                let partitions = if partitions.is_empty() { self.consumer.assignment() } else { partitions };
+                self.seek_to(partitions.into_iter().map(|it| (it, Target::Lookup(spec))).collect())
+                    .await
+                    .map(|()| None)?
+            }
+            Action::Subscription => Some(json!({"topics": self.consumer.subscription()})),
+            Action::Assignment => {
+                Some(json!({"partitions": Vec::from_iter(self.consumer.assignment().iter().map(name))}))
+            }
+            Action::Commit(offsets) => {
+                if offsets.is_none() {
+                    self.confirm().await?;
+                }
+                let offsets = offsets.unwrap_or_else(|| self.ledger.lock().commit_points(self.consumer.positions()));
+                self.consumer.commit_offsets(offsets).await?;
+                Some(json!([]))
+            }
+            Action::Committed(partitions) => {
+                let admin = self.consumer.admin().clone();
+                let group = self.consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
+                let committed = admin.list_group_offsets(&group, Some(&partitions)).await?;
+                let committed = committed.into_iter().map(|(partition, offset)| Ok((partition, offset?)));
+                let committed = committed.collect::<Result<BTreeMap<_, _>>>()?;
+                let entries = partitions.iter().filter_map(|partition| {
+                    let found = committed.get(partition)?.as_ref()?;
+                    Some(crate::json::merged(
+                        name(partition),
+                        json!({"offset": found.offset, "metadata": found.metadata}),
+                    ))
+                });
+                Some(json!({"offsets": Vec::from_iter(entries)}))
+            }
+        })
+    }
+
+    async fn subscribe(&mut self, mode: Mode) -> Result<()> {
+        let is_other_kind = std::mem::discriminant(&mode) != std::mem::discriminant(&self.mode);
+        match (&self.mode, &mode) {
+            (_, Mode::Nothing) => {
+                self.mode = Mode::Nothing;
+                let left = self.consumer.unsubscribe().await;
+                *self.ledger.lock() = Ledger::default();
+                left?;
+            }
+            (Mode::Topics(_) | Mode::Pattern(_) | Mode::Partitions(_), _) if is_other_kind => {
+                let text = "topics, a pattern and an assignment exclude each other: delete the subscription first";
+                return Err(Code::IllegalState.with(text));
+            }
+            (_, Mode::Topics(topics)) => self.consumer.subscribe(topics.clone())?,
+            (_, Mode::Pattern(pattern)) => {
+                self.consumer.subscribe_pattern(pattern).map_err(|it| Code::Invalid.with(it))?
+            }
+            (_, Mode::Partitions(partitions)) => {
+                if self.commit_interval.is_some() {
+                    self.auto_commit().await;
+                }
+                self.consumer.assign(partitions.clone())?;
+                self.ledger.lock().forget(|partition| !partitions.contains(partition));
+            }
+        }
+        self.mode = mode;
+        self.failure = None;
+        Ok(())
+    }
+
+    /// Looks the offsets up first, so that the request has either its whole effect or none.
+    async fn seek_to(&mut self, targets: BTreeMap<TopicPartition, Target>) -> Result<()> {
+        let assignment = self.consumer.assignment();
+        let mut offsets = BTreeMap::new();
+        let mut lookups = Vec::new();
+        for (partition, target) in targets {
+            match target {
+                _ if !assignment.contains(&partition) => {
+                    return Err(Code::IllegalState.with(format_args!("{partition} is not assigned to the instance")));
+                }
+                Target::Offset(offset) => drop(offsets.insert(partition, offset)),
+                Target::Lookup(spec) => lookups.push((partition, spec)),
+            }
+        }
+        let admin = self.consumer.admin().clone();
+        let isolation = self.shared.config.consumer.isolation_level;
+        while !lookups.is_empty() {
+            for (partition, listed) in admin.list_offsets(std::mem::take(&mut lookups), isolation).await {
+                match listed?.offset {
+                    Some(offset) => drop(offsets.insert(partition, offset)),
+                    // No record is that recent. The end always has an offset.
+                    None if offsets.insert(partition.clone(), 0).is_none() => {
+                        lookups.push((partition, OffsetSpec::Latest))
+                    }
+                    None => {}
+                }
+            }
+        }
+        self.seek(offsets)
+    }
+}
+
+fn payload(record: &ConsumerRecord) -> usize {
+    [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum()
+}
+
+fn memory(record: &ConsumerRecord) -> usize {
+    let headers =
+        record.headers.iter().map(|it| size_of_val(it) + it.key.len() + it.value.as_ref().map_or(0, Bytes::len));
+    size_of_val(record) + payload(record) + headers.sum::<usize>()
+}

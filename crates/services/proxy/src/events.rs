@@ -1,0 +1,246 @@
+//! A topic as server-sent events. An event's id holds the next offset of every partition, so a client can resume at
+//! any proxy. The stream polls only when the client has taken the previous chunk.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+use vltava_client::{Consumer, ConsumerRecord, OffsetReset, OffsetSpec, TopicDescription, TopicPartition};
+use vltava_http::{Operation, Resource};
+
+use crate::budget::BUDGET_RETRY_PAUSE;
+use crate::call::{Call, check_topic, response};
+use crate::error::{Code, Result};
+use crate::format::{Format, Printer};
+use crate::json::push_number;
+use crate::metadata::describe_topic;
+
+/// With more partitions, only the last event of a chunk has an id.
+const MAX_PARTITIONS_PER_EVENT: usize = 32;
+const CHUNK_BYTES: usize = 64 << 10;
+/// How often a stream sends a comment, which keeps connections open, and looks for new partitions.
+const TICK: Duration = Duration::from_secs(10);
+
+struct Stream {
+    call: Call,
+    consumer: Consumer,
+    printer: Printer,
+    is_whole_topic: bool,
+    /// By partition, the offset after the last event.
+    next: BTreeMap<i32, i64>,
+    tag: String,
+    records: VecDeque<ConsumerRecord>,
+    next_tick: Instant,
+    _slot: OwnedSemaphorePermit,
+}
+
+pub(crate) async fn follow(call: Call) -> Result<Response> {
+    let topic = call.parameter(0);
+    check_topic(topic)?;
+    // The brokers would reject only the fetch, and a browser reconnects for ever unless the status is an error.
+    call.who.caller.require(Operation::Read, Resource::topic(topic)).map_err(|error| Code::Forbidden.with(error))?;
+    let format = call.query.get("format").map_or(Ok(Format::Json), Format::parse)?;
+    let only: Option<i32> = call.query.number("partition")?;
+    let last_id = call.header("last-event-id").or(call.query.get("last_event_id")).filter(|id| !id.is_empty());
+    let (mut next, last_tag) = last_id.map(parse_id).transpose()?.unwrap_or_default();
+    let start = match call.query.get("from").unwrap_or("latest") {
+        // A partition that the id does not name was added after it.
+        "latest" if last_id.is_none() => OffsetSpec::Latest,
+        "latest" | "earliest" => OffsetSpec::Earliest,
+        _ => return Err(Code::Invalid.with("`from` is latest or earliest")),
+    };
+    let slot = call.shared.event_streams.clone().try_acquire_owned();
+    let slot = slot.map_err(|_| call.shared.monitor.at_limit("event.streams.max"))?;
+    call.shared.budget.check()?;
+    let clients = call.clients()?;
+    let described = describe_topic(&call, &clients.admin, topic).await?;
+    let count = described.partitions.len() as i32;
+    let tag = tag_of(&described);
+    if last_tag.is_some_and(|last| last != tag) {
+        next.clear();
+    }
+    let partitions = Vec::from_iter((0..count).filter(|partition| only.is_none_or(|only| only == *partition)));
+    if partitions.is_empty() {
+        return Err(Code::NoPartition.with("the topic has no such partition"));
+    }
+    next.retain(|partition, _| partitions.binary_search(partition).is_ok());
+    let mut config = clients.consumer(&call.who);
+    config.offset_reset = OffsetReset::Earliest;
+    config.allow_auto_create_topics = false;
+    config.auto_commit = false;
+    let mut stream = Stream {
+        consumer: Consumer::new(config)?,
+        printer: clients.printer(format)?,
+        is_whole_topic: only.is_none(),
+        next,
+        tag,
+        records: VecDeque::new(),
+        next_tick: Instant::now() + tick(&call),
+        _slot: slot,
+        call,
+    };
+    stream.assign(partitions, start).await?;
+    let mut first = Vec::new();
+    stream.write_id(&mut first);
+    first.push(b'\n');
+    let chunks = futures_util::stream::unfold(Some(Box::new(stream)), async |stream| {
+        let mut stream = stream?;
+        let stopping = stream.call.shared.stopping.clone();
+        Some(match stopping.run_until_cancelled(Box::pin(stream.next_chunk())).await? {
+            Ok(chunk) => (chunk, Some(stream)),
+            Err(error) => {
+                (event("failure", &json!({"error_code": error.code, "message": &*error.message})).into(), None)
+            }
+        })
+    });
+    let chunks = futures_util::stream::iter([Bytes::from(first)]).chain(chunks).map(Ok::<_, Infallible>);
+    let mut response = response(StatusCode::OK, "text/event-stream", Body::from_stream(chunks));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Otherwise nginx holds events back.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    Ok(response)
+}
+
+fn tick(call: &Call) -> Duration {
+    TICK.min(call.shared.config.http.server.limits.idle_timeout / 3)
+}
+
+/// The start of the topic's id. It shows that offsets are those of a deleted topic with the same name.
+fn tag_of(topic: &TopicDescription) -> String {
+    topic.id.to_string().chars().take(8).collect()
+}
+
+/// Returns the offsets and the topic's tag, which a caller that makes its own id may omit.
+fn parse_id(id: &str) -> Result<(BTreeMap<i32, i64>, Option<String>)> {
+    let (id, tag) = id.split_once('@').map_or((id, None), |(offsets, tag)| (offsets, Some(tag.to_owned())));
+    let entry = |text: &str| {
+        let (partition, offset) = text.split_once(':')?;
+        Some((partition.parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
+    };
+    let entries: Option<_> = id.split(',').map(entry).collect();
+    entries
+        .map(|entries| (entries, tag))
+        .ok_or_else(|| Code::BadRequest.with("Last-Event-ID must be the id of an event, such as 0:12,1:7"))
+}
+
+fn event(name: &str, data: &Value) -> Vec<u8> {
+    format!("event: {name}\ndata: {data}\n\n").into_bytes()
+}
+
+impl Stream {
+    fn partition(&self, number: i32) -> TopicPartition {
+        TopicPartition::new(self.call.parameter(0), number)
+    }
+
+    /// Reads these partitions from `next`, or else from `start`.
+    async fn assign(&mut self, partitions: Vec<i32>, start: OffsetSpec) -> Result<()> {
+        let new = partitions.iter().filter(|number| !self.next.contains_key(number));
+        let new = Vec::from_iter(new.map(|number| (self.partition(*number), start)));
+        let admin = self.call.clients()?.admin.clone();
+        for (partition, listed) in admin.list_offsets(new, self.call.shared.config.consumer.isolation_level).await {
+            self.next.insert(partition.partition, listed?.offset.unwrap_or(0));
+        }
+        let positions = Vec::from_iter(self.next.iter().map(|(number, offset)| (self.partition(*number), *offset)));
+        self.consumer.assign(positions.iter().map(|(partition, _)| partition.clone()))?;
+        Ok(positions.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
+    }
+
+    async fn next_chunk(&mut self) -> Result<Bytes> {
+        let mut out = Vec::new();
+        while self.records.is_empty() && out.is_empty() {
+            if Instant::now() >= self.next_tick {
+                self.follow_topic().await?;
+                self.next_tick = Instant::now() + tick(&self.call);
+                out.extend_from_slice(b":\n\n");
+            } else {
+                self.records
+                    .extend(self.consumer.poll(self.next_tick.saturating_duration_since(Instant::now())).await?);
+            }
+            for (partition, offset, count) in self.consumer.take_skipped() {
+                out.extend(event(
+                    "skipped",
+                    &json!({"partition": partition.partition, "offset": offset, "count": count}),
+                ));
+            }
+        }
+        // A chunk is charged whatever the limit is, so slow clients must not all get one.
+        while !self.records.is_empty() && self.call.shared.budget.check().is_err() {
+            tokio::time::sleep(BUDGET_RETRY_PAUSE).await;
+        }
+        self.call.who.verify_again(&self.call.shared).await?;
+        self.call.who.require(Operation::Read, Resource::topic(self.call.parameter(0)))?;
+        while let Some(record) = self.records.pop_front() {
+            self.write_data(&record, &mut out).await?;
+            self.next.insert(record.partition.partition, record.offset + 1);
+            let is_last = self.records.is_empty() || out.len() >= CHUNK_BYTES;
+            if is_last || self.next.len() <= MAX_PARTITIONS_PER_EVENT {
+                self.write_id(&mut out);
+            }
+            out.push(b'\n');
+            self.call.shared.monitor.counters.streamed.add(1);
+            if is_last {
+                break;
+            }
+        }
+        Ok(self.call.shared.budget.charge().hold(out))
+    }
+
+    async fn write_data(&mut self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<()> {
+        let start = out.len();
+        out.extend_from_slice(b"data: ");
+        match self.printer.print(record, out).await {
+            Ok(()) => {}
+            Err(error) if error.is(Code::Undecodable) => {
+                out.truncate(start);
+                out.extend_from_slice(b"event: undecodable\ndata: ");
+                self.printer.print_undecoded(record, &error, out).await;
+            }
+            Err(error) => return Err(error),
+        }
+        out.extend_from_slice(b"}\n");
+        Ok(())
+    }
+
+    fn write_id(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(b"id: ");
+        for (partition, offset) in &self.next {
+            push_number(out, *partition);
+            out.push(b':');
+            push_number(out, *offset);
+            out.push(b',');
+        }
+        out.pop();
+        out.push(b'@');
+        out.extend_from_slice(self.tag.as_bytes());
+        out.push(b'\n');
+    }
+
+    /// Reads new partitions, and all of a recreated topic, from their start.
+    async fn follow_topic(&mut self) -> Result<()> {
+        let admin = self.call.clients()?.admin.within(tick(&self.call));
+        let topic = match describe_topic(&self.call, &admin, self.call.parameter(0)).await {
+            Err(error) if error.is(Code::Retriable) => return Ok(()),
+            topic => topic?,
+        };
+        let partitions = match self.is_whole_topic {
+            true => Vec::from_iter(0..topic.partitions.len() as i32),
+            false => self.next.keys().copied().collect(),
+        };
+        if self.tag != tag_of(&topic) {
+            self.tag = tag_of(&topic);
+            self.next.clear();
+        }
+        if partitions.len() > self.next.len() {
+            self.assign(partitions, OffsetSpec::Earliest).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,176 @@
+//! Produce requests: records are encoded into one buffer, given to the caller's producer, and awaited in order.
+
+mod split;
+pub(crate) mod stream;
+pub(crate) mod v2;
+pub(crate) mod v3;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use serde::Deserialize;
+use vltava_client::{Delivery, ProducerRecord, RecordMetadata, SendError};
+
+use crate::budget::Charge;
+use crate::callers::Clients;
+use crate::error::{Code, Error, Result};
+use crate::format::decode_base64;
+use crate::monitor::Monitor;
+
+/// The memory of a record besides its bytes: its draft, its delivery and its result.
+const RECORD_BYTES: usize = 256;
+const MAX_HEADERS: usize = 1000;
+
+/// A record whose key and value are in a buffer.
+#[derive(Default)]
+struct Draft {
+    partition: Option<i32>,
+    key: Option<Range<usize>>,
+    value: Option<Range<usize>>,
+    headers: Vec<(String, Option<Range<usize>>)>,
+}
+
+/// API v2 calls the name `key`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Header {
+    #[serde(alias = "key")]
+    name: String,
+    value: Option<String>,
+}
+
+impl Draft {
+    /// `text` is a JSON array of headers.
+    fn add_headers(&mut self, text: &str, buffer: &mut Vec<u8>) -> Result<()> {
+        let mut scanner = crate::json::scanner(text);
+        if scanner.peek() != Some(b'[') {
+            return Err(Code::BadRequest.with("`headers` must be an array"));
+        }
+        let mut more = scanner.open(b']')?;
+        while more {
+            if self.headers.len() == MAX_HEADERS {
+                return Err(Code::TooLarge.with(format_args!("a record has more than {MAX_HEADERS} headers")));
+            }
+            let header: Header = crate::json::parse(scanner.skip()?)?;
+            let value = header.value.map(|value| append(buffer, |out| decode_base64(&value, out))).transpose()?;
+            self.headers.push((header.name, value));
+            more = scanner.more(b']')?;
+        }
+        Ok(())
+    }
+
+    /// The memory that the headers take outside the buffer.
+    fn header_bytes(&self) -> usize {
+        self.headers.iter().map(|header| size_of_val(header) + header.0.len()).sum()
+    }
+}
+
+/// Returns the range that `write` has appended.
+fn append(buffer: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<Range<usize>> {
+    let start = buffer.len();
+    write(buffer).map(|()| start..buffer.len())
+}
+
+/// Records of one topic on their way to the brokers.
+struct InFlight {
+    clients: Arc<Clients>,
+    monitor: Arc<Monitor>,
+    results: VecDeque<Result<Delivery>>,
+    /// It lasts until the producer has finished with the records, even if the caller has left.
+    charge: Charge,
+    /// The producer waits for `max.block.ms` before these two errors, so later records do not try again.
+    failure: Option<Error>,
+    partitions: Option<usize>,
+    written: usize,
+}
+
+impl InFlight {
+    fn new(clients: Arc<Clients>, monitor: Arc<Monitor>, charge: Charge, records: usize) -> InFlight {
+        let results = VecDeque::with_capacity(records);
+        InFlight { clients, monitor, results, charge, failure: None, partitions: None, written: 0 }
+    }
+
+    async fn send(&mut self, topic: &str, draft: &Draft, timestamp_ms: i64, buffer: &[u8]) -> Result<Delivery> {
+        if let Some(error) = &self.failure {
+            return Err(error.clone());
+        }
+        if let Some((partition, count)) = draft.partition.zip(self.partitions)
+            && partition as usize >= count
+        {
+            return Err(Code::NoPartition.with(format_args!("{topic}-{partition} does not exist")));
+        }
+        let bytes = |range: &Option<Range<usize>>| range.clone().map(|range| &buffer[range]);
+        let headers: Vec<_> = draft.headers.iter().map(|(name, value)| (name.as_str(), bytes(value))).collect();
+        let record = ProducerRecord {
+            topic,
+            partition: draft.partition,
+            timestamp_ms: Some(timestamp_ms),
+            key: bytes(&draft.key),
+            value: bytes(&draft.value),
+            headers: &headers,
+        };
+        match self.clients.producer.send(record).await {
+            Ok(delivery) => Ok(delivery),
+            Err(error) => Err(Box::pin(self.not_sent(topic, error)).await),
+        }
+    }
+
+    async fn not_sent(&mut self, topic: &str, cause: SendError) -> Error {
+        let error = self.failed(&cause);
+        match cause {
+            SendError::NoPartition(_) => self.partitions = self.clients.producer.partitions_for(topic).await.ok(),
+            SendError::TooLarge { .. } | SendError::InvalidTimestamp(_) => {}
+            _ => self.failure = Some(error.clone()),
+        }
+        error
+    }
+
+    #[cold]
+    fn failed(&self, cause: &SendError) -> Error {
+        let error = Error::from(cause);
+        match cause {
+            SendError::BufferFull(_) => return self.monitor.at_limit("producer.buffer.memory"),
+            SendError::Transaction(_) => self.clients.is_broken.store(true, Ordering::Relaxed),
+            // The cause names a topic, which those who see the condition may not be allowed to know.
+            SendError::TimedOut { .. } => self.monitor.failing("deliver records", "deliveries time out"),
+            SendError::Metadata { error, .. } if error.is_retriable() => self.monitor.failing("deliver records", error),
+            _ => {}
+        }
+        error
+    }
+
+    /// Waits for the next result.
+    async fn next(&mut self) -> Option<Result<RecordMetadata>> {
+        let result = match self.results.front_mut()? {
+            Ok(delivery) => delivery.await.map_err(|cause| self.failed(&cause)),
+            Err(error) => Err(error.clone()),
+        };
+        self.results.pop_front();
+        match result {
+            Ok(_) => self.written += 1,
+            Err(_) => self.monitor.counters.failed.add(1),
+        }
+        Some(result)
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.monitor.counters.produced.add(self.written);
+        if self.results.is_empty() {
+            return;
+        }
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let results = std::mem::take(&mut self.results);
+        let held = (self.clients.clone(), self.charge.take());
+        runtime.spawn(async move {
+            for delivery in results.into_iter().flatten() {
+                // The caller has left, so nobody needs the result.
+                let _ = delivery.await;
+            }
+            drop(held);
+        });
+    }
+}

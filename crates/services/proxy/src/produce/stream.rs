@@ -1,0 +1,243 @@
+//! The streamed produce request of API v3: any number of records in, one result for each out, in order.
+//!
+//! A task reads and sends records while the response waits for their results. The task stops reading when the stream
+//! holds its share of memory, or when the budget is full.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::split::Splitter;
+use super::v3::{Record, Summary, write_failure, write_success};
+use super::{InFlight, RECORD_BYTES};
+use crate::budget::{BUDGET_RETRY_PAUSE, Charge};
+use crate::call::{Call, JSON, check_topic, response};
+use crate::callers::{Clients, Who};
+use crate::dispatch::next_data;
+use crate::error::{Code, Error, Result};
+use crate::json;
+
+/// The memory of a stream's records without a written result. One record may be larger.
+const MAX_STREAM_BYTES: usize = 4 << 20;
+/// The size at which records are passed to the response without waiting for the end of the piece.
+const GROUP_BYTES: usize = 64 << 10;
+
+/// Records whose results are written together.
+struct Group {
+    in_flight: InFlight,
+    summaries: Vec<Summary>,
+}
+
+struct Reader {
+    call: Arc<Call>,
+    who: Who,
+    clients: Arc<Clients>,
+    splitter: Splitter,
+    /// The start of an object whose end has not arrived.
+    partial: Vec<u8>,
+    partial_charge: Charge,
+    group: Group,
+    share: Arc<Semaphore>,
+    share_bytes: usize,
+    groups: mpsc::UnboundedSender<(Group, Option<OwnedSemaphorePermit>)>,
+}
+
+pub(crate) async fn produce(call: Call, mut body: Body) -> Result<Response> {
+    call.require_json()?;
+    check_topic(call.parameter(1))?;
+    let clients = call.clients()?;
+    clients.require_write(&call.who, call.parameter(1)).await?;
+    // Reading before the response starts makes the server send "100 Continue".
+    let first = next_piece(&call, &mut body).await?;
+    let first = first.ok_or_else(|| Code::InvalidPayload.with("the request needs a body"))?;
+    let call = Arc::new(call);
+    // The semaphore bounds the channel.
+    let (groups, results) = mpsc::unbounded_channel();
+    let share_bytes = MAX_STREAM_BYTES.min(call.shared.budget.max_response_bytes());
+    let reader = Reader {
+        who: call.who.clone(),
+        splitter: Splitter::default(),
+        partial: Vec::new(),
+        partial_charge: call.shared.budget.charge(),
+        group: Group::new(&call, &clients),
+        share: Arc::new(Semaphore::new(share_bytes)),
+        share_bytes,
+        call: call.clone(),
+        clients,
+        groups,
+    };
+    let task = AbortOnDropHandle::new(tokio::spawn(Box::pin(reader.run(first, body))));
+    let stream = futures_util::stream::unfold((call, results, task), async |(call, mut results, task)| {
+        let (group, _share) = results.recv().await?;
+        let text = group.results(&call).await;
+        Some((Ok::<_, Infallible>(text), (call, results, task)))
+    });
+    Ok(response(StatusCode::OK, JSON, Body::from_stream(stream)))
+}
+
+async fn next_piece(call: &Call, body: &mut Body) -> Result<Option<Bytes>> {
+    let next = timeout(call.shared.config.http.server.limits.idle_timeout, next_data(body));
+    match call.shared.stopping.run_until_cancelled(next).await {
+        Some(Ok(piece)) => piece,
+        Some(Err(_)) => Err(Code::TooSlow.with("no record arrived within http.idle.timeout.ms")),
+        None => Err(Code::Retriable.with("the proxy is stopping; records without a result were not sent")),
+    }
+}
+
+impl Group {
+    fn new(call: &Call, clients: &Arc<Clients>) -> Group {
+        let in_flight = InFlight::new(clients.clone(), call.shared.monitor.clone(), call.shared.budget.charge(), 0);
+        Group { in_flight, summaries: Vec::new() }
+    }
+
+    fn fail(&mut self, error: Error) {
+        // An error is small, and the stream's share limits their number.
+        self.in_flight.charge.set(self.in_flight.charge.bytes() + RECORD_BYTES + error.message.len());
+        self.in_flight.results.push_back(Err(error));
+        self.summaries.push(Summary::default());
+    }
+
+    async fn results(mut self, call: &Call) -> Bytes {
+        let mut out = Vec::with_capacity(self.summaries.len() * RECORD_BYTES);
+        for summary in &self.summaries {
+            match self.in_flight.next().await {
+                Some(Ok(written)) => {
+                    out.extend_from_slice(b"{\"error_code\":200");
+                    write_success(call, &written, summary, &mut out);
+                }
+                Some(Err(error)) => {
+                    out.push(b'{');
+                    write_failure(&error, &mut out);
+                }
+                None => break,
+            }
+            out.extend_from_slice(b"}\r\n");
+        }
+        self.in_flight.charge.take().hold(out)
+    }
+}
+
+impl Reader {
+    /// An error that hides the start of the next record is the stream's last result.
+    async fn run(mut self, first: Bytes, mut body: Body) {
+        let mut next = Ok(Some(first));
+        let last = loop {
+            let read = match next {
+                Ok(Some(piece)) => self.read(&piece).await,
+                Ok(None) if self.splitter.is_between_objects() => return,
+                Ok(None) => Err(Code::BadRequest.with("invalid JSON: the body ends within an object")),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = read {
+                break error;
+            }
+            self.pass_on().await;
+            next = next_piece(&self.call, &mut body).await;
+        };
+        self.group.fail(last);
+        self.pass_on().await;
+    }
+
+    async fn read(&mut self, mut piece: &[u8]) -> Result<()> {
+        self.who.verify_again(&self.call.shared).await?;
+        self.clients.require_write(&self.who, self.call.parameter(1)).await?;
+        let max_bytes = self.call.shared.config.http.server.limits.max_body_bytes;
+        let mut buffer = Vec::new();
+        loop {
+            if self.splitter.is_between_objects() {
+                piece = piece.trim_ascii_start();
+            }
+            let end = self.splitter.find_end(piece)?;
+            let (head, rest) = piece.split_at(end.unwrap_or(piece.len()));
+            if self.partial.len() + head.len() > max_bytes {
+                return Err(
+                    Code::TooLarge.with(format_args!("a record exceeds {max_bytes} bytes (http.max.request.bytes)"))
+                );
+            }
+            if end.is_none() || !self.partial.is_empty() {
+                self.charge(head.len(), |reader| &mut reader.partial_charge).await?;
+                self.partial.extend_from_slice(head);
+            }
+            if end.is_none() {
+                return Ok(());
+            }
+            let whole = std::mem::take(&mut self.partial);
+            self.send(if whole.is_empty() { head } else { &whole }, &mut buffer).await?;
+            if self.group.in_flight.charge.bytes() >= GROUP_BYTES.min(self.share_bytes) {
+                self.pass_on().await;
+            }
+            piece = rest;
+        }
+    }
+
+    async fn send(&mut self, object: &[u8], buffer: &mut Vec<u8>) -> Result<()> {
+        buffer.clear();
+        let text = json::utf8(object)?;
+        let encoded = match json::parse::<Record>(text) {
+            Ok(record) => record.encode(&self.call, &self.clients, buffer).await,
+            // After a syntax error, the splitter's ends of objects cannot be trusted.
+            Err(_) if let Err(error) = json::parse::<serde::de::IgnoredAny>(text) => return Err(error),
+            Err(error) => Err(Error { code: Code::BadRequest as u32, ..error }),
+        };
+        self.partial_charge.set(0);
+        let (draft, summary) = match encoded {
+            Ok(encoded) => encoded,
+            Err(error) => {
+                self.group.fail(error);
+                return Ok(());
+            }
+        };
+        // The result repeats the path's parameters.
+        let result_bytes = RECORD_BYTES + self.call.parameters.iter().map(String::len).sum::<usize>();
+        self.charge(buffer.len() + draft.header_bytes() + result_bytes, |it| &mut it.group.in_flight.charge).await?;
+        let in_flight = &mut self.group.in_flight;
+        let result = loop {
+            match in_flight.send(self.call.parameter(1), &draft, summary.timestamp_ms, buffer).await {
+                // The producer has waited for `max.block.ms`, and its deliveries end by themselves.
+                Err(error) if error.is(Code::AtLimit) => in_flight.failure = None,
+                result => break result,
+            }
+        };
+        in_flight.results.push_back(result);
+        self.group.summaries.push(summary);
+        Ok(())
+    }
+
+    /// Waits for the budget. The timeout ends streams that each hold a part of a large record.
+    async fn charge(&mut self, bytes: usize, charge: fn(&mut Reader) -> &mut Charge) -> Result<()> {
+        let mut deadline = None;
+        loop {
+            let error = match charge(self).grow(bytes) {
+                Err(error) if !self.group.summaries.is_empty() => error,
+                Err(error) if error.is(Code::AtLimit) => {
+                    sleep(BUDGET_RETRY_PAUSE).await;
+                    error
+                }
+                result => return result,
+            };
+            let timeout = self.call.shared.config.http.server.limits.idle_timeout / 2;
+            if *deadline.get_or_insert_with(|| Instant::now() + timeout) < Instant::now() {
+                return Err(error);
+            }
+            self.pass_on().await;
+        }
+    }
+
+    async fn pass_on(&mut self) {
+        if self.group.summaries.is_empty() {
+            return;
+        }
+        let group = std::mem::replace(&mut self.group, Group::new(&self.call, &self.clients));
+        let bytes = group.in_flight.charge.bytes().min(self.share_bytes);
+        let share = self.share.clone().acquire_many_owned(bytes as u32).await;
+        // Without the response, this task is aborted.
+        let _ = self.groups.send((group, share.ok()));
+    }
+}

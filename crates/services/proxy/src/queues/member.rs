@@ -1,0 +1,248 @@
+//! The task of one share group member. It fetches only for requests that wait, and holds the jobs that they got.
+//!
+//! Every acquisition counts towards a job's delivery limit, so a job that is fetched and not handed out could be lost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
+use vltava_client::{ConsumerRecord, ErrorCode, ShareConsumer, ShareRecord};
+
+use crate::error::{Code, Error, Result};
+use crate::shared::Shared;
+
+/// How long a request waits, beyond its timeout, for the assignment of a member that has just joined.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(6);
+/// The time for the first fetches of a new assignment, which initialize the share partitions.
+const FIRST_FETCH_TIMEOUT: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Acknowledge,
+    Release,
+    Reject,
+    Renew,
+}
+
+pub(super) struct Job {
+    pub(super) number: u64,
+    pub(super) record: ConsumerRecord,
+    pub(super) delivery_count: i16,
+    pub(super) lock_timeout: Duration,
+}
+
+pub(super) struct Waiter {
+    pub(super) max_jobs: usize,
+    pub(super) deadline: Instant,
+    pub(super) reply: oneshot::Sender<Result<Vec<Job>>>,
+}
+
+pub(super) enum Command {
+    Receive(Waiter),
+    /// Takes job numbers, and returns a result for each.
+    Settle(Verdict, Vec<u64>, oneshot::Sender<Vec<Result<()>>>),
+}
+
+pub(super) struct Member {
+    shared: Arc<Shared>,
+    consumer: ShareConsumer,
+    topic: String,
+    waiters: VecDeque<Waiter>,
+    /// By job number, with the end of the lock.
+    held: BTreeMap<u64, (ShareRecord, Instant)>,
+    jobs: u64,
+    /// When the member joined. `None` while it is not in the group.
+    joined_at: Option<Instant>,
+    /// No request times out before this.
+    ready_at: Instant,
+    last_receive: Instant,
+}
+
+pub(super) fn lock_ended() -> Error {
+    Code::LockEnded.with("the job is no longer locked for this receipt; unless it was settled, it is delivered again")
+}
+
+impl Member {
+    pub(super) fn new(shared: Arc<Shared>, consumer: ShareConsumer, topic: String) -> Member {
+        let now = Instant::now();
+        Member {
+            shared,
+            consumer,
+            topic,
+            waiters: VecDeque::new(),
+            held: BTreeMap::new(),
+            jobs: 0,
+            joined_at: None,
+            ready_at: now,
+            last_receive: now,
+        }
+    }
+
+    /// Returns when the member is unused and holds no job, or when its credentials have expired.
+    pub(super) async fn serve(&mut self, commands: &mut mpsc::Receiver<Command>) {
+        let stopping = self.shared.stopping.clone();
+        let mut next_sweep = Instant::now() + SWEEP_INTERVAL;
+        loop {
+            let wanted = self.wanted();
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => return,
+                () = sleep_until(next_sweep) => {
+                    if !self.sweep().await && commands.is_empty() {
+                        return;
+                    }
+                    next_sweep = Instant::now() + SWEEP_INTERVAL;
+                }
+                polled = self.consumer.poll_one_leader(wanted), if wanted > 0 => match polled {
+                    Ok(records) => self.hand_out(records),
+                    Err(error) => {
+                        let error = Error::from(error);
+                        self.waiters.drain(..).for_each(|waiter| drop(waiter.reply.send(Err(error.clone()))));
+                        if self.held.is_empty() || error.is(Code::Unauthenticated) {
+                            return;
+                        }
+                    }
+                },
+                Some(command) = commands.recv() => {
+                    let mut batch = vec![command];
+                    batch.extend(std::iter::from_fn(|| commands.try_recv().ok()).take(super::MAX_WAITING));
+                    self.run(batch).await;
+                }
+            }
+        }
+    }
+
+    /// Releases the jobs that it holds, and leaves the group.
+    pub(super) async fn close(self) {
+        drop(self.held);
+        // The locks also end by themselves.
+        let _ = timeout(CLOSE_TIMEOUT, self.consumer.close()).await;
+    }
+
+    fn wanted(&self) -> usize {
+        let wanted: usize = self.waiters.iter().map(|waiter| waiter.max_jobs).sum();
+        wanted.min(self.shared.config.max_jobs.saturating_sub(self.held.len()).max(1))
+    }
+
+    fn hand_out(&mut self, records: Vec<ShareRecord>) {
+        let now = Instant::now();
+        self.last_receive = now;
+        // Brokers before Kafka 4.2 return whole batches, and then the last request takes what is left.
+        let is_oversized = records.len() > self.waiters.iter().map(|waiter| waiter.max_jobs).sum();
+        self.waiters.retain(|waiter| !waiter.reply.is_closed());
+        let mut records = VecDeque::from(records);
+        while !records.is_empty()
+            && let Some(waiter) = self.waiters.pop_front()
+        {
+            let takes_all = is_oversized && self.waiters.is_empty();
+            let count = if takes_all { records.len() } else { waiter.max_jobs.min(records.len()) };
+            let jobs = records.drain(..count).map(|record| self.hold(record, now)).collect();
+            if let Err(Ok(jobs)) = waiter.reply.send(Ok(jobs)) {
+                jobs.iter().for_each(|job| drop(self.held.remove(&job.number)));
+            }
+        }
+        if self.joined_at.is_some_and(|at| now < at + JOIN_TIMEOUT) && self.consumer.assignment().is_empty() {
+            self.ready_at = now + FIRST_FETCH_TIMEOUT;
+        }
+        let is_full = self.held.len() >= self.shared.config.max_jobs;
+        for waiter in std::mem::take(&mut self.waiters) {
+            match is_full || now >= waiter.deadline.max(self.ready_at) {
+                true => drop(waiter.reply.send(Ok(Vec::new()))),
+                false => self.waiters.push_back(waiter),
+            }
+        }
+    }
+
+    fn hold(&mut self, mut record: ShareRecord, now: Instant) -> Job {
+        self.jobs += 1;
+        let lock_timeout = record.lock_timeout();
+        let job = Job {
+            number: self.jobs,
+            delivery_count: record.delivery_count(),
+            lock_timeout,
+            record: record.take_content(),
+        };
+        self.held.insert(job.number, (record, now + lock_timeout));
+        job
+    }
+
+    /// Acknowledgements of all requests share one round trip to each broker.
+    async fn run(&mut self, batch: Vec<Command>) {
+        let mut settled = Vec::new();
+        for command in batch {
+            match command {
+                Command::Receive(waiter) => self.admit(waiter),
+                Command::Settle(verdict, numbers, reply) => {
+                    settled
+                        .push((Vec::from_iter(numbers.into_iter().map(|number| self.settle(number, verdict))), reply));
+                }
+            }
+        }
+        if settled.is_empty() {
+            return;
+        }
+        let failures = self.consumer.commit().await.err().map(|error| error.partitions).unwrap_or_default();
+        for (partitions, reply) in settled {
+            let result = |partition: Option<_>| match failures.get(&partition.ok_or_else(lock_ended)?) {
+                None => Ok(()),
+                Some(ErrorCode::InvalidRecordState) => Err(lock_ended()),
+                Some(code) => Err(Code::Retriable
+                    .with(format_args!("the result is unknown ({code}); the job may be delivered again"))),
+            };
+            drop(reply.send(partitions.into_iter().map(result).collect()));
+        }
+    }
+
+    fn admit(&mut self, waiter: Waiter) {
+        if self.waiters.len() >= super::MAX_WAITING {
+            self.waiters.retain(|waiter| !waiter.reply.is_closed());
+        }
+        if self.held.len() >= self.shared.config.max_jobs {
+            return drop(waiter.reply.send(Err(self.shared.monitor.at_limit("queue.jobs.max"))));
+        }
+        self.last_receive = Instant::now();
+        if self.joined_at.is_none() {
+            self.consumer.subscribe([&self.topic]);
+            self.joined_at = Some(self.last_receive);
+        }
+        self.waiters.push_back(waiter);
+    }
+
+    /// Returns the job's partition, unless its lock has ended.
+    fn settle(&mut self, number: u64, verdict: Verdict) -> Option<vltava_client::TopicPartition> {
+        let now = Instant::now();
+        let (record, lock_end) = self.held.get_mut(&number).filter(|(_, lock_end)| now < *lock_end)?;
+        let partition = record.partition.clone();
+        match verdict {
+            Verdict::Renew => {
+                record.renew();
+                *lock_end = now + record.lock_timeout();
+            }
+            Verdict::Acknowledge => self.held.remove(&number)?.0.accept(),
+            Verdict::Release => self.held.remove(&number)?.0.release(),
+            Verdict::Reject => self.held.remove(&number)?.0.reject(),
+        }
+        Some(partition)
+    }
+
+    /// Forgets jobs whose locks have ended, and returns whether the member is still needed.
+    async fn sweep(&mut self) -> bool {
+        let now = Instant::now();
+        let count = self.held.len();
+        self.held.retain(|_, (_, lock_end)| now < *lock_end);
+        if self.held.len() < count {
+            // The broker rejects these releases. That must not fail the acknowledgements of other jobs.
+            let _ = self.consumer.commit().await;
+        }
+        let is_unused = self.waiters.is_empty() && now >= self.last_receive + self.shared.config.queue_timeout;
+        // A member may be the only one of a partition, so it leaves even while its last jobs are still in progress.
+        if is_unused && self.joined_at.take().is_some() {
+            self.consumer.subscribe([""; 0]);
+        }
+        !is_unused || !self.held.is_empty()
+    }
+}

@@ -1,0 +1,204 @@
+//! Consumer instances. Above all: no commit passes a record that the caller has not received.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use runtime::Random;
+use serde_json::Value::Null;
+use serde_json::json;
+use testkit::eventually;
+use vltava_client::Admin;
+
+use crate::harness::{Api, admin, broker, list, start};
+
+/// The committed offsets of the partitions of `t`.
+async fn committed(admin: &Admin, group: &str) -> Vec<(i64, i64)> {
+    let offsets = admin.list_group_offsets(group, None).await.unwrap().into_iter();
+    offsets.filter_map(|(partition, offset)| Some((partition.partition.into(), offset.unwrap()?.offset))).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commit_covers_what_was_returned_and_not_what_was_fetched() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    api.produce(10..40, 1).await;
+    let instance = api.subscriber("g", "a", false).await;
+    assert_eq!(api.read(&instance, 10).await, [10, 11, 12, 13, 14]);
+    assert_eq!(api.read(&instance, 1).await, [15], "a read returns one record, whatever its size");
+    api.ok(&format!("POST {instance}/offsets"), Null).await;
+    assert_eq!(committed(&admin(&broker), "g").await, [(0, 6)]);
+    let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 2}]});
+    api.ok(&format!("POST {instance}/offsets"), offsets).await;
+    assert_eq!(committed(&admin(&broker), "g").await, [(0, 3)]);
+    assert!(api.fails("POST /consumers/g", r#"{"enable.auto.commit": false}"#, 42204).await.contains("Strimzi"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn automatic_commit_covers_a_response_only_after_the_next_read() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[("consumer.auto.commit.interval.ms", "20")]).await;
+    let admin = admin(&broker);
+    api.produce(10..40, 1).await;
+    let instance = api.subscriber("g", "a", true).await;
+    assert_eq!(api.read(&instance, 4).await, [10, 11]);
+    assert_eq!(api.read(&instance, 4).await, [12, 13]);
+    eventually("the first response is committed", async || committed(&admin, "g").await == [(0, 2)]).await;
+    api.ok(&format!("DELETE {instance}"), Null).await;
+    assert_eq!(committed(&admin, "g").await, [(0, 2)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_response_is_returned_again_unless_the_client_always_resets() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    api.produce(10..40, 1).await;
+    let instance = api.subscriber("g", "a", true).await;
+    let request = format!("GET {instance}/records?timeout=60000&max_bytes=4");
+    api.lose_response(&request).await;
+    assert_eq!(api.read(&instance, 4).await, [10, 11]);
+    assert_eq!(api.metric("lost_responses_total").await, 1.0);
+    for _ in 0..4 {
+        api.lose_response(&request).await;
+    }
+    assert_eq!(api.read(&instance, 4).await, [14, 15]);
+}
+
+/// Two instances of a group take random requests, and sometimes lose a response.
+async fn run_sequence(api: &Api, other: &Api, admin: &Admin, seed: u64, total: i64) {
+    let random = Random::seeded(seed);
+    let below = |limit: u64| random.next_u64() % limit;
+    let group = format!("g{seed}");
+    let commits = seed.is_multiple_of(2);
+    let paths = [api.subscriber(&group, "0", commits).await, api.subscriber(&group, "1", commits).await];
+    let mut received = BTreeSet::new();
+    let mut history = Vec::new();
+    let mut has_lost = [false; 2];
+    while history.len() < 40 || received.len() < total as usize {
+        let index = below(2) as usize;
+        let path = &paths[index];
+        let read = format!("GET {path}/records?timeout=20&max_bytes={}", 1 + below(12));
+        let step = if history.len() < 40 { below(12) } else { 0 };
+        history.push((index, step));
+        assert!(history.len() < 3000, "seed {seed}: only {received:?} arrived");
+        match step {
+            0..=4 => {
+                let records = [api, other][below(2) as usize].ok(&read, Null).await;
+                received.extend(list(&records).iter().map(|record| record["value"].as_i64().unwrap()));
+                has_lost[index] &= list(&records).is_empty();
+            }
+            5 | 6 if !has_lost[index] => {
+                api.lose_response(&read).await;
+                has_lost[index] = true;
+            }
+            // A rebalance can reject these two.
+            5..=8 => drop(api.call(&format!("POST {path}/offsets"), "").await),
+            9 => {
+                let partitions = json!({"partitions": [{"topic": "t", "partition": below(3)}]});
+                api.call(&format!("POST {path}/positions/beginning"), &partitions.to_string()).await;
+            }
+            10 => {
+                api.ok(&format!("DELETE {path}/subscription"), Null).await;
+                api.ok(&format!("POST {path}/subscription"), json!({"topics": ["t"]})).await;
+            }
+            _ => {
+                api.ok(&format!("DELETE {path}"), Null).await;
+                api.subscriber(&group, &index.to_string(), commits).await;
+            }
+        }
+        for (partition, offset) in committed(admin, &group).await {
+            let missed = (0..offset).map(|offset| 3 * offset + partition).find(|value| !received.contains(value));
+            assert_eq!(missed, None, "seed {seed}: partition {partition} is committed at {offset} after {history:?}");
+        }
+    }
+    for path in paths {
+        api.ok(&format!("DELETE {path}"), Null).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_sequence_of_requests_commits_a_record_that_was_not_received() {
+    run_sequences(2, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "repetition"]
+async fn many_sequences_commit_no_record_that_was_not_received() {
+    run_sequences(8, &[]).await;
+    run_sequences(4, &[("consumer.partition.assignment.strategy", "cooperative-sticky")]).await;
+    run_sequences(4, &[("consumer.group.protocol", "consumer"), ("consumer.heartbeat.interval.ms", "")]).await;
+}
+
+/// Each round runs eight seeds at once.
+async fn run_sequences(rounds: u64, set: &[(&str, &str)]) {
+    let heartbeats =
+        [("group.consumer.heartbeat.interval.ms", "50"), ("group.consumer.min.heartbeat.interval.ms", "50")];
+    let broker = broker(3, &heartbeats).await;
+    let keys = [("consumer.auto.commit.interval.ms", "20"), ("consumer.max.poll.records", "7")];
+    let keys = [&keys, set].concat();
+    let (_proxy, api) = start(&broker, &keys).await;
+    let (_other, other) = start(&broker, &keys).await;
+    let admin = admin(&broker);
+    api.produce(0..60, 3).await;
+    for round in 0..rounds {
+        join_all((0..8).map(|seed| run_sequence(&api, &other, &admin, 8 * round + seed, 60))).await;
+    }
+    assert!(api.metric("lost_responses_total").await > 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_instance_follows_a_rebalance_and_expires() {
+    let broker = broker(2, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    let (_short, short) =
+        start(&broker, &[("consumer.instance.timeout.ms", "2000"), ("callers.idle.timeout.ms", "100")]).await;
+    assert_eq!(short.metric("callers").await, 0.0, "an unused proxy has no client");
+    api.produce(0..20, 2).await;
+    let idle = api.subscriber("g", "idle", false).await;
+    assert!(!api.read(&idle, 1).await.is_empty(), "the first read waits for the assignment");
+    let second = short.subscriber("g", "second", false).await;
+    assert_eq!(short.read(&second, 1000).await.len(), 10);
+    short.until_metric("instances", 0.0).await;
+    short.fails(&format!("GET {second}/records"), "", 40403).await;
+    short.until_metric("callers", 0.0).await;
+    let assigned = async || list(&api.get(&format!("{idle}/assignments")).await["partitions"]).len();
+    eventually("the idle instance has both partitions", async || assigned().await == 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn undecodable_record_fails_reads_until_the_caller_seeks_past_it() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    let records = json!({"records": [{"value": "MQ=="}, {"value": "/w=="}, {"value": "Mw=="}]});
+    api.with("content-type", "application/vnd.kafka.binary.v2+json").ok("POST /topics/t", records).await;
+    let instance = api.subscriber("g", "a", false).await;
+    assert_eq!(api.read(&instance, 100).await, [1]);
+    for _ in 0..2 {
+        assert!(api.fails(&format!("GET {instance}/records"), "", 40801).await.contains("t-0 at offset 1"));
+    }
+    api.ok(&format!("POST {instance}/offsets"), Null).await;
+    assert_eq!(committed(&admin(&broker), "g").await, [(0, 1)]);
+    api.ok(&format!("POST {instance}/positions"), json!({"offsets": [{"topic": "t", "partition": 0, "offset": 2}]}))
+        .await;
+    assert_eq!(api.read(&instance, 100).await, [3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_proxy_serves_an_instance_until_its_own_proxy_dies() {
+    let broker = broker(1, &[]).await;
+    let (first, owner) = start(&broker, &[]).await;
+    let (_second, api) = start(&broker, &[]).await;
+    api.produce(10..40, 1).await;
+    let instance = owner.subscriber("g", "a", false).await;
+    api.fails("POST /consumers/g", r#"{"name": "a"}"#, 40902).await;
+    assert_eq!(api.read(&instance, 4).await, [10, 11]);
+    assert_eq!(owner.read(&instance, 4).await, [12, 13]);
+    api.with("accept", "application/vnd.kafka.avro.v2+json").fails(&format!("GET {instance}/records"), "", 40601).await;
+    api.ok(&format!("POST {instance}/offsets"), Null).await;
+    assert_eq!(committed(&admin(&broker), "g").await, [(0, 4)]);
+    drop(first);
+    eventually("the instance is gone", async || {
+        api.call(&format!("GET {instance}/subscription"), "").await.json["error_code"] == 40403
+    })
+    .await;
+    api.ok("POST /consumers/g", json!({"name": "a"})).await;
+}

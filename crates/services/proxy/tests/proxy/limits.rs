@@ -1,0 +1,161 @@
+//! Hostile input, limits, and pages of other origins.
+
+use serde_json::json;
+use testkit::eventually;
+use tokio::io::AsyncWriteExt;
+
+use crate::harness::{broker, read_until, start};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hostile_requests_are_rejected_and_store_nothing() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    let instance = api.subscriber("g", "a", false).await;
+    let deep = "[".repeat(100_000);
+    let produce = "POST /topics/t".to_owned();
+    let record = |members: &str| format!(r#"{{"records": [{{"value": 1}}, {{{members}}}]}}"#);
+    let at = |method: &str, rest: &str| format!("{method} {instance}/{rest}");
+    let entry = |members: &str| format!(r#"{{"offsets": [{{"topic": "t", {members}}}]}}"#);
+    let rows = [
+        (produce.clone(), String::new(), 422),
+        (produce.clone(), "[]".to_owned(), 400),
+        (produce.clone(), r#"{"records": []}"#.to_owned(), 422),
+        (produce.clone(), r#"{"records": [{}], "records": [{}]}"#.to_owned(), 422),
+        (produce.clone(), r#"{"records": [{"value": 1}"#.to_owned(), 400),
+        (produce.clone(), record("") + "x", 400),
+        (produce.clone(), record(&format!(r#""value": {deep}"#)), 400),
+        (produce.clone(), record(r#""value": 01"#), 400),
+        (produce.clone(), record(r#""value": ["\ud83d", 01]"#), 400),
+        (produce.clone(), record(r#""valve": 1"#), 422),
+        (produce.clone(), record(r#""partition": 2147483648"#), 400),
+        (produce.clone(), record(r#""partition": -1"#), 40402),
+        (produce.clone(), record(r#""headers": [{"key": "a", "value": "?"}]"#), 400),
+        (produce.clone(), record(&format!(r#""headers": [{}{{}}]"#, r#"{"key": ""},"#.repeat(1000))), 413),
+        (produce.clone(), format!(r#"{{"records": [{}{{}}]}}"#, "{},".repeat(100_000)), 413),
+        (format!("POST /topics/{}", "t".repeat(250)), record(""), 40002),
+        ("POST /topics/%ff".to_owned(), record(""), 400),
+        ("POST /topics/t/partitions/x".to_owned(), record(""), 404),
+        ("PUT /topics/t".to_owned(), record(""), 405),
+        ("POST /v3/clusters/c/topics/t/records".to_owned(), String::new(), 42206),
+        (
+            "POST /v3/clusters/c/topics/t/records:batch".to_owned(),
+            json!({"entries": vec![json!({}); 11]}).to_string(),
+            42208,
+        ),
+        ("POST /consumers/g".to_owned(), format!(r#"{{"name": {deep}"#), 400),
+        ("POST /consumers/g".to_owned(), r#"{"name": ".."}"#.to_owned(), 422),
+        ("POST /consumers/g".to_owned(), r#"{"auto.offset.reset": "x"}"#.to_owned(), 42204),
+        (at("POST", "offsets"), entry(r#""partition": 0, "offset": 9223372036854775807"#), 422),
+        (at("POST", "positions"), entry(r#""partition": -1, "offset": 0"#), 422),
+        (at("POST", "positions"), entry(r#""partition": 9, "offset": 0"#), 40903),
+        (at("POST", "subscription"), r#"{"topic_pattern": "t"}"#.to_owned(), 40903),
+        (at("GET", "records?timeout=x"), String::new(), 400),
+        ("POST /queues/q/receive".to_owned(), r#"{"topic": "t", "timeout": 18446744073709551615}"#.to_owned(), 422),
+        ("POST /queues/q/receive".to_owned(), r#"{"topic": "t", "max_records": 0}"#.to_owned(), 422),
+        ("POST /queues/q/renew".to_owned(), json!({"receipts": vec![""; 1001]}).to_string(), 422),
+        ("GET /topics/t/events?last_event_id=0:-1".to_owned(), String::new(), 400),
+        ("GET /vltava/instances/g/a".to_owned(), String::new(), 40403),
+    ];
+    for (request, body, code) in rows {
+        api.fails(&request, &body, code).await;
+    }
+    api.with("vltava-forwarded", "1 0 ::1 VXNlcjph AAAA").fails(&at("GET", "subscription"), "", 40403).await;
+    for start in [format!("{{\"key\": {}", &deep[..100]), "\"text\"".to_owned(), "{".to_owned()] {
+        assert_eq!(api.call("POST /v3/clusters/c/topics/t/records", &start).await.json["error_code"], 400);
+    }
+    for request in [&produce, "POST /consumers/g"] {
+        read_until(&mut api.raw(request, "content-length: 9000000\r\n\r\n").await, r#""error_code":413"#).await;
+    }
+    assert_eq!(api.get("/topics/t/partitions/0/offsets").await["end_offset"], 0);
+    api.until_metric("memory_bytes", 0.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_uploads_fill_the_budget_only_for_large_requests() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[("memory.bytes", "400000")]).await;
+    let mut slow = api.raw("POST /topics/t", "content-length: 290001\r\n\r\n").await;
+    slow.write_all(&[b' '; 290_000]).await.unwrap();
+    api.until_metric("memory_bytes", 290_000.0).await;
+    let large = json!({"records": [{"value": "x".repeat(12_000)}]}).to_string();
+    assert!(api.fails("POST /topics/t", &large, 429).await.contains("memory.bytes"));
+    api.produce(0..1, 1).await;
+    let record = json!({"value": {"type": "STRING", "data": "x".repeat(20_000)}}).to_string();
+    let release = async {
+        eventually("the condition is raised", async || {
+            api.call("GET /metrics", "").await.text.contains("proxy-at-limit")
+        })
+        .await;
+        drop(slow);
+    };
+    let (streamed, ()) = tokio::join!(api.call("POST /v3/clusters/c/topics/t/records", &record), release);
+    assert_eq!(streamed.json["offset"], 1, "a stream waits for the budget: {streamed:?}");
+    assert_eq!(api.call("POST /topics/t", &large).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instances_queues_and_event_streams_have_limits() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) =
+        start(&broker, &[("instances.max", "1"), ("queues.max", "1"), ("event.streams.max", "1")]).await;
+    let instance = api.subscriber("g", "a", true).await;
+    assert!(api.fails("POST /consumers/g", "", 429).await.contains("instances.max"));
+    api.call(&format!("DELETE {instance}"), "").await;
+    api.subscriber("g", "a", true).await;
+    let body = r#"{"topic":"t","timeout":60000}"#;
+    let _waiting = api.raw("POST /queues/q/receive", &format!("content-length: {}\r\n\r\n{body}", body.len())).await;
+    api.until_metric("queues", 1.0).await;
+    assert!(api.fails("POST /queues/other/receive", body, 429).await.contains("queues.max"));
+    let stream = api.open("GET /topics/t/events", "").await;
+    assert!(api.fails("GET /topics/t/events", "", 429).await.contains("event.streams.max"));
+    drop(stream);
+    api.until_metric("event_streams", 0.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn page_of_another_origin_needs_cors() {
+    let broker = broker(1, &[]).await;
+    let keys = [("access.control.allow.origin", "https://shop.example"), ("access.control.allow.methods", "POST")];
+    let (_proxy, api) = start(&broker, &keys).await;
+    let instance = api.subscriber("g", "a", true).await;
+    let body = r#"{"records": [{"value": 1}]}"#;
+    for request in
+        ["POST /topics/t", &format!("GET {instance}/records"), "GET /topics/t/events", "POST /queues/q/receive"]
+    {
+        api.with("origin", "https://evil.example").fails(request, body, 403).await;
+        api.with("sec-fetch-site", "cross-site").fails(request, body, 40301).await;
+        api.with("host", "evil.example").fails(request, body, 403).await;
+    }
+    let browser = api.with("user-agent", "Mozilla/5.0").with("accept-language", "en");
+    browser.fails(&format!("GET {instance}/records"), "", 40301).await;
+    browser.with("referer", &format!("{}/page", api.url)).get(&format!("{instance}/records?timeout=1")).await;
+    api.with("content-type", "text/plain").fails("POST /topics/t", body, 415).await;
+    let shop = api.with("origin", "https://shop.example").with("sec-fetch-site", "cross-site");
+    assert_eq!(shop.call("OPTIONS /topics/t", "").await.headers["access-control-allow-methods"], "POST");
+    let reply = shop.call("POST /topics/t", body).await;
+    assert_eq!(reply.json["offsets"][0]["offset"], 0);
+    assert_eq!(reply.headers["access-control-allow-origin"], "https://shop.example");
+    shop.fails("GET /topics/t/events", "", 403).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_of_endpoints_also_cover_queues_and_events() {
+    let broker = broker(1, &[]).await;
+    let blocked = "api.v2.consumers.create,api.v2.produce-to-topic.binary,api.v3.topics.*";
+    for keys in [("api.endpoints.blocklist", blocked), ("api.endpoints.allowlist", "api.v2.produce-to-topic.json")] {
+        let (_proxy, api) = start(&broker, &[keys]).await;
+        api.produce(0..1, 1).await;
+        api.with("content-type", "application/vnd.kafka.binary.v2+json").fails("POST /topics/t", "", 405).await;
+        for (request, code) in [
+            ("POST /consumers/g", 405),
+            ("POST /queues/q/receive", 405),
+            ("GET /topics/t/events", 404),
+            ("DELETE /v3/clusters/c/topics/t", 405),
+        ] {
+            assert!(api.fails(request, "", code).await.contains("disables"));
+        }
+    }
+    let (_proxy, api) = start(&broker, &[("api.v2.enable", "false")]).await;
+    api.fails("GET /topics", "", 404).await;
+    api.get("/v3/clusters").await;
+}

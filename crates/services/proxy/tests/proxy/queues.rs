@@ -1,0 +1,87 @@
+//! Share groups over HTTP.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use testkit::eventually;
+
+use crate::harness::{Api, admin, broker, configure_queue, list, start};
+
+async fn receive(api: &Api, max_records: usize, timeout: u64) -> Vec<Value> {
+    let request = json!({"topic": "t", "max_records": max_records, "timeout": timeout});
+    list(&api.ok("POST /queues/q/receive", request).await["jobs"]).clone()
+}
+
+/// Returns the error codes.
+async fn settle(api: &Api, verb: &str, jobs: &[Value]) -> Value {
+    let receipts: Value = jobs.iter().map(|job| job["receipt"].clone()).collect();
+    let response = api.ok(&format!("POST /queues/q/{verb}"), json!({"receipts": receipts})).await;
+    list(&response["results"]).iter().map(|result| result["error_code"].clone()).collect()
+}
+
+fn deliveries(jobs: &[Value]) -> Value {
+    jobs.iter().map(|job| json!([job["value"], job["delivery_count"]])).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_are_settled_through_any_proxy() {
+    let broker = broker(1, &[]).await;
+    configure_queue(&admin(&broker), &[]).await;
+    let (_first, api) = start(&broker, &[("queue.jobs.max", "3")]).await;
+    let (_second, other) = start(&broker, &[]).await;
+    api.produce(0..4, 1).await;
+    let jobs = receive(&api, 3, 60_000).await;
+    assert_eq!(deliveries(&jobs), json!([[0, 1], [1, 1], [2, 1]]));
+    api.fails("POST /queues/q/receive", r#"{"topic": "t"}"#, 429).await;
+    assert_eq!(settle(&other, "renew", &jobs).await, json!([null, null, null]));
+    assert_eq!(settle(&other, "acknowledge", &jobs[..1]).await, json!([null]));
+    assert_eq!(settle(&api, "release", &jobs[1..2]).await, json!([null]));
+    assert_eq!(settle(&other, "reject", &jobs[1..]).await, json!([41001, null]));
+    assert_eq!(deliveries(&receive(&api, 1, 60_000).await), json!([[1, 2]]));
+    assert_eq!(deliveries(&receive(&api, 1, 60_000).await), json!([[3, 1]]));
+    assert_eq!(receive(&api, 1, 0).await, [Value::Null; 0]);
+
+    api.with("content-type", "application/vnd.kafka.binary.v2+json")
+        .ok("POST /topics/t", json!({"records": [{"value": "/w=="}]}))
+        .await;
+    let job = &receive(&api, 1, 60_000).await[0];
+    assert_eq!((&job["value"], &job["error_code"]), (&json!("/w=="), &json!(40801)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_returns_when_its_lock_ends_or_its_proxy_dies() {
+    let broker = broker(1, &[("group.share.min.record.lock.duration.ms", "1000")]).await;
+    configure_queue(&admin(&broker), &[("share.record.lock.duration.ms", "1000")]).await;
+    let (first, api) = start(&broker, &[]).await;
+    let (_second, other) = start(&broker, &[]).await;
+    api.produce(0..1, 1).await;
+    let expired = receive(&api, 1, 60_000).await;
+    let held = receive(&api, 1, 60_000).await;
+    assert_eq!(deliveries(&held), json!([[0, 2]]));
+    assert_eq!(settle(&api, "acknowledge", &expired).await, json!([41001]));
+    drop(first);
+    assert_eq!(deliveries(&receive(&other, 1, 60_000).await), json!([[0, 3]]));
+    assert_ne!(settle(&other, "acknowledge", &held).await, json!([null]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unused_member_leaves_its_partitions_and_keeps_its_jobs() {
+    let broker = broker(4, &[]).await;
+    let admin = admin(&broker);
+    configure_queue(&admin, &[]).await;
+    let (_proxy, api) = start(&broker, &[("queue.idle.timeout.ms", "1")]).await;
+    api.produce(0..8, 4).await;
+    let mut jobs = receive(&api, 1, 60_000).await;
+    let members = async || admin.describe_share_groups(&["q".to_owned()]).await["q"].as_ref().unwrap().members.len();
+    eventually("the member leaves", async || members().await == 0).await;
+    assert_eq!(settle(&api, "acknowledge", &jobs).await, json!([null]));
+    api.until_metric("queues", 0.0).await;
+    while jobs.len() < 8 {
+        let more = receive(&api, 2, 60_000).await;
+        assert!(list(&settle(&api, "acknowledge", &more).await).iter().all(Value::is_null));
+        jobs.extend(more);
+    }
+    let counts: BTreeMap<_, _> =
+        jobs.iter().map(|job| (job["value"].as_i64(), job["delivery_count"].as_i64())).collect();
+    assert_eq!(counts, (0..8).map(|value| (Some(value), Some(1))).collect());
+}

@@ -1,0 +1,188 @@
+//! The caller's own credentials and ACLs decide.
+
+use proxy::Proxy;
+use security::{Operation, ResourceType};
+use serde_json::Value::Null;
+use serde_json::json;
+use testkit::{Authority, TestBroker, eventually};
+use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
+
+use crate::harness::{Api, BROKER_KEYS, list, read_until, start};
+use crate::produce::start_registry;
+use crate::routes::{Sample, samples};
+
+/// The keys of a client that is the super user.
+fn client_keys(broker: &TestBroker, prefix: &str) -> Vec<(String, String)> {
+    let keys = [
+        ("bootstrap.servers", &*broker.sasl_address().to_string()),
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "admin"),
+        ("sasl.password", "admin-secret"),
+    ];
+    keys.iter().map(|(key, value)| (format!("{prefix}{key}"), value.to_string())).collect()
+}
+
+fn borrowed(keys: &[(String, String)]) -> Vec<(&str, &str)> {
+    keys.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect()
+}
+
+async fn start_secured(broker: &TestBroker, set: &[(&str, &str)]) -> (Proxy, Api) {
+    let keys = client_keys(broker, "client.");
+    start(broker, &[&borrowed(&keys), &[("http.authorization.refresh.ms", "10")][..], set].concat()).await
+}
+
+/// Starts a proxy with TLS, and returns a client with the certificate of each name.
+async fn with_certificates<const N: usize>(
+    broker: &TestBroker,
+    authority: &Authority,
+    names: [&str; N],
+) -> (Proxy, [Api; N]) {
+    let keys = |name: &str| {
+        let (key, chain) = authority.issue(name);
+        let keys = [
+            ("ssl.keystore.key", key),
+            ("ssl.keystore.certificate.chain", chain),
+            ("ssl.truststore.certificates", authority.certificate()),
+        ];
+        keys.map(|(key, value)| (key.to_owned(), value))
+    };
+    let own = keys("localhost");
+    let set = [
+        ("listeners", "https://localhost:0"),
+        ("ssl.client.authentication", "REQUIRED"),
+        ("ssl.principal.mapping.rules", "RULE:^CN=(.*)$/$1/"),
+        ("peer.secret", "shared"),
+    ];
+    let (proxy, api) = start_secured(broker, &[&borrowed(&own), &set[..]].concat()).await;
+    (proxy, names.map(|name| Api::new(&api.url, &borrowed(&keys(name)))))
+}
+
+async fn until_allowed(api: &Api, request: &str, body: &str) {
+    eventually("the ACL takes effect", async || api.call(request, body).await.status == 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_operation_serves_a_caller_without_permissions() {
+    let broker = TestBroker::secured_with(&BROKER_KEYS).await;
+    let (_plain, anonymous) = start_secured(&broker, &[]).await;
+    let (_tls, [certified_admin, certified_bob]) =
+        with_certificates(&broker, &Authority::default(), ["admin", "bob"]).await;
+    let admin = anonymous.user("admin");
+    admin.produce(0..3, 1).await;
+    let instance = admin.subscriber("g", "a", false).await;
+    admin.read(&instance, 1).await;
+    certified_admin.ok("POST /consumers/g", json!({"name": "a"})).await;
+    for Sample { request, body, operation } in samples(&admin, "member").await {
+        if operation["security"] == json!([]) {
+            continue;
+        }
+        anonymous.fails(&request, &body, 401).await;
+        for (bob, has_password) in [(&anonymous.user("bob"), true), (&certified_bob, false)] {
+            let reply = bob.call(&request, &body).await;
+            let is_safe = match operation["x-endpoint"].as_str().unwrap().split_at_checked(7).unwrap_or_default().1 {
+                // Kafka shows the brokers to every user.
+                "brokers.list" | "brokers.get" | "clusters.list" | "clusters.get" => reply.status == 200,
+                _ if reply.status == 403 => true,
+                "produce.produce-to-topic" => reply.json["error_code"] == 40301,
+                "batch-produce.produce-to-topic" => reply.json["failures"][0]["error_code"] == 40301,
+                _ if request.contains("/instances/") => reply.json["error_code"] == 40403,
+                _ if request.contains("/queues/") => reply.json["results"][0]["error_code"] == 41001,
+                _ => reply.json == json!([]) || reply.json["data"] == json!([]),
+            };
+            assert!(is_safe, "{request}, with a password: {has_password}: {reply:?}");
+        }
+    }
+    anonymous.password("admin", "wrong").fails("GET /topics", "", 401).await;
+    assert_eq!(admin.get("/topics/t/partitions/0/offsets").await["end_offset"], 3);
+
+    let bob = anonymous.user("bob");
+    broker.allow("bob", Operation::Read, ResourceType::Group, "g2").await;
+    let own = bob.subscriber("g2", "a", false).await;
+    bob.fails(&format!("GET {own}/records?timeout=60000"), "", 40301).await;
+    broker.allow("bob", Operation::Read, ResourceType::Topic, "t").await;
+    let own = bob.subscriber("g2", "b", false).await;
+    bob.ok("DELETE /consumers/g2/instances/a", Null).await;
+    assert_eq!(bob.read(&own, 1).await, [0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn caller_with_a_certificate_gets_only_its_own_permissions_at_any_proxy() {
+    let broker = TestBroker::secured_with(&BROKER_KEYS).await;
+    let authority = Authority::default();
+    let (_first, [admin, alice]) = with_certificates(&broker, &authority, ["admin", "alice"]).await;
+    let (_second, [alice_elsewhere, admin_elsewhere]) =
+        with_certificates(&broker, &authority, ["alice", "admin"]).await;
+    admin.produce(0..3, 1).await;
+    broker.allow("alice", Operation::Read, ResourceType::Topic, "t").await;
+    broker.allow("alice", Operation::Write, ResourceType::Topic, "absent").await;
+    broker.allow("alice", Operation::Read, ResourceType::Group, "g").await;
+    until_allowed(&alice, "POST /consumers/g", "").await;
+    alice.fails("POST /topics/absent", r#"{"records": [{}]}"#, 40401).await;
+    let instance = alice.subscriber("g", "a", false).await;
+    assert_eq!(alice_elsewhere.read(&instance, 1).await, [0]);
+    admin_elsewhere.fails(&format!("GET {instance}/records"), "", 40403).await;
+    for body in [r#"{"topics": ["secret"]}"#, r#"{"topic_pattern": ".*"}"#] {
+        alice_elsewhere.fails(&format!("POST {instance}/subscription"), body, 40301).await;
+    }
+    assert_eq!(admin.get("/topics").await, json!(["t"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proxies_trust_only_peers_with_their_secret() {
+    let broker = TestBroker::secured_with(&BROKER_KEYS).await;
+    let (_owner, owner) = start_secured(&broker, &[("peer.secret", "one")]).await;
+    let instance = owner.user("admin").subscriber("g", "a", false).await;
+    for (secret, status) in [("one", 200), ("other", 404), ("", 404)] {
+        let (_proxy, api) = start_secured(&broker, &[("peer.secret", secret)]).await;
+        assert_eq!(api.user("admin").call(&format!("GET {instance}/subscription"), "").await.status, status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_user_loses_its_requests_and_streams() {
+    let broker = TestBroker::secured_with(&BROKER_KEYS).await;
+    let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
+    let change = async |change| {
+        admin.alter_scram_credentials([("carol".to_owned(), change)]).await.into_values().for_each(Result::unwrap)
+    };
+    change(ScramChange::Set { mechanism: ScramMechanism::Sha256, password: "carol-secret".into(), iterations: None })
+        .await;
+    let keys = [
+        ("http.authentication.sasl.mechanism", "SCRAM-SHA-256"),
+        ("http.authentication.cache.ms", "200"),
+        ("http.idle.timeout.ms", "3000"),
+        ("callers.max", "1"),
+    ];
+    let (_proxy, api) = start_secured(&broker, &keys).await;
+    let carol = api.user("carol");
+    admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
+    broker.allow("carol", Operation::Read, ResourceType::Topic, "t").await;
+    until_allowed(&carol, "GET /topics/t/partitions", "").await;
+    let mut events = carol.raw("GET /topics/t/events", "\r\n").await;
+    read_until(&mut events, "id: 0:0").await;
+    change(ScramChange::Delete(ScramMechanism::Sha256)).await;
+    assert!(read_until(&mut events, "\r\n0\r\n\r\n").await.contains("event: failure\ndata: {\"error_code\":401"));
+    carol.fails("GET /topics", "", 401).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schema_is_registered_with_the_callers_permissions() {
+    let broker = TestBroker::secured_with(&BROKER_KEYS).await;
+    let mut keys = client_keys(&broker, "kafkastore.");
+    keys.push(("http.authorization.refresh.ms".to_owned(), "10".to_owned()));
+    let registry = start_registry(&borrowed(&keys)).await;
+    let (_proxy, api) =
+        start_secured(&broker, &[("schema.registry.url", &registry.urls()[0]), ("callers.max", "1")]).await;
+    api.user("admin").produce(0..1, 1).await;
+    broker.allow("alice", Operation::Write, ResourceType::Topic, "t").await;
+    let register = async |subject: &str| {
+        let record = json!({"value": {"type": "AVRO", "schema": "\"int\"", "subject": subject, "data": 1}});
+        api.user("alice").ok("POST /v3/clusters/c/topics/t/records", record).await["error_code"].clone()
+    };
+    eventually("the ACL takes effect", async || register("t-value").await == 200).await;
+    assert_eq!(register("other-value").await, 40301);
+    let subjects = Api::new(&registry.urls()[0], &[]).user("admin").ok("GET /subjects", Null).await;
+    assert_eq!(list(&subjects), &["t-value"]);
+    assert_eq!(api.user("admin").metric("callers").await, 1.0);
+}
