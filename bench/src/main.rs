@@ -26,6 +26,7 @@ mod meter;
 mod mirror;
 mod network;
 mod pages;
+mod proxy;
 mod python;
 mod raw;
 mod report;
@@ -71,6 +72,8 @@ enum Verb {
     Store(store::Options),
     /// Measures a mirror against Apache's MirrorMaker 2.
     Mirror(mirror::Options),
+    /// Measures the REST proxy against `vltava-client`, and its memory with 1,000 connections.
+    Proxy(proxy::Options),
     /// Measures Streams for Python against Quix Streams and Faust.
     #[command(disable_help_flag = true)]
     Python(python::Options),
@@ -107,6 +110,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         Verb::Instructions(options) => instructions::run(&options),
         Verb::Store(options) => store::run(&options),
         Verb::Mirror(options) => mirror::run(&options),
+        Verb::Proxy(options) => proxy::run(&options),
         Verb::Python(options) => python::run(&options),
         Verb::Producer(options) => own_producer::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
