@@ -31,7 +31,7 @@ RUN ["/etc/kafka/docker/install"]
 ENV PATH=/usr/local/bin:/usr/bin:/bin:/opt/kafka/bin
 USER 1000:1000
 VOLUME /var/lib/kafka/data
-EXPOSE 8181 9092 9644
+EXPOSE 8082 8181 9092 9644
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=2m CMD ["/etc/kafka/docker/health"]
 ENTRYPOINT ["/etc/kafka/docker/entrypoint"]

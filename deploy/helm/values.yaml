@@ -180,6 +180,16 @@ tables:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
 
+# A Deployment of REST proxies, behind the Service NAME-proxy on port 8082. It takes all values of `connect`, and its user
+# is `proxy`. Callers act with their own ACLs. Behind an Ingress, set config.advertised.listeners to its URL.
+proxy:
+  enabled: false
+  replicas: 2
+  config: {}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+
 serviceMonitor:
   enabled: false
   interval: 30s

@@ -22,14 +22,19 @@ table_secrets() {
 
 host_key=host.name prefixes=(kafkastore.)
 if [[ $1 == tables ]]; then host_key="" prefixes=(""); fi
+if [[ $1 == proxy ]]; then prefixes=(client.); fi
 if [[ $1 == *connect ]]; then host_key=rest.advertised.host.name prefixes=("" producer. consumer. admin.); fi
 host=$POD_IP
 if [[ -n ${POD_DOMAIN:-} ]]; then host=${POD_IP//[.:]/-}.$POD_DOMAIN; fi
 {
-  echo "${prefixes[0]}bootstrap.servers=${BOOTSTRAP_SERVERS:?}"
+  echo "${prefixes[0]#client.}bootstrap.servers=${BOOTSTRAP_SERVERS:?}"
   if [[ -n $host_key ]]; then echo "$host_key=$host"; fi
   for prefix in "${prefixes[@]}"; do sed "s/^/$prefix/" /run/vltava/client.properties; done
   if [[ $1 == tables ]]; then table_secrets; fi
+  if [[ $1 == proxy && -n ${SASL_PASSWORD:-} ]]; then
+    # All pods of the proxy have its password, and no caller does.
+    echo "peer.secret=$(printf 'peer.secret:%s' "$SASL_PASSWORD" | sha256sum | cut -c -64)"
+  fi
   echo "$PROPERTIES"
 } >/run/vltava/service.properties
 if [[ $1 == apache-connect ]]; then

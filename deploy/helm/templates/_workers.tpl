@@ -4,7 +4,7 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
 */}}
 {{- define "vltava.workers" -}}
 {{- $found := dict -}}
-{{- range $name, $port := dict "connect" 8083 "apache-connect" 8083 "registry" 8081 "tables" 8181 -}}
+{{- range $name, $port := dict "connect" 8083 "apache-connect" 8083 "registry" 8081 "proxy" 8082 "tables" 8181 -}}
 {{- $isApache := eq $name "apache-connect" -}}
 {{- $section := ternary "apacheConnect" $name $isApache -}}
 {{- if (get $.Values $section | default dict).enabled -}}
@@ -14,6 +14,8 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
   {{- $keys := dict "kafkastore.topic" "_schemas" "kafkastore.topic.replication.factor" $replicas -}}
   {{- if eq $name "tables" -}}
     {{- $keys = include "vltava.tableKeys" $ | fromYaml -}}
+  {{- else if eq $name "proxy" -}}
+    {{- $keys = include "vltava.proxyKeys" $ | fromYaml -}}
   {{- else if ne $name "registry" -}}
     {{- $keys = dict "group.id" "connect-cluster" "vltava.allowed.directories" "/mnt" -}}
     {{- if $isApache -}}
@@ -57,7 +59,7 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
   {{- end -}}
   {{- $_ := set $own "logins" $logins -}}
   {{- range $key, $value := $own.config -}}
-    {{- if regexMatch `^(listeners|host\.name|rest\.advertised\..*|(kafkastore\.)?(bootstrap\.servers|security\.protocol))$` $key -}}
+    {{- if regexMatch `^(listeners|host\.name|peer\.url|rest\.advertised\..*|(kafkastore\.|client\.)?(bootstrap\.servers|security\.protocol))$` $key -}}
       {{- fail (printf "%s.config.%s is set by the chart: remove it" $section $key) -}}
     {{- end -}}
     {{- $_ := set $keys $key (include "vltava.text" $value) -}}
@@ -69,6 +71,10 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
   {{- end -}}
   {{- if eq $name "tables" -}}
     {{- $acls = append $acls (print "--operation=read --group=" (include "vltava.word" (get $keys "group.id"))) -}}
+  {{- else if eq $name "proxy" -}}
+    {{- with get $keys "peer.group.id" -}}
+      {{- $acls = append $acls (print "--operation=read --group=" (include "vltava.word" .)) -}}
+    {{- end -}}
   {{- else if ne $name "registry" -}}
     {{- $group := include "vltava.word" (get $keys "group.id") -}}
     {{- $acls = concat $acls (list (print "--operation=read --group=" $group) "--operation=read,delete --prefixed --group=connect-") -}}
