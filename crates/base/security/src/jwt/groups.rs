@@ -30,6 +30,8 @@ impl GroupsClaim {
         let groups = match self.0.find(&claims) {
             None => &[],
             Some(Value::Array(items)) => items.as_slice(),
+            // Strimzi splits such a list, and an LDAP name looks the same. Either reading could miss a denial.
+            Some(Value::String(text)) if text.contains(',') => return Err(TokenError::Claim(self.0.to_string())),
             Some(one) => std::slice::from_ref(one),
         };
         if is_elsewhere || groups.len() > MAX_GROUPS {
@@ -37,5 +39,24 @@ impl GroupsClaim {
         }
         let names = groups.iter().map(|group| group.as_str().map(str::to_owned));
         names.collect::<Option<_>>().ok_or_else(|| TokenError::Claim(self.0.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+    use super::*;
+
+    #[test]
+    fn list_in_one_string_is_not_taken_for_one_group() {
+        let groups_of = |claim: &str| {
+            let claims = URL_SAFE_NO_PAD.encode(format!(r#"{{"groups":{claim}}}"#));
+            GroupsClaim::parse("groups").unwrap().groups_of(&format!("eyJhbGciOiJSUzI1NiJ9.{claims}.AAAA"))
+        };
+        assert_eq!(groups_of(r#""staff,guests""#), Err(TokenError::Claim("groups".to_owned())));
+        assert_eq!(groups_of(r#""Domain Users""#).unwrap(), ["Domain Users"]);
+        assert_eq!(groups_of(r#"["CN=staff,O=example"]"#).unwrap(), ["CN=staff,O=example"]);
     }
 }
