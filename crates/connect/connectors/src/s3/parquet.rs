@@ -1,14 +1,13 @@
-//! Writes Parquet files from rows in Avro's encoding. It computes the repetition and definition levels itself.
+//! Turns rows in Avro's encoding into the columns of a Parquet file, with their repetition and definition levels.
 
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use iceberg::Column;
+use iceberg::data_file::ParquetWriter;
 use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
-use parquet::column::writer::ColumnWriter;
-use parquet::data_type::ByteArray;
 use parquet::errors::Result;
 use parquet::file::properties::WriterProperties;
-use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::{Type, TypePtr};
 
 use super::format::Block;
@@ -25,8 +24,8 @@ pub(super) fn file(shape: &Shape, blocks: Vec<Block>, compression: Compression) 
         _ => vec![schema("value", shape)?],
     };
     let root = Arc::new(Type::group_type_builder("schema").with_fields(fields).build()?);
-    let properties = Arc::new(WriterProperties::builder().set_compression(compression).build());
-    let mut writer = SerializedFileWriter::new(Vec::new(), root, properties)?;
+    let properties = WriterProperties::builder().set_compression(compression).build();
+    let mut writer = ParquetWriter::new(root, properties)?;
     let mut columns: Vec<Column> = (0..leaves(shape)).map(|_| Column::default()).collect();
     let mut group_bytes = 0;
     let mut blocks = blocks.into_iter().peekable();
@@ -36,13 +35,13 @@ pub(super) fn file(shape: &Shape, blocks: Vec<Block>, compression: Compression) 
         for _ in 0..block.rows {
             shred(shape, &mut rows, Levels::default(), &mut columns);
         }
-        let values: usize = columns.iter().map(|column| column.definitions.len()).sum();
+        let values: usize = columns.iter().map(Column::entries).sum();
         if group_bytes >= MAX_GROUP_BYTES || values >= MAX_GROUP_VALUES || blocks.peek().is_none() {
-            write_group(&mut writer, &mut columns)?;
+            writer.write_group(columns.iter_mut().map(std::mem::take))?;
             group_bytes = 0;
         }
     }
-    writer.into_inner()
+    writer.finish().map(|(file, _)| file)
 }
 
 fn schema(name: &str, shape: &Shape) -> Result<TypePtr> {
@@ -95,19 +94,6 @@ fn leaves(shape: &Shape) -> usize {
     }
 }
 
-/// The levels and values of a column. It uses only the vector of its physical type.
-#[derive(Default)]
-struct Column {
-    definitions: Vec<i16>,
-    repetitions: Vec<i16>,
-    booleans: Vec<bool>,
-    ints: Vec<i32>,
-    longs: Vec<i64>,
-    floats: Vec<f32>,
-    doubles: Vec<f64>,
-    arrays: Vec<ByteArray>,
-}
-
 #[derive(Clone, Copy, Default)]
 struct Levels {
     definition: i16,
@@ -126,14 +112,14 @@ fn shred<'a>(shape: &Shape, row: &mut Bytes, mut levels: Levels, columns: &'a mu
     }
     let column = &mut columns[0];
     match &shape.kind {
-        Kind::Boolean => column.booleans.push(row.get_u8() != 0),
-        Kind::Int(_) | Kind::Date | Kind::Time => column.ints.push(read_long(row) as i32),
-        Kind::Long | Kind::Timestamp => column.longs.push(read_long(row)),
-        Kind::Float => column.floats.push(row.get_f32_le()),
-        Kind::Double => column.doubles.push(row.get_f64_le()),
+        Kind::Boolean => column.push_word(row.get_u8().into()),
+        Kind::Int(_) | Kind::Date | Kind::Time | Kind::Long | Kind::Timestamp => column.push_word(read_long(row)),
+        Kind::Float => column.push_float(row.get_f32_le().into()),
+        Kind::Double => column.push_float(row.get_f64_le()),
         Kind::Text | Kind::Unknown | Kind::Bytes | Kind::Decimal { .. } => {
             let length = read_long(row) as usize;
-            column.arrays.push(row.split_to(length).into());
+            column.push_bytes(&row[..length]);
+            row.advance(length);
         }
         Kind::List(item) => return shred_repeated(&[item], row, levels, columns),
         Kind::Map(key, value) => return shred_repeated(&[key, value], row, levels, columns),
@@ -168,8 +154,7 @@ fn shred_repeated<'a>(
 fn push_levels(width: usize, levels: Levels, columns: &mut [Column]) -> &mut [Column] {
     let (own, rest) = columns.split_at_mut(width);
     for column in own {
-        column.definitions.push(levels.definition);
-        column.repetitions.push(levels.repetition);
+        column.push_levels(levels.definition, levels.repetition);
     }
     rest
 }
@@ -179,23 +164,4 @@ fn read_long(row: &mut Bytes) -> i64 {
     let number = reader.long().expect("the sink has encoded the row");
     row.advance(row.len() - reader.rest().len());
     number
-}
-
-fn write_group(file: &mut SerializedFileWriter<Vec<u8>>, columns: &mut [Column]) -> Result<()> {
-    let mut group = file.next_row_group()?;
-    for column in columns.iter_mut().map(std::mem::take) {
-        let Some(mut writer) = group.next_column()? else { break };
-        let (definitions, repetitions) = (Some(&column.definitions[..]), Some(&column.repetitions[..]));
-        match writer.untyped() {
-            ColumnWriter::BoolColumnWriter(typed) => typed.write_batch(&column.booleans, definitions, repetitions),
-            ColumnWriter::Int32ColumnWriter(typed) => typed.write_batch(&column.ints, definitions, repetitions),
-            ColumnWriter::Int64ColumnWriter(typed) => typed.write_batch(&column.longs, definitions, repetitions),
-            ColumnWriter::FloatColumnWriter(typed) => typed.write_batch(&column.floats, definitions, repetitions),
-            ColumnWriter::DoubleColumnWriter(typed) => typed.write_batch(&column.doubles, definitions, repetitions),
-            ColumnWriter::ByteArrayColumnWriter(typed) => typed.write_batch(&column.arrays, definitions, repetitions),
-            _ => unreachable!("`schema` uses no other physical type"),
-        }?;
-        writer.close()?;
-    }
-    group.close().map(drop)
 }
