@@ -71,6 +71,14 @@ impl TableState {
         }
     }
 
+    #[inline]
+    pub(crate) fn count_record(&self, is_exact: bool) {
+        self.records.fetch_add(1, Relaxed);
+        if !is_exact {
+            self.error_records.fetch_add(1, Relaxed);
+        }
+    }
+
     pub(crate) fn set_committed(&self, progress: &Progress, time_ms: i64) {
         self.committed_offsets.store(progress.offset_sum(), Relaxed);
         self.committed_ms.store(time_ms, Relaxed);

@@ -28,6 +28,8 @@ mod maintenance;
 mod options;
 mod progress;
 mod rows;
+#[cfg(test)]
+mod tests;
 mod topics;
 mod values;
 mod writer;

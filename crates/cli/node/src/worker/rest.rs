@@ -1,8 +1,5 @@
 //! A client of Connect's REST API. It works with Apache Kafka's workers too.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -11,12 +8,10 @@ use serde_json::Value;
 use terminal::connect::block_on;
 use terminal::exit::Failure;
 use terminal::output::Report;
-use terminal::pairs::read;
-use terminal::password;
-use tls::rustls;
 use tokio::time::Instant;
 
 use super::clusters::{Cluster, DEFAULT_URL, names};
+use crate::http_login::HttpLogin;
 
 const URL_VARIABLE: &str = "VLTAVA_CONNECT_URL";
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -35,24 +30,8 @@ pub(super) struct Endpoint {
     /// [default: the one that has the connector].
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     cluster: Vec<String>,
-    /// Authenticate as this user.
-    #[arg(long, value_name = "NAME", requires = "password")]
-    user: Option<String>,
-    /// Read the password from the first line of this file; - reads standard input.
-    #[arg(long, value_name = "FILE", group = "password", requires = "user")]
-    password_file: Option<PathBuf>,
-    /// Read the password from this environment variable.
-    #[arg(long, value_name = "VARIABLE", group = "password", requires = "user")]
-    password_env: Option<String>,
-    /// Trust the CA certificates in this PEM file instead of the system's.
-    #[arg(long, value_name = "FILE")]
-    ca_file: Option<PathBuf>,
-    /// Authenticate with the certificate chain in this PEM file.
-    #[arg(long, value_name = "FILE", requires = "key_file")]
-    cert_file: Option<PathBuf>,
-    /// The PEM file with the certificate's private key.
-    #[arg(long, value_name = "FILE", requires = "cert_file")]
-    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    login: HttpLogin,
     /// Timeout for a request with its retries, in milliseconds or with a unit.
     #[arg(long, value_name = "MS", default_value_t = 90_000, value_parser = terminal::parse::timeout_millis)]
     timeout_ms: u32,
@@ -78,52 +57,16 @@ impl Endpoint {
         }
         if !self.cluster.is_empty() {
             clusters.retain(|cluster| self.cluster.contains(&cluster.name));
-        } else if clusters.len() > 1 && self.user.is_some() {
+        } else if clusters.len() > 1 && self.login.user.is_some() {
             // The list may come from the environment, and its clusters may have different operators.
             let all = names(&clusters);
             return Err(Failure::usage(format!("name the clusters that may get the password with --cluster: {all}")));
         }
-        let login = match &self.user {
-            Some(user) => Some((user.clone(), self.password()?)),
-            None => None,
-        };
-        let http = http_client::Builder::new(self.tls(&clusters)?).build()?;
+        let login = self.login.credentials()?;
+        let is_https = clusters.iter().any(|cluster| cluster.url.scheme() != "http");
+        let http = http_client::Builder::new(self.login.tls(is_https)?).build()?;
         Ok(Rest { http, clusters, login, timeout: Duration::from_millis(self.timeout_ms.into()) })
     }
-
-    fn password(&self) -> Result<String, Failure> {
-        match (&self.password_file, self.password_env.as_deref().unwrap_or_default()) {
-            (Some(file), _) => password::in_file(file),
-            (None, name) => std::env::var_os(name).and_then(|value| value.into_string().ok()).ok_or_else(|| {
-                Failure::new(format!("the environment variable {name} is not set or is not valid UTF-8"))
-            }),
-        }
-    }
-
-    fn tls(&self, clusters: &[Cluster]) -> Result<Option<Arc<rustls::ClientConfig>>, Failure> {
-        if clusters.iter().all(|cluster| cluster.url.scheme() == "http") {
-            if self.ca_file.is_some() || self.cert_file.is_some() {
-                return Err(Failure::usage("--ca-file and --cert-file need a URL that begins with https://"));
-            }
-            return Ok(None);
-        }
-        let mut keys = BTreeMap::new();
-        for (store, key, file) in [
-            ("ssl.truststore", "certificates", &self.ca_file),
-            ("ssl.keystore", "certificate.chain", &self.cert_file),
-            ("ssl.keystore", "key", &self.key_file),
-        ] {
-            if let Some(file) = file {
-                keys.extend([(format!("{store}.type"), "PEM".to_owned()), (format!("{store}.{key}"), text(file)?)]);
-            }
-        }
-        Ok(Some(vltava_http::peer_tls(&keys, http_client::system_roots)?))
-    }
-}
-
-fn text(file: &Path) -> Result<String, Failure> {
-    let bytes = read(file)?;
-    Ok(config::text::decode(&bytes).map_err(|error| Failure::new(error).about(file.display()))?.to_string())
 }
 
 /// Replaces the REST routes in a worker's message by subcommands. `path` is that of the rejected request.

@@ -32,6 +32,14 @@ pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetM
         file.value_counts.push((leaf.id, file.rows));
         let nulls: Option<u64> = chunks().map(|chunk| chunk.statistics()?.null_count_opt()).sum();
         file.null_counts.extend(nulls.map(|count| (leaf.id, count.cast_signed())));
+        if matches!(leaf.kind, Kind::Float | Kind::Double) {
+            let nans: Option<u64> = chunks().map(|chunk| chunk.statistics()?.nan_count_opt()).sum();
+            file.nan_counts.extend(nans.map(|count| (leaf.id, count.cast_signed())));
+            // Some readers order NaN above all numbers, and would skip the file by its upper bound.
+            if nans != Some(0) {
+                continue;
+            }
+        }
         let with_values = chunks().filter(|chunk| {
             chunk.statistics().and_then(Statistics::null_count_opt) != Some(chunk.num_values().cast_unsigned())
         });

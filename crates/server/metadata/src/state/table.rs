@@ -137,6 +137,17 @@ pub static KINDS: &[StateKind] = &[
         topic_deletion: "kept",
     },
     StateKind {
+        name: "Iceberg tables",
+        records: &[],
+        internal_topics: &[],
+        state_topics: &[],
+        backup: "in their own store, with their offsets",
+        restore: Kept("continue; rows of lost records stay, with a warning"),
+        mirror: Kept("continue after the switch from the same store; otherwise rebuilt"),
+        failback: "continue",
+        topic_deletion: "kept",
+    },
+    StateKind {
         name: "transactional ids",
         records: &["ProducerIdsRecord"],
         internal_topics: &["__transaction_state"],

@@ -61,7 +61,7 @@ struct Slot {
     /// What the writer adds to the engine's memory.
     memory: usize,
     opened: Instant,
-    /// The end of the last job.
+    /// The start of the running job, or the end of the last one.
     worked: Instant,
     /// The start of the writer's last commit.
     committed: Option<Instant>,
@@ -187,6 +187,7 @@ impl Engine {
             return;
         };
         let Phase::Reading(writer) = std::mem::replace(&mut slot.phase, Phase::Busy) else { return };
+        slot.worked = Instant::now();
         // This fails only for partitions that are not assigned.
         self.consumer.iter_mut().for_each(|consumer| _ = consumer.pause(&slot.partitions));
         self.spawn(name, job(writer));
@@ -211,6 +212,8 @@ impl Engine {
         };
         self.memory = self.memory - slot.memory + writer.memory();
         slot.memory = writer.memory();
+        // The time of a job is no time without records.
+        slot.moved.0 += slot.worked.elapsed();
         slot.worked = Instant::now();
         if slot.partitions.is_empty() {
             slot.opened = slot.worked;
@@ -241,11 +244,9 @@ impl Engine {
             // The topic is described before the table is loaded, so one look can be wrong while another writer commits.
             Error::Stopped(_) if !was_stopped => TICK,
             Error::Stopped(cause) => slot.retry.lasting(TABLE_STOPPED.because(cause).topic(name)).min(RECHECK_INTERVAL),
-            _ => {
-                slot.failed_at = Some(slot.state.commits.load(Relaxed));
-                slot.retry.passing(TABLE_STALLED.because(error).topic(name))
-            }
+            _ => slot.retry.passing(TABLE_STALLED.because(error).topic(name)),
         };
+        slot.failed_at = (slot.retry.failures() > 0).then(|| slot.state.commits.load(Relaxed));
         tracing::debug!(topic = name, %error, "closed the writer of a table");
         if matches!(error, Error::Dormant | Error::Stopped(_)) {
             self.shared.writing.lock().remove(name);

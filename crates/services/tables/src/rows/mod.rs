@@ -180,6 +180,11 @@ impl Rows {
 
     /// Appends a record's row. Returns false if the row has an error.
     pub(crate) fn append(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> bool {
+        self.append_with(record, value, None)
+    }
+
+    /// Like [`Rows::append`], with an error that does not concern the value.
+    pub(crate) fn append_with(&mut self, record: &ConsumerRecord, value: &Value<'_>, other: Option<&str>) -> bool {
         let error = match self.append_value(value) {
             Ok(misfit) => misfit,
             Err(cause) => {
@@ -192,7 +197,7 @@ impl Rows {
             }
         };
         let keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
-        self.append_kafka(record, error, keeps_raw)
+        self.append_kafka(record, other.map(str::to_owned).or(error), keeps_raw)
     }
 
     /// Returns why a field does not fit. Fails if the row has no data columns, with the error if it is one.

@@ -134,6 +134,10 @@ fn message_datum(mut message: DynamicMessage) -> Datum<'static> {
 }
 
 fn field_datum(message: &mut DynamicMessage, field: &FieldDescriptor) -> Datum<'static> {
+    // `take_field` drops -0.0, which equals the default.
+    if matches!(field.kind(), Proto::Float | Proto::Double) && !field.is_list() && !has_presence(field) {
+        return value_datum(message.get_field(field).into_owned(), field);
+    }
     match message.take_field(field) {
         Some(value) => value_datum(value, field),
         None if has_presence(field) => Datum::Null,

@@ -14,11 +14,17 @@ use crate::lake::MAX_COMMIT_ATTEMPTS;
 use crate::options::Mode;
 use crate::progress::Progress;
 
+const REORDERED: &str = "keys have moved between partitions, and an older event may have replaced a newer one; \
+    a new snapshot of the source table repairs the rows";
+
 impl Writer {
     /// Without changes, it only checks that the table is as this writer knows it.
     pub(crate) async fn commit(&mut self) -> Result<()> {
         if !self.has_changes() {
             return self.check(self.lake.catalog.load(&self.topic.name).await?.as_ref());
+        }
+        if self.target.is_none() {
+            self.create(self.plain_mode()).await?;
         }
         self.flush().await?;
         self.progress.commit = self.lake.new_commit_id();
@@ -39,6 +45,7 @@ impl Writer {
             tracing::debug!(topic = self.topic.name, %error, "retrying a commit");
             self.lake.back_off(failures).await;
         };
+        self.progress.difference = Progress::of(&table)?.and_then(|progress| progress.difference);
         self.committed = self.progress.clone();
         self.state.commits.fetch_add(1, Relaxed);
         self.state.set_committed(&self.committed, self.lake.clock.now_ms());
@@ -82,13 +89,17 @@ impl Writer {
         let has_deletes = target.mode != Mode::Append && target.upserts.memory() > 0;
         let live = if has_deletes { table.live_files(0).await? } else { LiveFiles::default() };
         // The deletes name rows by file and position, so each attempt computes them for the version that it has loaded.
-        let mut change = match has_deletes {
+        let (mut change, is_reordered) = match has_deletes {
             true => target.with_deletes(&live, &mut index).await?,
-            false => Change { added: target.pending.clone(), ..Change::default() },
+            false => (Change { added: target.pending.clone(), ..Change::default() }, false),
         };
         if table.metadata.schema()? != target.rows.schema {
             change.schema = Some((&target.rows.schema, target.rows.last_id));
         }
-        self.lake.commit(&table, change, Some(&self.progress)).await
+        let mut progress = self.progress.clone();
+        if is_reordered {
+            progress.difference.get_or_insert_with(|| REORDERED.to_owned());
+        }
+        self.lake.commit(&table, change, Some(&progress)).await
     }
 }

@@ -32,13 +32,34 @@ const LONG_WINDOW: usize = 4096;
 /// The local file is rewritten when more than half of it, and more than this, is garbage.
 const MIN_GARBAGE_BYTES: u64 = 4 << 20;
 
-/// The hash of a key in the upper 96 bits, and a number in the lower 32. It is never 0.
+/// From the top: 80 bits of a key's hash, a number of 32 bits, the flag [`LATE`], and 15 bits of the topic's partition.
+/// It is never 0.
 ///
 /// The hash has a secret random key, so a producer cannot make two record keys collide.
 pub(super) type Entry = u128;
 
 pub(super) fn hash_of(entry: Entry) -> Entry {
-    entry & !Entry::from(u32::MAX)
+    entry >> 48 << 48
+}
+
+pub(super) fn number_of(entry: Entry) -> u32 {
+    (entry >> 16) as u32
+}
+
+pub(super) fn with_number(entry: Entry, number: u32) -> Entry {
+    hash_of(entry) | Entry::from(number) << 16 | Entry::from(entry as u16)
+}
+
+pub(super) fn partition_of(entry: Entry) -> i32 {
+    (entry % LATE) as i32
+}
+
+/// The event was read after a newer one of any key.
+pub(super) const LATE: Entry = 1 << 15;
+
+/// Whether an event may be older than one that was read before it. Only the order within a partition is certain.
+pub(super) fn may_be_older(event: Entry, before: Entry) -> bool {
+    event & LATE != 0 && partition_of(event) != partition_of(before)
 }
 
 #[derive(Clone, Copy)]
@@ -56,7 +77,7 @@ impl KeyHasher {
                 hasher.write(key);
             }
         }
-        hash_of(hasher.finish128().as_u128()) | 1 << 32
+        hash_of(hasher.finish128().as_u128()) | 1 << 48 | (Entry::from(partition.cast_unsigned()) % LATE)
     }
 }
 
@@ -127,7 +148,7 @@ impl KeyIndex {
             let (partitions, keys) = (&batch.columns[0], &batch.columns[1]);
             for (partition, key) in partitions.spans().zip(keys.spans()) {
                 if let ([partition], Some(key)) = (&partitions.words()[partition.values], key.values.last()) {
-                    entries.push(self.hasher.hash(mode, *partition as i32, keys.bytes_at(key)) | Entry::from(position));
+                    entries.push(with_number(self.hasher.hash(mode, *partition as i32, keys.bytes_at(key)), position));
                 }
                 position += 1;
                 if entries.len() == MAX_RUN_ENTRIES {

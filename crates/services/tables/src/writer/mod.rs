@@ -14,7 +14,6 @@ mod upserts;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use formats::wire::SchemaId;
 use iceberg::data_file::DataWriter;
@@ -41,6 +40,7 @@ const MAX_BUFFERED_PARTITIONS: usize = 32;
 const MAX_PENDING_FILES: usize = 256;
 /// The memory of a pending file's statistics, for each column.
 const PENDING_COLUMN_BYTES: usize = 200;
+const MAX_UNDECIDED_BYTES: usize = 64 << 10;
 /// A shorter absence is no reason to suspect lost tombstones, whatever `delete.retention.ms` is.
 const MIN_TOMBSTONE_MS: i64 = 30_000;
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
@@ -62,6 +62,10 @@ pub(crate) struct Writer {
     decoder: Decoder,
     /// `None` until the table exists.
     target: Option<Target>,
+    /// The first records of a topic without a table, while they do not show whether it has change events: tombstones,
+    /// and those that cannot be decoded, with the cause.
+    undecided: Vec<(ConsumerRecord, Option<String>)>,
+    undecided_bytes: usize,
     /// Includes the buffered rows and the pending files.
     pub(crate) progress: Progress,
     /// The progress in the table. Its commit id is empty before the first commit.
@@ -102,8 +106,18 @@ impl Writer {
         let target = table.as_ref().map(|table| Target::new(table, Upserts::new(hasher))).transpose()?;
         let progress = Progress { topic_id: topic.id.to_string(), ..committed.clone() };
         let decoder = Decoder::new(lake.registry.clone());
-        let mut writer =
-            Writer { lake, state, topic: topic.clone(), decoder, target, progress, committed, milestone: None };
+        let mut writer = Writer {
+            lake,
+            state,
+            topic: topic.clone(),
+            decoder,
+            target,
+            undecided: Vec::new(),
+            undecided_bytes: 0,
+            progress,
+            committed,
+            milestone: None,
+        };
         writer.observe(topic);
         Ok(writer)
     }
@@ -124,7 +138,7 @@ impl Writer {
 
     /// The memory of what is not committed. Growing vectors take up to twice their length.
     pub(crate) fn memory(&self) -> usize {
-        self.target.as_ref().map_or(0, |target| {
+        self.target.as_ref().map_or(self.undecided_bytes, |target| {
             let pending = target.pending.len() * target.rows.batch.columns.len().min(100) * PENDING_COLUMN_BYTES;
             2 * (target.rows.bytes + target.upserts.memory()) + pending
         })
@@ -141,7 +155,7 @@ impl Writer {
 
     /// Whether a commit would change the table.
     pub(crate) fn has_changes(&self) -> bool {
-        let Some(target) = &self.target else { return false };
+        let Some(target) = &self.target else { return !self.undecided.is_empty() };
         let (now, before) = (&self.progress, &self.committed);
         // An idle table records that it has missed no tombstone, so that a restart raises no false alarm.
         let is_outdated =
@@ -166,14 +180,10 @@ impl Writer {
             return Err(need);
         }
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
-        let is_compacted = self.topic.tombstone_retention_ms.is_some();
         match &mut self.target {
             Some(target) => {
                 let is_exact = target.append(record, value, &self.lake);
-                self.state.records.fetch_add(1, Relaxed);
-                if !is_exact {
-                    self.state.error_records.fetch_add(1, Relaxed);
-                }
+                self.state.count_record(is_exact);
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
                 if target.upserts.take_truncate_mark() && is_local() {
@@ -183,15 +193,23 @@ impl Writer {
                     ));
                 }
             }
-            // It deletes nothing, and does not show whether the topic has change events.
-            None if matches!(value, Value::Tombstone) && self.topic.options.upserts.unwrap_or(is_compacted) => {}
             None => {
-                return Err(Need::Table(match self.topic.options.upserts {
-                    Some(false) => Mode::Append,
-                    _ if debezium::is_envelope(value) => Mode::Changes,
-                    None if !is_compacted => Mode::Append,
-                    _ => Mode::Upsert,
-                }));
+                let may_be_changes = self.topic.options.upserts != Some(false);
+                let size = |record: &ConsumerRecord| {
+                    let headers = record.headers.iter().flat_map(|it| it.value.iter().chain([&it.key]));
+                    let parts = record.key.iter().chain(&record.value).chain(headers);
+                    size_of::<ConsumerRecord>() + parts.map(|part| size_of_val(part) + part.len()).sum::<usize>()
+                };
+                let may_wait = may_be_changes && self.undecided_bytes < MAX_UNDECIDED_BYTES;
+                match value {
+                    Value::Tombstone if may_wait => self.undecided.push((record.clone(), None)),
+                    Value::Invalid(cause) if may_wait => self.undecided.push((record.clone(), Some(cause))),
+                    value => {
+                        let has_changes = may_be_changes && debezium::is_envelope(value);
+                        return Err(Need::Table(if has_changes { Mode::Changes } else { self.plain_mode() }));
+                    }
+                }
+                self.undecided_bytes += size(record);
             }
         }
         self.skip_to(record.partition.partition, Position(record.offset, None));
@@ -227,6 +245,12 @@ impl Writer {
             "partition {partition} was truncated from offset {read} to {offset}, as by a restore or a failover; the table \
              keeps the rows of the lost records"
         ));
+    }
+
+    /// The mode of a new table whose records are no change events.
+    fn plain_mode(&self) -> Mode {
+        let is_compacted = self.topic.tombstone_retention_ms.is_some();
+        if self.topic.options.upserts.unwrap_or(is_compacted) { Mode::Upsert } else { Mode::Append }
     }
 
     fn differ(&mut self, cause: String) {
@@ -279,7 +303,11 @@ impl Writer {
             "created a table"
         );
         let hasher = self.state.index.lock().await.hasher();
-        self.target = Some(Target::new(&table, Upserts::new(hasher))?);
+        let target = self.target.insert(Target::new(&table, Upserts::new(hasher))?);
+        for (record, cause) in std::mem::take(&mut self.undecided) {
+            let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
+            self.state.count_record(is_exact);
+        }
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use iceberg::data_file::{DataReader, DataWriter};
 use iceberg::{Batch, DataFile, Field, Schema, Span};
 
-use super::key_index::{Entry, hash_of};
+use super::key_index::{Entry, hash_of, number_of, partition_of};
 use super::upserts::{by_key, row_of};
 use super::{MAX_BUFFER_BYTES, Target, Writer};
 use crate::error::{Error, Result};
@@ -124,18 +124,19 @@ impl Output<'_> {
 
 impl Writer {
     /// Writes the kept rows that have placeholders, and returns them in the order of the file. `events` are the sorted
-    /// events of the buffer.
+    /// events of the buffer, and `truncates` has the number of its rows before each partition's last truncate.
     pub(super) async fn write_unchanged(
         &self,
         buffer: &Batch,
         events: &[Entry],
+        truncates: &BTreeMap<i32, usize>,
         is_kept: &[bool],
         file: &mut DataWriter<'_>,
     ) -> Result<Vec<usize>> {
         let Some(target) = self.target.as_ref().filter(|it| !it.upserts.unchanged.is_empty()) else {
             return Ok(Vec::new());
         };
-        let mut patches = target.patches(events, is_kept);
+        let mut patches = target.patches(events, truncates, is_kept);
         let origins = patches.values().flat_map(|patch| &patch.origins);
         let mut rows: BTreeSet<usize> = patches.values().map(|patch| patch.row).collect();
         rows.extend(origins.filter_map(|(_, origin)| if let Origin::Buffer(row) = origin { Some(*row) } else { None }));
@@ -181,10 +182,14 @@ impl Writer {
             let flushed = &target.upserts.flushed;
             let last =
                 flushed[..flushed.partition_point(|it| hash_of(*it) <= key)].last().filter(|it| hash_of(**it) == key);
-            match last.map(|last| row_of(*last).map(|row| target.locate(row))) {
-                Some(Some((index, position))) => drop(found[index].1.insert(position, key)),
-                Some(None) => {}
-                None => committed.push(key),
+            let Some(last) = last else {
+                committed.push(key);
+                continue;
+            };
+            if let Some((index, position)) = row_of(*last).map(|row| target.locate(row))
+                && !target.upserts.is_truncated(*last, Some(index))
+            {
+                found[index].1.insert(position, key);
             }
         }
         if !committed.is_empty() {
@@ -195,10 +200,11 @@ impl Writer {
             index.follow(&live, &target.files, &target.rows.schema, target.mode).await?;
             for data in &live.data {
                 let mut rows = index.find(&data.file, &committed)?;
+                rows.retain(|row| !target.upserts.is_truncated(*row, None));
                 if !rows.is_empty() {
                     let deleted = live.deleted_positions(&target.files, data).await?;
-                    rows.retain(|entry| deleted.binary_search(&(*entry as u32)).is_err());
-                    found.push((data.file.clone(), rows.into_iter().map(|it| (it as u32, hash_of(it))).collect()));
+                    rows.retain(|entry| deleted.binary_search(&number_of(*entry)).is_err());
+                    found.push((data.file.clone(), rows.into_iter().map(|it| (number_of(it), hash_of(it))).collect()));
                 }
             }
         }
@@ -209,7 +215,12 @@ impl Writer {
 
 impl Target {
     /// The kept rows with placeholders, by their key.
-    fn patches(&self, events: &[Entry], is_kept: &[bool]) -> BTreeMap<Entry, Patch<'_>> {
+    fn patches(
+        &self,
+        events: &[Entry],
+        truncates: &BTreeMap<i32, usize>,
+        is_kept: &[bool],
+    ) -> BTreeMap<Entry, Patch<'_>> {
         let unchanged = &self.upserts.unchanged;
         let patch = |events: &[Entry]| {
             let (last, earlier) = events.split_last()?;
@@ -217,6 +228,9 @@ impl Target {
             let own = unchanged.get(&row)?;
             let origin = |id: &i32| {
                 let found = earlier.iter().rev().find_map(|event| match row_of(*event) {
+                    Some(row) if truncates.get(&partition_of(*event)).is_some_and(|end| row < *end) => {
+                        Some(Origin::Unknown)
+                    }
                     Some(row) if unchanged.get(&row).is_some_and(|it| it.fields.contains(id)) => None,
                     Some(row) => Some(Origin::Buffer(row)),
                     None => Some(Origin::Unknown),

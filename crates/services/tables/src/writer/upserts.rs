@@ -8,7 +8,7 @@ use iceberg::data_file::{DataReader, DataWriter, write_deleted_positions};
 use iceberg::{Batch, Change, DataFile, LiveFiles};
 use vltava_client::ConsumerRecord;
 
-use super::key_index::{Entry, KeyHasher, KeyIndex, hash_of};
+use super::key_index::{Entry, KeyHasher, KeyIndex, LATE, hash_of, may_be_older, number_of, partition_of, with_number};
 use super::unchanged::Unchanged;
 use super::{Target, Writer};
 use crate::error::Result;
@@ -22,23 +22,31 @@ const MAX_TOUCHED_KEYS: usize = 1 << 19;
 /// The most buffered rows with placeholders.
 const MAX_UNCHANGED_ROWS: usize = 4096;
 
+/// Events whose timestamps differ by less are not taken to be out of order.
+const MAX_SKEW_MS: i64 = 1000;
+const NO_KEY: &str = "the record has no key, so it replaces or deletes no row";
+
 /// The entry of a row. A delete before that row has the number below it, so sorting puts a key's events in their order.
 fn row_entry(key: Entry, row: usize) -> Entry {
-    key | (row << 1 | 1) as Entry
+    with_number(key, (row << 1 | 1) as u32)
 }
 
 fn delete_entry(key: Entry, next_row: usize) -> Entry {
-    key | (next_row << 1) as Entry
+    with_number(key, (next_row << 1) as u32)
 }
 
 /// `None` for a delete.
 pub(super) fn row_of(entry: Entry) -> Option<usize> {
-    (entry & 1 == 1).then_some((entry as u32 >> 1) as usize)
+    (number_of(entry) & 1 == 1).then_some((number_of(entry) >> 1) as usize)
 }
 
 /// The sorted entries of each key.
 pub(super) fn by_key(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
     entries.chunk_by(|entry, next| hash_of(*entry) == hash_of(*next))
+}
+
+fn has_reordered(events: &[Entry]) -> bool {
+    events.windows(2).any(|pair| hash_of(pair[0]) == hash_of(pair[1]) && may_be_older(pair[1], pair[0]))
 }
 
 pub(super) struct Upserts {
@@ -54,6 +62,10 @@ pub(super) struct Upserts {
     /// The same with the number of pending files.
     flushed_truncates: BTreeMap<i32, usize>,
     has_truncate_mark: bool,
+    /// The newest timestamp of an event that this writer has read.
+    newest_ms: i64,
+    /// Whether a flush has found an event that may be older than the one which it replaces.
+    is_reordered: bool,
 }
 
 impl Upserts {
@@ -66,11 +78,13 @@ impl Upserts {
             buffered_truncates: BTreeMap::new(),
             flushed_truncates: BTreeMap::new(),
             has_truncate_mark: false,
+            newest_ms: 0,
+            is_reordered: false,
         }
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Upserts::new(self.hasher);
+        *self = Upserts { newest_ms: self.newest_ms, ..Upserts::new(self.hasher) };
     }
 
     /// It is 0 only if there is nothing to delete.
@@ -85,6 +99,11 @@ impl Upserts {
 
     pub(super) fn needs_flush(&self) -> bool {
         self.unchanged.len() >= MAX_UNCHANGED_ROWS
+    }
+
+    /// Whether a truncate has removed a row of a committed file, or of the pending one with this index.
+    pub(super) fn is_truncated(&self, row: Entry, pending: Option<usize>) -> bool {
+        self.flushed_truncates.get(&partition_of(row)).is_some_and(|files| pending < Some(*files))
     }
 
     /// Whether the last event was a truncate.
@@ -102,7 +121,9 @@ impl Upserts {
         placeholder: &Placeholder,
     ) -> bool {
         let (partition, row) = (record.partition.partition, rows.batch.rows);
-        let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key));
+        self.newest_ms = self.newest_ms.max(record.timestamp_ms);
+        let late = if mode == Mode::Changes && record.timestamp_ms < self.newest_ms - MAX_SKEW_MS { LATE } else { 0 };
+        let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key) | late);
         match (event, key) {
             (Event::Truncate, _) => {
                 self.buffered_truncates.insert(partition, row);
@@ -129,9 +150,8 @@ impl Upserts {
                 }
                 is_exact
             }
-            (_, None) => {
-                rows.append(record, &Value::Invalid("the record has no key, which an upsert needs".to_owned()))
-            }
+            (Event::Plain(value) | Event::Row(value), None) => rows.append_with(record, &value, Some(NO_KEY)),
+            (Event::Delete, None) => rows.append_with(record, &Value::Tombstone, Some(NO_KEY)),
         }
     }
 }
@@ -143,6 +163,7 @@ impl Writer {
         let (mut events, truncates) =
             (take(&mut target.upserts.buffered), take(&mut target.upserts.buffered_truncates));
         events.sort_unstable();
+        target.upserts.is_reordered |= has_reordered(&events);
         let partitions = batch.columns[kafka_field(&target.rows.schema, KafkaColumn::Partition).columns.start].words();
         let is_truncated = |row: usize| truncates.get(&(partitions[row] as i32)).is_some_and(|end| row < *end);
         let mut is_kept: Vec<bool> = (0..batch.rows).map(|row| !is_truncated(row)).collect();
@@ -154,7 +175,7 @@ impl Writer {
         let target = self.target.as_ref().expect("it was there before");
         let mut file = DataWriter::new(&target.files, &target.rows.schema, None)?;
         // The buffer's rows in the order of the file. Those with placeholders come first.
-        let mut order = self.write_unchanged(&batch, &events, &is_kept, &mut file).await?;
+        let mut order = self.write_unchanged(&batch, &events, &truncates, &is_kept, &mut file).await?;
         order.iter().for_each(|row| is_kept[*row] = false);
         order.extend((0..batch.rows).filter(|row| is_kept[*row]));
         let mut positions = vec![None; batch.rows];
@@ -173,8 +194,8 @@ impl Writer {
         target.upserts.unchanged.clear();
         for last in by_key(&events).filter_map(<[Entry]>::last) {
             target.upserts.flushed.push(match row_of(*last).and_then(|row| positions[row]) {
-                Some(position) => row_entry(hash_of(*last), first + position),
-                None => delete_entry(hash_of(*last), first),
+                Some(position) => row_entry(*last, first + position),
+                None => delete_entry(*last, first),
             });
         }
         // This merges the two sorted parts.
@@ -198,12 +219,21 @@ impl Target {
     /// The pending files, and the deletes of all rows that they or the pending deletes replace.
     ///
     /// A data file has at most one delete file, which is replaced as it grows. One without a live row leaves the table.
-    pub(super) async fn with_deletes<'a>(&self, live: &'a LiveFiles, index: &mut KeyIndex) -> Result<Change<'a>> {
+    ///
+    /// Also returns whether an event may have replaced a newer one from another partition.
+    pub(super) async fn with_deletes<'a>(
+        &self,
+        live: &'a LiveFiles,
+        index: &mut KeyIndex,
+    ) -> Result<(Change<'a>, bool)> {
         index.follow(live, &self.files, &self.rows.schema, self.mode).await?;
-        let mut change = Change::default();
+        let (mut change, flushed) = (Change::default(), &self.upserts.flushed);
+        let mut is_reordered = self.upserts.is_reordered || has_reordered(flushed);
         for data in &live.data {
-            let found = index.find(&data.file, &self.upserts.flushed)?;
-            let mut positions: Vec<u32> = found.into_iter().map(|entry| entry as u32).collect();
+            let found = index.find(&data.file, flushed)?;
+            let first_event = |row: &Entry| flushed[flushed.partition_point(|event| *event < hash_of(*row))];
+            is_reordered |= self.mode == Mode::Changes && found.iter().any(|row| may_be_older(first_event(row), *row));
+            let mut positions: Vec<u32> = found.into_iter().map(number_of).collect();
             positions.extend(self.truncated_rows(&data.file, None).await?);
             if positions.is_empty() {
                 continue;
@@ -239,7 +269,7 @@ impl Target {
                 }
             }
         }
-        Ok(change)
+        Ok((change, is_reordered))
     }
 
     /// The rows of a committed file, or of the pending one with this index, that precede a truncate of their partition.

@@ -1,0 +1,135 @@
+//! The conditions of Iceberg tables.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use testkit::{BrokerProcess, Proxy, eventually, free_port};
+
+use super::{Background, LOOK_INTERVAL, Operator, start_node};
+
+/// A node with a table writer, and the topic `orders`.
+struct Lake {
+    operator: Operator,
+    url: String,
+    directory: TempDir,
+    node: BrokerProcess,
+}
+
+impl Lake {
+    async fn start(partitions: usize) -> Lake {
+        let (directory, listener) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", free_port()));
+        let node = start_node(&[
+            ("group.initial.rebalance.delay.ms", "0"),
+            ("vltava.tables.listener", &listener),
+            ("vltava.tables.store.url", &format!("file://{}", directory.path().display())),
+            ("vltava.tables.table.commit.interval.ms", "1000"),
+            ("vltava.tables.maintenance.interval.ms", "200"),
+            ("vltava.tables.merge.min.files", "2"),
+        ])
+        .await;
+        let lake = Lake { operator: Operator::of(node.address()), url: format!("http://{listener}"), directory, node };
+        lake.create_topic(partitions);
+        lake
+    }
+
+    fn create_topic(&self, partitions: usize) {
+        self.operator
+            .run(&format!("vltava topics create orders --partitions {partitions} --config vltava.table.enable=true"));
+    }
+
+    fn produce(&self, value: &str) {
+        self.operator.run(&format!("echo '{value}' | vltava produce orders"));
+    }
+
+    async fn wait_until(&self, state: &str, key: &str, number: i64) {
+        let line = format!("vltava tables describe orders --json --url {}", self.url);
+        eventually(&format!("the table is {state} with {key} {number}"), async || {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            let table: Value = serde_json::from_slice(&self.operator.try_run(&line).stdout).unwrap_or_default();
+            table["state"] == state && table[key] == number && (state != "running" || table["lag"] == 0)
+        })
+        .await;
+    }
+
+    /// A second writer, with its own group and namespace.
+    fn spawn_writer(&self, flags: &str) -> Background {
+        self.operator.spawn(&format!(
+            "vltava tables serve --set listeners=http://127.0.0.1:{} --set bootstrap.servers={} --set group.id=second \
+             --set store.url=file://{} --log off {flags}",
+            free_port(),
+            self.node.address(),
+            self.directory.path().display()
+        ))
+    }
+
+    fn data_files(&self) -> Vec<PathBuf> {
+        let files = std::fs::read_dir(self.directory.path().join("kafka/orders/data")).unwrap();
+        files.map(|entry| entry.unwrap().path()).collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_of_a_recreated_topic_stops_and_is_resumed_or_rebuilt() {
+    let lake = Lake::start(1).await;
+    lake.produce("{}");
+    lake.wait_until("running", "rows", 1).await;
+    // The first command keeps the rows, and the second drops them.
+    for (command, rows_before, rows_after) in [(1, 1, 2), (3, 2, 1)] {
+        lake.operator.run("vltava topics delete orders");
+        lake.wait_until("disabled", "rows", rows_before).await;
+        lake.create_topic(1);
+        lake.produce("{}");
+        let condition = lake.operator.wait_for("table-stopped").await;
+        assert!(condition["cause"].as_str().unwrap().contains("the topic has the id"), "{condition}");
+        lake.wait_until("stopped", "rows", rows_before).await;
+        lake.operator.run(condition["remedy"].as_str().unwrap().split('`').nth(command).unwrap());
+        lake.wait_until("running", "rows", rows_after).await;
+        lake.operator.wait_until_cleared("table-stopped").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn truncate_in_one_of_two_partitions_is_reported_until_it_is_accepted() {
+    let lake = Lake::start(2).await;
+    lake.produce(r#"{"op":"t","source":{}}"#);
+    let condition = lake.operator.wait_for("table-differs").await;
+    assert!(lake.operator.run_command(&condition).contains("Accepted: the truncate at offset 0"));
+    lake.operator.wait_until_cleared("table-differs").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_file_stops_only_the_merge() {
+    let lake = Lake::start(1).await;
+    lake.produce("{}");
+    lake.wait_until("running", "rows", 1).await;
+    let file = lake.data_files().remove(0);
+    let content = std::fs::read(&file).unwrap();
+    std::fs::write(&file, vec![0; content.len()]).unwrap();
+    lake.produce("{}");
+    let condition = lake.operator.wait_for("table-unmaintained").await;
+    assert!(lake.operator.run_command(&condition).contains("2 with data"));
+    std::fs::write(&file, content).unwrap();
+    lake.wait_until("running", "files", 1).await;
+    lake.operator.wait_until_cleared("table-unmaintained").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unreachable_catalog_and_rejected_member_are_named() {
+    let (lake, proxy) = (Lake::start(1).await, Proxy::start().await);
+    // Only the second writer selects this topic, and it commits to the node's catalog.
+    lake.operator.run("vltava configs alter --topic orders --delete vltava.table.enable");
+    let flags = format!("--set topics=orders --set catalog.uri=http://{}", proxy.address());
+    let rejected = lake.spawn_writer(&format!("{flags} --set session.timeout.ms=2000000000"));
+    let _writer = lake.spawn_writer(&flags);
+    lake.produce("{}");
+    let condition = lake.operator.wait_for("table-writer-stalled").await;
+    assert!(condition["cause"].as_str().unwrap().contains("session.timeout.ms"), "{condition}");
+    drop(rejected);
+
+    let condition = lake.operator.wait_for("table-stalled").await;
+    assert!(lake.operator.run_command(&condition).contains("stalled: cannot reach the catalog"));
+    proxy.pass_to(lake.url["http://".len()..].parse().unwrap());
+    lake.operator.wait_until_cleared("table-stalled").await;
+    eventually("the row is committed", async || lake.operator.run_command(&condition).contains("Rows       1")).await;
+}

@@ -1,0 +1,135 @@
+//! A JSON value arrives unchanged, or its row says why not.
+
+use runtime::Random;
+use serde_json::{Value, json};
+
+use super::{TOPIC, World, seeds, split};
+use crate::maintenance::merge_and_trim;
+
+fn generate(random: &Random, name: u64, depth: u32) -> Value {
+    let pick = |count: u64| random.next_u64() % count;
+    // A name mostly decides the type, so that most records fit.
+    match if pick(30) == 0 { pick(8) } else { name } {
+        _ if pick(10) == 0 => Value::Null,
+        0 => json!(random.next_u64().cast_signed() >> pick(64)),
+        1 => json!((pick(2000) as f64 - 1000.0) / [1.0, 8.0, 1000.0][pick(3) as usize]),
+        2 => json!(["", "a\"\\\n", "žluťoučký 🐎"][pick(3) as usize]),
+        3 => json!(pick(2) == 0),
+        4 | 5 if depth < 4 => {
+            (0..pick(3)).map(|_| generate(random, if name == 4 { 6 } else { 1 }, depth + 1)).collect()
+        }
+        _ if depth < 4 => {
+            let names: Vec<u64> = (0..pick(5)).map(|_| pick(8)).collect();
+            Value::Object(
+                names.into_iter().map(|name| (format!("k{name}"), generate(random, name, depth + 1))).collect(),
+            )
+        }
+        _ => Value::Null,
+    }
+}
+
+/// A null member is an absent one, and a number has no type.
+fn is_same(row: &Value, value: &Value) -> bool {
+    match (row, value) {
+        (Value::Object(own), Value::Object(other)) => {
+            own.keys().chain(other.keys()).all(|key| is_same(&row[key], &value[key]))
+        }
+        (Value::Array(own), Value::Array(other)) => {
+            own.len() == other.len() && own.iter().zip(other).all(|(a, b)| is_same(a, b))
+        }
+        (Value::Number(own), Value::Number(other)) if own.is_f64() != other.is_f64() => {
+            let [own, other] = [own, other]
+                .map(|it| it.as_i64().map_or_else(|| it.as_f64().unwrap().to_string(), |it| it.to_string()));
+            own == other
+        }
+        _ => row == value,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn generated_values_arrive_unchanged_or_with_an_error_and_their_bytes() {
+    let (mut exact, mut errors) = (0, 0);
+    for seed in seeds(4) {
+        let (world, random) = (World::new(seed, &[("partition.by", "none")], None), Random::seeded(!seed));
+        let values: Vec<Value> = (0..200).map(|_| generate(&random, 7, 0)).filter(Value::is_object).collect();
+        for chunk in values.chunks(40) {
+            world.commit_values(chunk.iter().map(Value::to_string)).await;
+        }
+        // The merge reads files of earlier schemas.
+        merge_and_trim(&world.lake, &world.process(), TOPIC, None).await.unwrap();
+        let rows = world.rows_of(&world.table().await.unwrap()).await;
+        assert_eq!(rows.len(), values.len());
+        for ((data, kafka), value) in rows.into_values().map(split).zip(&values) {
+            if kafka["error"].is_null() {
+                assert!(is_same(&data, value), "seed {seed}: {data} for {value}");
+                exact += 1;
+            } else {
+                assert_eq!(kafka["value"], value.to_string());
+                errors += 1;
+            }
+        }
+    }
+    assert!(exact > 2 * errors && errors > 0, "{exact} exact rows, {errors} with errors");
+}
+
+#[tokio::test(start_paused = true)]
+async fn numbers_keep_their_digits() {
+    let world = World::new(1, &[], None);
+    world
+        .commit_values([r#"{"n":2,"p":2,"big":18446744073709551617,"fine":0.1234567890123456789012}"#, r#"{"p":2.75}"#])
+        .await;
+    world
+        .commit_values([
+            r#"{"n":2.75,"p":3}"#,
+            r#"{"n":2.0e1,"p":9007199254740993}"#,
+            r#"{"p":1e400}"#,
+            r#"{"p":1e-400}"#,
+        ])
+        .await;
+    assert_eq!(world.columns().await, "n: long, p: double, big: decimal(38, 0), fine: decimal(38, 22)");
+    let rows = world.rows().await;
+    assert_eq!(
+        rows[0],
+        (json!({"n": 2, "p": 2.0, "big": "18446744073709551617", "fine": "0.1234567890123456789012"}), None)
+    );
+    assert_eq!(rows[1], (json!({"p": 2.75}), None));
+    let misfits = [
+        (json!({"p": 3.0}), "n (long)"),
+        (json!({"n": 20}), "p (double)"),
+        (json!({}), "p (double)"),
+        (json!({}), "p (double)"),
+    ];
+    for ((data, error), (expected, column)) in rows[2..].iter().zip(misfits) {
+        assert_eq!((data, error.as_deref().and_then(|it| it.split(':').next())), (&expected, Some(column)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_records_become_rows_and_the_schema_stays_within_its_limits() {
+    let world = World::new(1, &[("partition.by", "none")], None);
+    let wide: Value = (0..1200).map(|index| (format!("w{index}"), json!(1))).collect::<serde_json::Map<_, _>>().into();
+    let cases = [
+        (r#"{"a":1,"s":{"b":1},"l":[{"c":1}]}"#.to_owned(), ""),
+        (r#"{"a":1,"l":[{"c":1},{"c":"#.to_owned(), "invalid JSON"),
+        ("plain text".to_owned(), "no JSON object"),
+        ("\0\0\0\0\u{1}x".to_owned(), "`schema.registry.url` is not set"),
+        (r#"{"a":1,"a":2}"#.to_owned(), "this name twice"),
+        (r#"{"A":1}"#.to_owned(), "A: it has no column"),
+        (r#"{"s.b":1}"#.to_owned(), "s.b: it has no column"),
+        (r#"{"_kafka":{"offset":7}}"#.to_owned(), "_kafka: it has no column"),
+        (r#"{"new":[]}"#.to_owned(), "new: it has no column"),
+        (format!("{}1{}", r#"{"d":"#.repeat(100), "}".repeat(100)), "d: it has no column"),
+        (r#"{"d":"#.repeat(10_000), "nests deeper"),
+        (format!(r#"{{"l":[{}{{}}]}}"#, "{},".repeat(600_000)), "over 2^20 values"),
+        (wide.to_string(), "the table is full"),
+        (r#"{"a":2}"#.to_owned(), ""),
+    ];
+    world.commit_values(cases.iter().map(|(value, _)| value.clone())).await;
+    for ((_, error), (_, expected)) in world.rows().await.iter().zip(&cases) {
+        assert!(
+            error.as_ref().map_or(expected.is_empty(), |it| it.contains(expected) && !expected.is_empty()),
+            "{expected}: {error:?}"
+        );
+    }
+    assert_eq!(world.table().await.unwrap().metadata.schema().unwrap().root().columns.len(), 1000);
+}

@@ -1,0 +1,156 @@
+//! The whole service beside a broker: many tables in little memory, an external catalog, and the ACLs.
+
+use std::time::Duration;
+
+use security::{Operation, ResourceType};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use testkit::{TestBroker, eventually};
+use vltava_client::{Admin, AdminConfig, ClientConfig, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
+
+use crate::{Tables, TablesConfig};
+
+const QUICK_GROUPS: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "0")];
+
+fn pairs(keys: &[(&str, &str)]) -> Vec<(String, String)> {
+    keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+}
+
+async fn start(directory: &TempDir, keys: &[(&str, &str)]) -> Tables {
+    let url = format!("file://{}", directory.path().display());
+    let usual = [("listeners", "http://127.0.0.1:0"), ("store.url", &url), ("table.commit.interval.ms", "1000")];
+    let (config, warnings) = TablesConfig::from_properties(pairs(&[&usual, keys].concat()), Vec::new()).unwrap();
+    assert_eq!(warnings, [""; 0]);
+    Tables::start(config).await.unwrap()
+}
+
+/// The status and the body.
+async fn call(tables: &Tables, user: Option<&str>, request: &str, body: &str) -> (u16, Value) {
+    let (method, path) = request.split_once(' ').unwrap();
+    let client = http_client::Builder::new(None).build().unwrap();
+    let mut request =
+        client.request(method.parse().unwrap(), format!("{}{path}", tables.urls()[0])).body(body.to_owned());
+    request = user.into_iter().fold(request, |request, user| request.basic_auth(user, Some(format!("{user}-secret"))));
+    let response = request.send().await.unwrap();
+    (response.status().as_u16(), serde_json::from_slice(&response.bytes().await.unwrap()).unwrap_or_default())
+}
+
+async fn fill(client: ClientConfig, topics: &[String], records: usize) {
+    let new = topics.iter().map(|name| NewTopic::new(name, 2, 1));
+    let admin = Admin::new(AdminConfig::new(client.clone())).unwrap();
+    admin.create_topics(new, Execution::Apply).await.into_values().for_each(|created| drop(created.unwrap()));
+    let producer = Producer::new(ProducerConfig::new(client)).unwrap();
+    for (n, topic) in (0..records).flat_map(|n| topics.iter().map(move |topic| (n, topic))) {
+        drop(
+            producer
+                .send(ProducerRecord::to(topic.as_str()).value(&json!({"n": n, "pad": "x".repeat(200)}).to_string()))
+                .await
+                .unwrap(),
+        );
+    }
+    producer.close().await;
+}
+
+async fn wait_for_rows(tables: &Tables, user: Option<&str>, count: usize, rows: usize) {
+    eventually("the tables have all rows", async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let (_, listed) = call(tables, user, "GET /tables", "").await;
+        listed
+            .as_array()
+            .is_some_and(|all| all.iter().filter(|it| it["rows"] == rows && it["lag"] == 0).count() == count)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_processes_write_more_tables_than_their_memory_holds() {
+    let (broker, directory) = (TestBroker::in_memory_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let (servers, topics) = (broker.address().to_string(), Vec::from_iter((0..12).map(|n| format!("t{n}"))));
+    fill(servers.as_str().into(), &topics, 300).await;
+    let keys = [
+        ("bootstrap.servers", servers.as_str()),
+        ("topics", "t.*"),
+        ("buffer.memory", "65536"),
+        ("maintenance.enable", "false"),
+    ];
+    let (first, second) = (start(&directory, &keys).await, start(&directory, &keys).await);
+    wait_for_rows(&first, None, 12, 300).await;
+    // The interval alone would have given each table a file or two.
+    let (_, table) = call(&second, None, "GET /tables/t0", "").await;
+    assert!(table["files"].as_i64() > Some(2), "{table}");
+    first.stop().await;
+    let producer = Producer::new(ProducerConfig::new(servers)).unwrap();
+    for topic in &topics {
+        drop(producer.send(ProducerRecord::to(topic.as_str()).value("{}")).await.unwrap());
+    }
+    wait_for_rows(&second, None, 12, 301).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
+    let (broker, directory) = (TestBroker::secured_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let servers = broker.sasl_address().to_string();
+    let login = [
+        ("bootstrap.servers", servers.as_str()),
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "admin"),
+        ("sasl.password", "admin-secret"),
+    ];
+    fill(AdminConfig::from_properties(login).unwrap().0.client, &["orders".to_owned()], 5).await;
+    let catalog = start(&directory, &[&login[..], &[("http.authorization.refresh.ms", "10")]].concat()).await;
+    let url = catalog.urls().remove(0);
+    let external = [("topics", "orders"), ("catalog.uri", url.as_str()), ("catalog.credential", "admin:admin-secret")];
+    let writer = start(&directory, &[login.as_slice(), &external].concat()).await;
+    wait_for_rows(&writer, Some("admin"), 1, 5).await;
+    assert_eq!(call(&writer, Some("admin"), "GET /v1/config", "").await.0, 404);
+
+    let table = "/v1/namespaces/kafka/tables/orders";
+    let body = json!({"name": "orders", "schema": {}, "requirements": [], "updates": []}).to_string();
+    let reads = [format!("GET {table}"), format!("HEAD {table}"), "GET /tables/orders".to_owned()];
+    let changes =
+        ["POST /v1/namespaces/kafka/tables", "POST /tables/orders/resume", "DELETE /tables/orders", "GET /metrics"];
+    let changes =
+        [Vec::from(changes.map(str::to_owned)), vec![format!("POST {table}"), format!("DELETE {table}")]].concat();
+    let listings = ["GET /tables", "GET /v1/namespaces/kafka/tables"];
+    for request in reads.iter().chain(&changes) {
+        assert_eq!(call(&catalog, None, request, &body).await.0, 401, "{request}");
+        assert_eq!(call(&catalog, Some("bob"), request, &body).await.0, 403, "{request}");
+    }
+    for request in listings {
+        assert_eq!(call(&catalog, None, request, "").await.0, 401, "{request}");
+        assert!(!call(&catalog, Some("bob"), request, "").await.1.to_string().contains("orders"), "{request}");
+    }
+    let form = "grant_type=client_credentials&client_id=bob&client_secret=wrong";
+    assert_eq!(call(&catalog, None, "POST /v1/oauth/tokens", form).await.0, 401);
+
+    broker.allow("bob", Operation::Read, ResourceType::Topic, "orders").await;
+    eventually("the ACL takes effect", async || call(&catalog, Some("bob"), &reads[0], "").await.0 == 200).await;
+    for request in &changes {
+        assert_eq!(call(&catalog, Some("bob"), request, &body).await.0, 403, "{request}");
+    }
+    assert!(call(&catalog, Some("bob"), listings[1], "").await.1.to_string().contains("orders"));
+    assert_eq!(call(&catalog, Some("admin"), "GET /tables/..%2Fx", "").await.0, 400);
+}
+
+#[tokio::test]
+async fn location_that_overlaps_the_backup_is_rejected() {
+    for (url, is_rejected) in
+        [("s3://b/c", true), ("s3://b", true), ("s3://b/c/vltava/x", true), ("s3://b/c/lake", false)]
+    {
+        let cluster = [
+            ("url", "s3://b/c"),
+            ("endpoint", "http://127.0.0.1:1"),
+            ("access.key.id", "a"),
+            ("secret.access.key", "s"),
+        ];
+        let own = [("listeners", "http://127.0.0.1:0"), ("bootstrap.servers", "127.0.0.1:1"), ("store.url", url)];
+        let (config, _) = TablesConfig::from_properties(pairs(&own), pairs(&cluster)).unwrap();
+        let error = Tables::start(config).await.err().map(|error| error.to_string());
+        assert_eq!(
+            error.as_ref().is_some_and(|it| it.contains("overlaps the cluster's backup")),
+            is_rejected,
+            "{url}: {error:?}"
+        );
+    }
+}
