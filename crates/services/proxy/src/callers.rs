@@ -1,6 +1,6 @@
 //! Whose credentials reach the brokers, and the cache of Kafka clients for each.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -34,9 +34,9 @@ pub(crate) enum Acting {
     Delegated,
 }
 
-/// Whom an instance or a job belongs to. It includes `Acting`, so that an unchecked caller never gets a client that
-/// has the proxy's permissions.
-pub(crate) type Owner = (Principal, Acting);
+/// Whom an instance or a job belongs to. It includes the token's groups and `Acting`, so that a caller never gets a
+/// client that has other permissions than its own.
+pub(crate) type Owner = (Principal, BTreeSet<Principal>, Acting);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Who {
@@ -51,7 +51,8 @@ impl Who {
     }
 
     pub(crate) fn owner(&self) -> Owner {
-        (self.caller.principal().clone(), self.acting)
+        let principal = self.caller.principal();
+        (principal.clone(), principal.groups().iter().cloned().collect(), self.acting)
     }
 
     /// False if the ACLs deny the operation and no broker would check that.

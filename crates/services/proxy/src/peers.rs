@@ -164,7 +164,8 @@ impl Shared {
             reqwest::Url::parse(&format!("{}{path_and_query}", peer.url)).map_err(|it| Code::BadRequest.with(it))?;
         let acting = ACTING.iter().position(|it| *it == who.acting).unwrap_or_default();
         let principal = URL_SAFE_NO_PAD.encode(who.caller.principal().to_string());
-        let claim = format!("{} {acting} {} {principal}", Clock::system().now_ms(), who.caller.address());
+        let groups = URL_SAFE_NO_PAD.encode(who.caller.principal().encode_groups());
+        let claim = format!("{} {acting} {} {principal} {groups}", Clock::system().now_ms(), who.caller.address());
         let signed = self.peers.sign(&format!("{} {method} {}", peer.id, url.path()), &claim).unwrap_or_default();
         Ok(client.clone()?.request(method, url).header(FORWARDED, signed))
     }
@@ -179,6 +180,7 @@ impl Shared {
             let address = fields.next()?.parse().ok()?;
             let principal =
                 Principal::parse(str::from_utf8(&URL_SAFE_NO_PAD.decode(fields.next()?).ok()?).ok()?).ok()?;
+            let principal = principal.with_encoded_groups(&URL_SAFE_NO_PAD.decode(fields.next()?).ok()?)?;
             let fits = (acting != Acting::Open) == self.access.requires_authentication();
             (fits && age < SIGNATURE_LIFETIME_MS).then_some((acting, address, principal))
         };

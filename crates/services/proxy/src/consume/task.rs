@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-use vltava_client::{Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, OffsetSpec, TopicPartition};
+use vltava_client::{
+    Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, GroupProtocol, OffsetSpec, TopicPartition,
+};
 use vltava_http::{Delivery, Operation, Outcome, Resource, Tracker};
 
 use super::ledger::{Ledger, Listener, Offsets};
@@ -28,6 +30,7 @@ const MAX_RESETS: u32 = 3;
 /// How long an automatic commit may delay requests. It continues in the background.
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
+const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) enum Command {
     Read(Read, oneshot::Sender<Result<Page>>),
@@ -151,6 +154,7 @@ impl Task {
             }
         }
         drop(commands);
+        self.until_member_id().await;
         if let Err(error) = self.consumer.close().await {
             tracing::debug!(%error, "a consumer instance has not closed cleanly");
         }
@@ -378,7 +382,22 @@ impl Task {
         })
     }
 
+    /// A consumer that abandons its first JoinGroup never learns its member id and cannot leave. The group would wait
+    /// for it until the session timeout.
+    async fn until_member_id(&mut self) {
+        let deadline = Instant::now() + MEMBER_ID_TIMEOUT;
+        let is_classic = self.shared.config.consumer.group_protocol == GroupProtocol::Classic;
+        while is_classic
+            && !self.consumer.subscription().is_empty()
+            && self.consumer.group_metadata().is_some_and(|member| member.member_id.is_empty())
+            && Instant::now() < deadline
+        {
+            sleep(Duration::from_millis(2)).await;
+        }
+    }
+
     async fn subscribe(&mut self, mode: Mode) -> Result<()> {
+        self.until_member_id().await;
         let is_other_kind = std::mem::discriminant(&mode) != std::mem::discriminant(&self.mode);
         match (&self.mode, &mode) {
             (_, Mode::Nothing) => {

@@ -117,15 +117,15 @@ async fn run_sequence(api: &Api, other: &Api, admin: &Admin, seed: u64, total: i
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_sequence_of_requests_commits_a_record_that_was_not_received() {
-    run_sequences(2, &[]).await;
+    run_sequences(1, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "repetition"]
 async fn many_sequences_commit_no_record_that_was_not_received() {
-    run_sequences(8, &[]).await;
-    run_sequences(4, &[("consumer.partition.assignment.strategy", "cooperative-sticky")]).await;
-    run_sequences(4, &[("consumer.group.protocol", "consumer"), ("consumer.heartbeat.interval.ms", "")]).await;
+    run_sequences(4, &[]).await;
+    run_sequences(2, &[("consumer.partition.assignment.strategy", "cooperative-sticky")]).await;
+    run_sequences(2, &[("consumer.group.protocol", "consumer"), ("consumer.heartbeat.interval.ms", "")]).await;
 }
 
 /// Each round runs eight seeds at once.

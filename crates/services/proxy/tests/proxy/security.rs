@@ -4,7 +4,7 @@ use proxy::Proxy;
 use security::{Operation, ResourceType};
 use serde_json::Value::Null;
 use serde_json::json;
-use testkit::{Authority, TestBroker, eventually};
+use testkit::{AUDIENCE, Authority, ISSUER, IdentityProvider, TestBroker, eventually};
 use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
 
 use crate::harness::{Api, BROKER_KEYS, list, read_until, start};
@@ -185,4 +185,24 @@ async fn schema_is_registered_with_the_callers_permissions() {
     let subjects = Api::new(&registry.urls()[0], &[]).user("admin").ok("GET /subjects", Null).await;
     assert_eq!(list(&subjects), &["t-value"]);
     assert_eq!(api.user("admin").metric("callers").await, 1.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instance_belongs_to_the_groups_of_its_token() {
+    let provider = IdentityProvider::start().await;
+    let broker = provider.broker(&[&BROKER_KEYS[..], &[("vltava.acl.groups.claim", "groups")]].concat()).await;
+    broker.allow("alice", Operation::Read, ResourceType::Group, "g").await;
+    let (_first, owner) = start_secured(&broker, &[("peer.secret", "shared")]).await;
+    let (_second, other) = start_secured(&broker, &[("peer.secret", "shared")]).await;
+    let with_groups = |api: &Api, groups: &[&str]| {
+        let claims = json!({"iss": ISSUER, "aud": AUDIENCE, "sub": "alice", "iat": 1, "exp": 99_999_999_999_u64, "groups": groups});
+        api.with("authorization", &format!("Bearer {}", provider.key().sign(&claims.to_string())))
+    };
+    with_groups(&owner, &["billing", "staff"]).ok("POST /consumers/g", json!({"name": "a"})).await;
+    let request = "GET /consumers/g/instances/a/subscription";
+    for api in [&owner, &other] {
+        with_groups(api, &["staff", "billing"]).ok(request, Null).await;
+        with_groups(api, &["interns"]).fails(request, "", 40403).await;
+        api.user("alice").fails(request, "", 40403).await;
+    }
 }
