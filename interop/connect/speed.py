@@ -18,6 +18,7 @@ from typing import NamedTuple
 from connect.servers import ApacheWorker, Postgres, Worker
 from harness.expectations import CheckError, expect
 from harness.node import Node, SingleNode
+from harness.server import Server
 from harness.topics import command, consumer, create_topic, position
 from harness.waiting import wait_for
 
@@ -55,17 +56,17 @@ SNAPSHOT = Benchmark("PostgreSQL snapshot, rows per second", True, 4, 15)
 STREAM = Benchmark("PostgreSQL change stream, rows per second", True, 4, 15)
 
 
-def proc(worker: Worker, file: str) -> str:
+def proc(worker: Server, file: str) -> str:
     assert worker.process
     return Path(f"/proc/{worker.process.pid}/{file}").read_text()
 
 
-def cpu_seconds(worker: Worker) -> float:
+def cpu_seconds(worker: Server) -> float:
     user, system = proc(worker, "stat").rpartition(")")[2].split()[11:13]
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
-def megabytes(worker: Worker, field: str) -> float:
+def megabytes(worker: Server, field: str) -> float:
     return int(proc(worker, "status").partition(f"{field}:")[2].split()[0]) * 1024 / 1e6
 
 

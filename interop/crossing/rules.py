@@ -160,11 +160,17 @@ def is_deletion_under_sink(rig: Rig, condition: Condition) -> bool:
     return condition.name == "copy-unverified" and any(f'"key": "{it}"' in condition.text for it in keys)
 
 
+def is_expiry_under_table(condition: Condition) -> bool:
+    """A table that was behind for longer than `delete.retention.ms` cannot tell whether it has missed a tombstone."""
+    return condition.name == "table-differs" and "delete.retention.ms" in condition.text
+
+
 def leftovers(rig: Rig) -> Iterator[str]:
     servers = rig.servers
     for condition in conditions(rig):
-        # Rule 2 has shown that the queue and the sink got every record that they had to.
-        if is_compaction_of_jobs(rig, condition) or is_deletion_under_sink(rig, condition):
+        # Rule 2 has shown that the queue, the sink and the tables got every record that they had to.
+        if (is_compaction_of_jobs(rig, condition) or is_deletion_under_sink(rig, condition)
+                or is_expiry_under_table(condition)):
             servers.note(f"  {condition.name}: {condition.text}")
             servers.shell(condition.command)
         yield f"{condition.name}: {condition.text}"

@@ -1,0 +1,110 @@
+"""A PostgreSQL table becomes an Iceberg table with one connector and one setting, and stays equal to it."""
+
+import random
+
+import pytest
+
+from connect.crashes import QUICK_RECOVERY
+from connect.servers import Postgres, Worker
+from harness.cluster import cluster
+from harness.environment import IS_LONG
+from harness.ports import reserve_address
+from harness.waiting import wait_for
+from tables.engines import Engines
+from tables.expected import is_same
+from tables.lake import SEED, Lake
+from tables.shapes import SCALARS
+from tables.writers import in_node
+
+# Each column's type in PostgreSQL, and the kind of its values.
+COLUMNS = {"flag": ("boolean", "boolean"), "big": ("bigint", "long"), "ratio": ("float8", "double"),
+           "price": ("numeric(9, 2)", "cents"), "name": ("text", "enum"), "data": ("bytea", "bytes"),
+           "day": ("date", "date"), "clock": ("time", "time"), "local": ("timestamp", "local"),
+           "zoned": ("timestamptz", "micros")}
+
+
+def literal(value):
+    return "NULL" if value is None else f"'\\x{value.hex()}'" if isinstance(value, bytes) else f"'{value}'"
+
+
+class Orders:
+    """Changes the table and a copy of its rows. `body` is stored out of line, so an update's event omits it."""
+
+    def __init__(self, postgres, name):
+        self.postgres = postgres
+        self.name = name
+        self.chance = random.Random(SEED)
+        self.kinds = {column: kind for column, (_, kind) in COLUMNS.items()}
+        self.rows = {}
+        columns = ", ".join(f"{column} {sql}" for column, (sql, _) in COLUMNS.items())
+        postgres.sql(f"CREATE TABLE {name} (id int PRIMARY KEY, body text, {columns});"
+                     f"ALTER TABLE {name} ALTER body SET STORAGE EXTERNAL")
+
+    def statement(self):
+        number = self.chance.randrange(15)
+        values = {column: self.chance.choice([None, *[SCALARS[kind](self.chance)] * 4])
+                  for column, kind in self.kinds.items()}
+        if number not in self.rows:
+            self.rows[number] = row = values | {"id": number, "body": self.chance.randbytes(2000).hex()}
+            return f"INSERT INTO {self.name} ({', '.join(row)}) VALUES ({', '.join(map(literal, row.values()))});"
+        if self.chance.random() < 0.25:
+            del self.rows[number]
+            return f"DELETE FROM {self.name} WHERE id = {number};"
+        self.rows[number] |= values
+        changes = ", ".join(f"{column} = {literal(it)}" for column, it in values.items())
+        return f"UPDATE {self.name} SET {changes} WHERE id = {number};"
+
+    def change(self, count=30):
+        self.postgres.sql("".join(self.statement() for _ in range(count)))
+
+
+def verify(lake, topic, orders):
+    wanted = [orders.rows[it] for it in sorted(orders.rows)]
+
+    def differences(read):
+        rows = sorted(read(topic.name), key=lambda it: (it["id"] is None, it["id"]))
+        errors = [error for row in rows if (error := row.pop("_kafka")["error"])]
+        pairs = [(one, other) for one, other in zip(wanted, rows, strict=False) if not is_same(one, other)]
+        unequal = [{name: (one.get(name), it) for name, it in other.items() if not is_same(one.get(name), it)}
+                   for one, other in pairs]
+        return [*errors, *unequal, *([f"{len(rows)} rows for {len(wanted)}"] if len(rows) != len(wanted) else [])]
+
+    wait_for("the first commit", lambda: lake.describe(topic.name).get("committed_ms"))
+    wait_for("an equal table", lambda: differences(lake.engines.pyiceberg_rows), until=lambda it: not it, max_delay=1)
+    assert not differences(lake.engines.duckdb_rows)
+
+
+@pytest.mark.parametrize("converter", ["json", "avro"] if IS_LONG else ["json"])
+def test_table_equals_its_source(folder, checks, converter):
+    address, registry = reserve_address(), reserve_address()
+    settings = in_node(address, folder) | {"vltava.store.url": (folder / "bucket").as_uri(),
+                                           "vltava.registry.listener": registry}
+    with (cluster(f"postgres-{converter}", folder, settings) as nodes, Postgres() as postgres,
+          Worker(folder, nodes.brokers[0], "workers", QUICK_RECOVERY) as worker,
+          Engines(f"http://{address}") as engines):
+        lake = Lake(nodes, f"http://{address}", engines)
+        topic = lake.create("shop.public.orders", 3)
+        orders = Orders(postgres, "orders")
+        converters = {f"{side}.converter{key}": value for side in ("key", "value")
+                      for key, value in {"": converter, ".schema.registry.url": f"http://{registry}"}.items()}
+        with checks.step("the snapshot"):
+            orders.change()
+            worker.create("shop", postgres.connector("shop") | converters | {"skipped.operations": "none"})
+            verify(lake, topic, orders)
+        with checks.step("inserts, deletes, and updates that omit a large value"):
+            orders.change()
+            verify(lake, topic, orders)
+        with checks.step("a new column, and a kill of the node that writes the table"):
+            postgres.sql("ALTER TABLE orders ADD added int")
+            orders.kinds["added"] = "int"
+            orders.change()
+            nodes.brokers[0].kill()
+            orders.change()
+            nodes.brokers[0].start()
+            verify(lake, topic, orders)
+        with checks.step("a TRUNCATE removes the older rows of all partitions, and no newer one"):
+            orders.change()
+            postgres.sql("TRUNCATE orders")
+            orders.rows.clear()
+            orders.change(8)
+            verify(lake, topic, orders)

@@ -1,0 +1,156 @@
+"""Generated schemas, values and schema changes, bad records, and what an operator does to a topic. One node has all."""
+
+import json
+from decimal import Decimal
+
+import pytest
+
+from harness.cluster import cluster
+from harness.environment import IS_LONG
+from harness.ports import reserve_address
+from harness.waiting import eventually, wait_for
+from registry.registries import OPENER, call
+from tables.engines import Engines
+from tables.expected import Fit, Sample, instant
+from tables.formats import Source, protobuf_class
+from tables.lake import ENABLED, Lake
+from tables.shapes import Type
+from tables.writers import in_node
+
+SHAPES = 10 if IS_LONG else 1
+VERSIONS = 4
+REGISTRY = reserve_address()
+FIRST = b'{"long": 1, "double": 0.5, "text": "a", "struct": {"a": 1}, "list": [1]}'
+# After the first record, each of these may get an error. None may change silently.
+ODD_OBJECTS = [
+    b'{"long": 2.75}', b'{"long": 18446744073709551617}', b'{"long": 2.0}', b'{"long": "1"}', b'{"long": true}',
+    b'{"long": 1e3}', b'{"long": -9223372036854775809}', b'{"double": 9007199254740993}', b'{"double": 1e400}',
+    b'{"double": 0.1234567890123456789012}', b'{"double": 1e-400}', b'{"double": 3}', b'{"text": 1}', b'{"text": {}}',
+    b'{"struct": [1]}', b'{"struct": {"a": {"b": 1}}}', b'{"struct": {"A": 2}}', b'{"list": [1, "a", null]}',
+    b'{"list": {"a": 1}}', b'{"list": [[1]]}', b'{"LONG": 5}', b'{"_kafka": 1}', b'{"_KAFKA": {"offset": 1}}',
+    b'{"": 1}', b'{"empty": {}}', b'{"none": []}', b'{"nulls": [null]}', b'{"hollow": {"a": null}}',
+    b'{"mixed": [1, 2.5]}', b'{"huge": 123456789012345678901234567890}', b'{"exact": 0.12345678901234567890123}',
+    b'{"huger": 1%s}' % (b"0" * 50), b'{"twin": 1, "TWIN": 2}', b'{"list": [1], "long": 1.5, "text": "kept"}',
+    b'{"deep": %s1%s}' % (b'{"a":' * 40, b"}" * 40), b'{"objects": [{}, {"a": 1}, null]}', b'{"_file": 1, "_pos": 2}',
+]
+UNDECODABLE = [b"", b"text", b'{"long": 1', b'{"long": 1} x', b'{"text": "\xff"}', b"[1]", b"[" * 100_000,
+               b"\0\0\0\x30\x39unknown schema", b"\0", b'{"text": "\\ud800"}']
+
+
+def json_sample(value, fit=Fit.ALWAYS):
+    return Sample(value, json.loads(value, parse_float=Decimal), fit)
+
+
+@pytest.fixture(scope="module")
+def lake(module_folder):
+    address = reserve_address()
+    settings = in_node(address, module_folder) | {"vltava.store.url": (module_folder / "bucket").as_uri(),
+                                                  "vltava.registry.listener": REGISTRY}
+    with cluster("values", module_folder, settings) as nodes:
+        # The generated changes are not all backward compatible.
+        wait_for("the registry", lambda: call(f"http://{REGISTRY}/config", {"compatibility": "NONE"}, "PUT")[0] == 200)
+        with Engines(f"http://{address}") as engines:
+            yield Lake(nodes, f"http://{address}", engines)
+
+
+@pytest.mark.parametrize("kind", Source.KINDS)
+@pytest.mark.parametrize("number", range(SHAPES))
+def test_generated_values_arrive_unchanged_while_their_schema_changes(lake, kind, number):
+    topics = [lake.create(f"{kind}-{number}.{name}", is_upsert=name == "upsert") for name in ("append", "upsert")]
+    sources = [Source(kind, it.name, it.chance, f"http://{REGISTRY}") for it in topics]
+    for version in range(VERSIONS):
+        for topic, source in zip(topics, sources, strict=True):
+            lake.fill(topic, source, 25)
+            source.evolve()
+        # Some changes fall between two commits, and some into one.
+        if version % 2 == 0:
+            lake.await_records(topics[1])
+    lake.verify(*topics)
+
+
+@pytest.mark.parametrize("is_upsert", [False, True])
+def test_a_value_that_does_not_fit_keeps_its_bytes_and_stops_nothing(lake, is_upsert):
+    mode = "upsert" if is_upsert else "append"
+    topic = lake.create(f"odd-{mode}", 1, configs=[ENABLED, f"vltava.table.mode={mode}"])
+    topic.is_upsert = is_upsert
+    lake.send(topic, [json_sample(FIRST)])
+    lake.await_records(topic)
+    lake.send(topic, [json_sample(it, Fit.EITHER) for it in ODD_OBJECTS])
+    lake.send(topic, [*(Sample(it, None, Fit.NEVER) for it in UNDECODABLE), json_sample(FIRST)])
+    lake.verify(topic)
+
+
+def test_other_bytes_are_kept_without_an_error(lake):
+    topic = lake.create("bytes")
+    lake.send(topic, [Sample(it, None) for it in (b"", b"text", b"\xff\xfe", b"12")])
+    lake.verify(topic)
+
+
+def test_a_renamed_protobuf_field_keeps_its_column(lake):
+    topic = lake.create("renamed", 1)
+    source = Source("protobuf", topic.name, topic.chance, f"http://{REGISTRY}")
+    for name, number in [("old", 1), ("new", 2)]:
+        source.shape.root = Type("struct", members={name: Type("long")})
+        assert protobuf_class(source.shape.root).DESCRIPTOR.fields[0].number == 1
+        lake.send(topic, [Sample(source.new_encoder()({name: number}), {})])
+        lake.await_records(topic)
+    [column] = [it.name for it in lake.engines.table(topic.name).schema().fields if it.name != "_kafka"]
+    assert sorted(row[column] for row in lake.engines.duckdb_rows(topic.name)) == [1, 2]
+
+
+def test_filters_find_their_rows_through_the_partitions_and_bounds_of_files(lake):
+    topic = lake.create("filtered")
+    source = Source("avro", topic.name, topic.chance, f"http://{REGISTRY}")
+    for _ in range(2):
+        lake.fill(topic, source, 12)
+        records = lake.await_records(topic)
+    rows = lake.engines.pyiceberg_rows(topic.name)
+    for column in ("int", "long", "double", "string", "cents", "decimal", "date", "micros"):
+        # NaN equals nothing.
+        values = sorted({it[column] for it in rows if it[column] is not None and it[column] == it[column]})
+        for value in (values[0], values[-1]):
+            wanted = sum(it[column] == value for it in rows)
+            query = f'SELECT count(*) FROM lake.kafka.filtered WHERE "{column}" = ?'
+            assert lake.engines.database.execute(query, [value]).fetchall() == [(wanted,)], (column, value)
+    middle = instant(int(sorted(it.timestamp for it in records)[len(records) // 2].timestamp()) * 1000)
+    later = lake.engines.pyiceberg_rows(topic.name, row_filter=f"\"_kafka\".timestamp >= '{middle.isoformat()}'")
+    assert len(later) == sum(it.timestamp >= middle for it in records)
+
+
+def test_a_table_begins_at_the_log_start_and_follows_new_partitions(lake):
+    topic = lake.create("late", 1, configs=[])
+    source = Source("json", topic.name, topic.chance)
+    lake.fill(topic, source, 10)
+    lake.vltava(f"configs alter --topic late --set {ENABLED}")
+    lake.await_records(topic)
+    lake.vltava("topics alter late --partitions 2")
+    topic.partitions = 2
+    eventually("the partitions", lambda: len(lake.producer.list_topics("late").topics["late"].partitions), 2)
+    lake.fill(topic, source, 10)
+    lake.verify(topic)
+
+
+def test_deleted_records_and_a_recreated_topic_stop_a_table_until_the_remedy(lake, checks):
+    topic = lake.create("gaps", 1)
+    first = [json_sample(b'{"n": %d}' % it) for it in range(3)]
+    with checks.step("records that are deleted unread stop the table, and resume keeps its rows"):
+        lake.send(topic, first)
+        topic.earlier = lake.await_records(topic)
+        lake.vltava("configs alter --topic gaps --set vltava.table.enable=false")
+        wait_for("the end of the writer", lambda: b'"gaps"' not in OPENER.open(f"{lake.url}/metrics").read())
+        lake.send(topic, first)
+        lake.vltava("topics delete-records gaps:0=5")
+        lake.vltava(f"configs alter --topic gaps --set {ENABLED}")
+        lake.apply_remedy(topic, "table-stopped", "resume")
+        lake.verify(topic)
+    with checks.step("deleting the topic keeps the table"):
+        lake.vltava("topics delete gaps")
+        assert len(lake.engines.duckdb_rows("gaps")) == 4
+    with checks.step("a recreated topic stops the table, and drop rebuilds it"):
+        topic = lake.create("gaps", 1)
+        # The producer's sequence numbers belong to the old topic.
+        Lake(lake.nodes, lake.url, lake.engines).send(topic, first * 3)
+        lake.await_condition(topic, "table-stopped")
+        assert len(lake.engines.pyiceberg_rows("gaps")) == 4
+        lake.apply_remedy(topic, "table-stopped", "drop")
+        lake.verify(topic)
