@@ -43,6 +43,8 @@ const NEVER: &[&str] = &[
     "diskless.",
     "vltava.",
 ];
+/// These are copied nevertheless, so that a topic's Iceberg table continues after the switch.
+const TABLE_KEYS: &str = "vltava.table.";
 
 /// The configs to copy, by topic.
 pub(super) async fn read(source: &mut Source, names: &[Str]) -> Result<BTreeMap<Str, Result<Configs>>> {
@@ -128,7 +130,7 @@ fn is_wanted(it: &describe_configs_response::Config) -> bool {
     let is_set = it.config_source == SET_FOR_TOPIC || (INHERITED.contains(&name) && !is_kafkas_default());
     (is_set || name == MAX_MESSAGE_BYTES)
         && ALWAYS.iter().all(|(always, _)| *always != name)
-        && !NEVER.iter().any(|start| name.starts_with(start))
+        && (name.starts_with(TABLE_KEYS) || !NEVER.iter().any(|start| name.starts_with(start)))
 }
 
 pub(super) fn config(name: &str, value: Option<&Str>) -> Config {
@@ -196,6 +198,13 @@ mod tests {
         let values: Vec<_> = configs.values().map(String::as_str).collect();
         assert_eq!(values, ["", "9223372036854775807", "8388608", "LogAppendTime", "-1", "604800000"]);
         assert_eq!(warnings.len(), 2, "{warnings:?}");
+    }
+
+    #[test]
+    fn keys_of_a_table_are_copied_and_those_of_storage_are_not() {
+        let keys = [("vltava.table.enable", "true"), ("vltava.diskless.direct", "always")];
+        let (configs, _) = translated(SET_FOR_TOPIC, &keys);
+        assert_eq!(keys.map(|(name, _)| configs.contains_key(name)), [true, false]);
     }
 
     #[test]

@@ -225,6 +225,8 @@ pub(crate) async fn is_standby(admin: &Admin, topic: &str) -> Result<bool> {
         Err(error) => match error.code() {
             // Apache Kafka, and earlier versions of Vltava.
             Some(UnsupportedVersion | ClusterAuthorizationFailed | InvalidRequest | ResourceNotFound) => Ok(false),
+            // Earlier versions need Write for this request. If Read is missing too, the first fetch reports that.
+            Some(ErrorCode::TopicAuthorizationFailed) => Ok(false),
             Some(PolicyViolation) => Ok(true),
             _ => Err(Error::Unavailable(format!("cannot find out whether the topic is mirrored: {error}"))),
         },

@@ -45,8 +45,10 @@ async fn task(context: &Context, tags: &UnknownTags) -> Result<MirrorReport, Ref
 
 /// The mirror that maintains a topic, while the topic is read-only or its failover is only rehearsed.
 fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
-    if !context.allows(Operation::Write, Resource::topic(topic)) {
-        return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "this needs Write on the topic"));
+    // Connect writes its topics, and the writer of a table only reads.
+    let resource = Resource::topic(topic);
+    if !context.would_allow(Operation::Read, resource) && !context.allows(Operation::Write, resource) {
+        return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "this needs Read or Write on the topic"));
     }
     let image = context.node.cluster.image();
     if image.store_claim().is_some_and(|it| it.is_read_only) {
