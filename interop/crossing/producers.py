@@ -2,7 +2,7 @@
 
 import random
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -67,25 +67,27 @@ class Producer(threading.Thread):
             self.flush()
         return all(it.outcome is Outcome.ACKNOWLEDGED for it in entries)
 
-    def send(self, is_last: bool, transaction: int | None = None) -> list[Entry]:
+    def new_entries(self, is_last: bool, transaction: int | None = None) -> Iterator[Entry]:
         """The last tick needs every path to work, so it gives each partition a job to accept and one to reject."""
-        entries = []
         for partition in range(self.partitions()):
             choices = [*["accept"] * 6, "reject", None if self.ledger.is_compacted else "accept"]
             actions = ["accept", "reject"] if is_last else self.chance.choices(choices, k=2)
             for key, action in zip(self.chance.sample(range(KEYS), 2), actions, strict=True):
-                entry = self.ledger.add(partition, f"k{key}", action, transaction)
-                entries.append(entry)
-                try:
-                    self.client.produce(self.topic, entry.value, entry.key, partition,
-                                        headers={"serial": str(entry.serial)}, on_delivery=partial(self.report, entry))
-                except KafkaException as error:
-                    # The client may not know a new partition yet.
-                    if error.args[0].code() != confluent_kafka.KafkaError._UNKNOWN_PARTITION:
-                        raise
-                    self.last_error = str(error)
-                    entry.outcome = Outcome.ABORTED
-                    entry.transaction = None
+                yield self.ledger.add(partition, f"k{key}", action, transaction)
+
+    def send(self, is_last: bool, transaction: int | None = None) -> list[Entry]:
+        entries = list(self.new_entries(is_last, transaction))
+        for entry in entries:
+            try:
+                self.client.produce(self.topic, entry.value, entry.key, entry.partition,
+                                    headers={"serial": str(entry.serial)}, on_delivery=partial(self.report, entry))
+            except KafkaException as error:
+                # The client may not know a new partition yet.
+                if error.args[0].code() != confluent_kafka.KafkaError._UNKNOWN_PARTITION:
+                    raise
+                self.last_error = str(error)
+                entry.outcome = Outcome.ABORTED
+                entry.transaction = None
         return entries
 
     def flush(self) -> None:

@@ -2,10 +2,13 @@
 
 from crossing import changes, faults, slips
 from crossing.faults import kill, pause
+from crossing.http_producer import HttpProducer
 from crossing.producers import TransactionalProducer
 from crossing.readers.base import Reader
 from crossing.readers.connect import FileSink
 from crossing.readers.groups import ConsumerGroup
+from crossing.readers.lake import TableService
+from crossing.readers.proxy import HttpCallers
 from crossing.readers.queue import ShareGroup
 from crossing.readers.streams import StreamsApplication
 from crossing.steps import Change, Fault, Part, Slip
@@ -19,6 +22,7 @@ KINDS = {it.name: it for it in [
     Kind("tiered", storage_configs=changes.TIERED),
     Kind("diskless", storage_configs=changes.DISKLESS),
     Kind("mirrored", is_mirrored=True, excludes=("diskless",)),
+    Kind("posted", producer=HttpProducer, excludes=("transactional",)),
 ]}
 
 READERS: dict[str, type[Reader]] = {
@@ -26,6 +30,8 @@ READERS: dict[str, type[Reader]] = {
     "queue": ShareGroup,
     "streams": StreamsApplication,
     "sink": FileSink,
+    "proxy": HttpCallers,
+    "lake": TableService,
 }
 
 CHANGES = {

@@ -16,7 +16,8 @@ from harness.waiting import wait_for
 
 PLAN = Plan(
     seed=1,
-    topics=[("plain",), ("compacted", "tiered"), ("diskless", "transactional"), ("mirrored", "transactional")],
+    topics=[("plain",), ("compacted", "tiered", "posted"), ("diskless", "transactional"),
+            ("mirrored", "transactional")],
     rounds=[
         Round(slips=("pause-mirror", "misconfigure-connector"),
               changes=("add-partition", "reassign", "change-storage"), faults=("kill-broker", "kill-store"), seconds=2),
