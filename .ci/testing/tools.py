@@ -126,7 +126,7 @@ TOOLS = (
          conda=("nodejs=20",), folder="nodejs", is_slow=True),
     # Debian's Go is too old for the clients.
     Tool("Go", ("go",), (*BROKERS, "services", "client"), conda=("go-nocgo",), folder="go", is_slow=True),
-    Tool("kcat", ("kcat",), BROKERS, debian=("kcat",), unpacks=True, is_slow=True),
+    Tool("kcat", ("kcat",), (*BROKERS, "client"), debian=("kcat",), unpacks=True, is_slow=True),
     # The SASL module is for kcat.
     Tool("Kerberos", ("krb5kdc", "kdb5_util", "kadmin.local", "kinit"), (*BROKERS, "client"),
          debian=("krb5-kdc", "krb5-admin-server", "krb5-user", "libsasl2-modules-gssapi-mit"), unpacks=True,

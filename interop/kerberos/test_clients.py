@@ -74,6 +74,13 @@ def test_command_line(realm, folder):
                                             "sasl.kerberos.principal": "alice"})
         cache = PROTOCOL | {"sasl.jaas.config": f"{MODULE} useTicketCache=true serviceName=kafka;"}
         assert "run kinit" in run(cache, fails=True)
+        # A connector may name a file that it can read, so the process's client keytab must not fill it.
+        named = f'{MODULE} useTicketCache=true ticketCache="{folder}/named" serviceName=kafka;'
+        assert "run kinit" in run(PROTOCOL | {"sasl.jaas.config": named}, fails=True,
+                                  env={"KRB5_CLIENT_KTNAME": str(realm.keytab("alice"))})
+        assert not (folder / "named").exists()
+        realm.run("kinit", "-k", "-t", realm.keytab("alice"), "-c", folder / "named", "alice")
+        assert "visible" in run(PROTOCOL | {"sasl.jaas.config": named})
         realm.run("kinit", "-k", "-t", realm.keytab("alice"), "alice")
         assert "visible" in run(cache)
 
@@ -112,6 +119,24 @@ def test_connect_with_a_jaas_file(realm, folder, monkeypatch):
         monkeypatch.setenv("KAFKA_OPTS", f"-Djava.security.auth.login.config={folder}/jaas.conf")
         with worker:
             assert read("lines", 1, "-b", node.address) == ["from-connect"]
+
+
+def test_mirror_maker_with_a_ticket_cache_for_its_source(realm, folder):
+    realm.run("kinit", "-k", "-t", realm.keytab("alice"), "alice")
+    with KerberosNode(realm, ONLY_ALICE) as source, SingleNode(folder) as target:
+        vltava("topics", "create", "t", "-b", source.address)
+        vltava("produce", "t", "-b", source.address, stdin="mirrored\n")
+        maker = Server("mirror-maker", folder)
+        client = realm.client() | {"sasl.jaas.config": f"{MODULE} useTicketCache=true;"}
+        file = write_properties(folder / "mm2.properties", {
+            "clusters": "A,B", "A.bootstrap.servers": source.bootstrap, "B.bootstrap.servers": target.address,
+            "A->B.enabled": "true", "A->B.topics": "t", "A->B.listeners": f"http://{maker.address}",
+            "B->A.emit.heartbeats.enabled": "false", "offset.storage.partitions": 1,
+            **{f"A.{key}": value for key, value in client.items()}})
+        maker.command = [str(VLTAVA), "connect-mirror-maker", str(file)]
+        with maker:
+            wait_for("the copy", lambda: maker.running() and protocol.partitions(target.port, "A.t"))
+            assert read("A.t", 1, "-b", target.address) == ["mirrored"]
 
 
 def test_mirror_needs_its_keytab_and_source_listed_and_renews_its_tickets(realm, folder):

@@ -9,6 +9,7 @@ import time
 from contextlib import closing, contextmanager
 from datetime import datetime
 from urllib.parse import parse_qsl
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
@@ -217,6 +218,8 @@ def test_connect_reauthenticates_and_keeps_its_role_from_other_servers(aws, msk,
         "bootstrap.servers": msk.address, "listeners": f"http://{worker.address}", "key.converter": converter,
         "value.converter": converter, "offset.storage.file.filename": folder / "offsets", **login,
         **{f"producer.{key}": value for key, value in login.items()}, "http.authentication": "none",
+        "config.providers": "file",
+        "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
     }), write_properties(folder / "source.properties", source | {"name": "lines"})]
     (folder / "connect-standalone.sh").symlink_to(VLTAVA)
     worker.command = [str(folder / "connect-standalone.sh"), *map(str, files)]
@@ -246,6 +249,17 @@ def test_connect_reauthenticates_and_keeps_its_role_from_other_servers(aws, msk,
                   **{f"{side}.cluster.{key}": it for side in ("source", "target") for key, it in login.items()}}
         for config in [source | {"producer.override.bootstrap.servers": other}, mirror]:
             assert f"would send credentials of the worker to {other}" in problems(config)
+
+        # A provider's value changes after the validation.
+        servers = write_properties(folder / "servers", {"list": msk.address})
+        sink = {"connector.class": "FileStreamSink", "file": str(folder / "copy"), "topics": "lines",
+                "admin.override.bootstrap.servers": f"${{file:{servers}:list}}"}
+        body = json.dumps({"name": "sink", "config": sink, "initial_state": "STOPPED"}).encode()
+        urlopen(Request(f"http://{worker.address}/connectors", body, {"content-type": "application/json"})).close()
+        write_properties(servers, {"list": other})
+        with pytest.raises(HTTPError) as rejected:
+            urlopen(f"http://{worker.address}/connectors/sink/offsets")
+        assert "would send credentials of the worker" in rejected.value.read().decode()
     # The mock rejects a token for that address.
     assert "Access denied" not in msk.rejections
 

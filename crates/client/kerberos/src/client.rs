@@ -13,6 +13,7 @@ use crate::{Login, MAX_TOKEN_BYTES, NO_SECURITY_LAYER, blocking, code};
 
 /// For each login. While one thread waits for a silent KDC, the others use the cached tickets.
 const MAX_THREADS: usize = 4;
+const EMPTY_KEYTAB: &str = "MEMORY:empty";
 
 /// Why a client cannot authenticate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -81,7 +82,9 @@ impl Initiator {
             }
             Login::TicketCache { principal, path } => {
                 let name = principal.as_deref().map(Name::principal).transpose()?;
-                Credential::to_initiate(name.as_ref(), None, path.as_deref().map(store_name).as_deref())
+                // Otherwise the library would fill the named file with tickets from the process's default client keytab.
+                let keytab = path.as_ref().map(|_| EMPTY_KEYTAB);
+                Credential::to_initiate(name.as_ref(), keytab, path.as_deref().map(store_name).as_deref())
             }
         }
     }

@@ -59,6 +59,10 @@ impl NameRules {
         if parts.len() > 3 || realm.contains(['/', '@']) || principal.contains(is_special) {
             return Err(malformed());
         }
+        // Anyone can get such a ticket (RFC 8062), and a rule could map it to a user.
+        if name == "WELLKNOWN/ANONYMOUS" {
+            return Err("the ticket is anonymous".to_owned());
+        }
         for (index, rule) in self.0.iter().enumerate() {
             let result = match rule {
                 Rule::Default => Ok((realm == default_realm).then(|| parts[1].to_owned())),
@@ -147,6 +151,8 @@ mod tests {
             (r"RULE:[1:$1](\w+)", "jiří@HOME", None),
             ("RULE:[1:$1]s/b*/-/g", "abc@HOME", Some("-a--c-")),
             ("RULE:[1:$2],DEFAULT", "alice@HOME", None),
+            ("DEFAULT", "WELLKNOWN/ANONYMOUS@HOME", None),
+            ("RULE:[2:$2]", "WELLKNOWN/ANONYMOUS@WELLKNOWN:ANONYMOUS", None),
         ] {
             assert_eq!(name(rules, principal).as_deref(), expected, "{rules} {principal}");
         }

@@ -11,7 +11,7 @@ use crate::files::AllowedFiles;
 use crate::plugins::PluginType;
 use crate::providers::Providers;
 use crate::secrets::{Masker, Secrets};
-use crate::tasks::{TaskSettings, common_keys, find_connector, joined};
+use crate::tasks::{TaskSettings, check_credentials, common_keys, find_connector, joined};
 use crate::worker_config::MANIFESTS_KEY;
 use crate::{Plugins, WorkerConfig, WorkerError};
 
@@ -34,6 +34,7 @@ impl Catalog {
         }
         let files = AllowedFiles::new(properties, config.properties_file.as_deref(), &config.denied_paths)
             .with_key_files(&config.connector_key_files)
+            .with_logins(&config.connector_logins)
             .with_code(&plugins.code_paths)
             .with_standard_streams(config.allows_standard_streams);
         Ok(Catalog {
@@ -91,6 +92,14 @@ impl Catalog {
     /// Replaces the placeholders. A failure is not fatal, because a missing file may appear.
     pub(crate) async fn resolve(&self, config: &Properties, secrets: &mut Secrets) -> Result<Properties> {
         self.providers.resolve(config, secrets).await.map_err(|errors| Error::failed(joined(errors)))
+    }
+
+    /// The same, before the worker creates a client with the connector's overrides. They are checked again, because a
+    /// provider's value may have changed since the validation.
+    pub(crate) async fn resolve_for_client(&self, config: &Properties, secrets: &mut Secrets) -> Result<Properties> {
+        let resolved = self.resolve(config, secrets).await?;
+        let errors = check_credentials(&self.settings, &*self.files, &resolved);
+        if errors.is_empty() { Ok(resolved) } else { Err(Error::failed(secrets.scrub(&joined(errors).message))) }
     }
 
     /// The connector of a stored configuration, with its context.

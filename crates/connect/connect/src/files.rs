@@ -64,6 +64,12 @@ impl AllowedFiles {
         AllowedFiles { key_files: [&self.key_files, files].concat(), ..self }
     }
 
+    /// Also lets these values of `sasl.jaas.config` use the default keytab or ticket cache.
+    pub fn with_logins(mut self, logins: &[String]) -> AllowedFiles {
+        self.logins.allow(logins);
+        self
+    }
+
     /// Also denies these files and directories, because a connector that could write to them could run any command.
     pub fn with_code(self, code: &[PathBuf]) -> AllowedFiles {
         AllowedFiles { code: code.to_vec(), ..self }

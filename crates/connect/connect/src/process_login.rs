@@ -9,12 +9,15 @@ use vltava_client::config::{ProcessLogin, with_java_names};
 pub(crate) const SERVERS_KEY: &str = "vltava.allowed.login.servers";
 /// The prefixes of the worker's own clients.
 const CLIENTS: [&str; 4] = ["", "producer.", "consumer.", "admin."];
+const JAAS: &str = "sasl.jaas.config";
 
 #[derive(Debug)]
 pub(crate) struct AllowedLogins {
     /// The listed servers, and those that the worker itself connects to.
     servers: Vec<String>,
-    allows_default_file: bool,
+    /// The operator's values of `sasl.jaas.config`. Only these may use a default file, because another value could
+    /// select the system's keytab, or another principal in it. `None` is a client without that key.
+    logins: Vec<Option<String>>,
 }
 
 impl AllowedLogins {
@@ -25,19 +28,26 @@ impl AllowedLogins {
         let own = clients.iter().flatten().filter(|(key, _)| key == "bootstrap.servers").map(|(_, list)| list);
         let servers = own.chain(worker.get(SERVERS_KEY)).flat_map(|list| list.split(','));
         let servers = servers.map(|server| server.split_once("://").map_or(server, |it| it.1).trim().to_owned());
-        AllowedLogins {
-            servers: servers.collect(),
-            allows_default_file: clients.into_iter().filter_map(ProcessLogin::of).any(|it| it.uses_default_file),
-        }
+        let servers = servers.collect();
+        let logins = clients.into_iter().filter_map(|client| {
+            let login = client.iter().find(|(key, _)| key == JAAS).map(|(_, text)| text.trim().to_owned());
+            (login.is_some() || ProcessLogin::of(client).is_some_and(|it| it.uses_default_file)).then_some(login)
+        });
+        AllowedLogins { servers, logins: logins.collect() }
+    }
+
+    /// Adds values of `sasl.jaas.config` that the operator has written.
+    pub(crate) fn allow(&mut self, logins: &[String]) {
+        self.logins.extend(logins.iter().map(|text| Some(text.trim().to_owned())));
     }
 
     /// Checks all keys of a client, including those that it inherits. An error names its key with `prefix`.
     pub(crate) fn check(&self, prefix: &str, client: &Properties) -> Result<(), ConfigError> {
         let Some(login) = ProcessLogin::of(client) else { return Ok(()) };
-        if login.uses_default_file && !self.allows_default_file {
-            let problem =
-                "a connector cannot use the worker's default keytab or ticket cache; set keyTab or ticketCache";
-            return Err(ConfigError::new(format!("{prefix}sasl.jaas.config"), problem));
+        if login.uses_default_file && !self.logins.contains(&client.get(JAAS).map(|text| text.trim().to_owned())) {
+            let problem = "a connector can use the default keytab or ticket cache only with the worker's own value of \
+                           this key; copy that value, or set keyTab or ticketCache";
+            return Err(ConfigError::new(format!("{prefix}{JAAS}"), problem));
         }
         let Some(server) = login.unlisted_server(&self.servers) else { return Ok(()) };
         Err(ConfigError::new(
@@ -47,5 +57,30 @@ impl AllowedLogins {
                  the worker's properties"
             ),
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client(options: &str) -> Properties {
+        let login = format!("com.sun.security.auth.module.Krb5LoginModule required serviceName=k {options};");
+        let pairs = [("bootstrap.servers", "own:1"), ("security.protocol", "SASL_SSL"), (JAAS, &login)];
+        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+    }
+
+    #[test]
+    fn default_files_need_the_operators_own_login() {
+        let cache = client("useTicketCache=true");
+        let keytab = client("useKeyTab=true principal=worker");
+        let other_principal = client("useKeyTab=true principal=kafka");
+        let all = [&cache, &keytab, &other_principal];
+        let allowed = |logins: &AllowedLogins| all.map(|it| logins.check("", it).is_ok());
+        assert_eq!(allowed(&AllowedLogins::new(&cache)), [true, false, false]);
+        let mut logins = AllowedLogins::new(&keytab);
+        assert_eq!(allowed(&logins), [false, true, false]);
+        logins.allow(std::slice::from_ref(&cache[JAAS]));
+        assert_eq!(allowed(&logins), [true, true, false]);
     }
 }

@@ -77,6 +77,9 @@ pub struct WorkerConfig {
     /// Key stores and certificates that connectors may name in TLS and SASL keys, wherever they are, also if the worker
     /// uses them too. MirrorMaker's connectors share them with their worker.
     pub connector_key_files: Vec<PathBuf>,
+    /// Values of `sasl.jaas.config` with which connectors may use the default keytab or ticket cache, besides the
+    /// worker's own.
+    pub connector_logins: Vec<String>,
     /// Whether connectors may use the standard input and output of the process. The default is true.
     pub allows_standard_streams: bool,
     /// The loggers that `/admin/loggers` shows and changes.
@@ -172,6 +175,7 @@ impl WorkerConfig {
             properties_file: None,
             denied_paths,
             connector_key_files: Vec::new(),
+            connector_logins: Vec::new(),
             allows_standard_streams: true,
             loggers,
             metrics,

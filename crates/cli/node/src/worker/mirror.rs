@@ -42,6 +42,8 @@ fn configure(file: &Path, flow: &MirrorWorker, loggers: &Loggers) -> Result<Work
     config.properties_file = Some(file.to_owned());
     config.loggers = loggers.clone();
     config.connector_key_files = flow.key_files();
+    let logins = flow.connectors.iter().flatten().filter(|(key, _)| key.ends_with("sasl.jaas.config"));
+    config.connector_logins = logins.map(|(_, text)| text.clone()).collect();
     Ok(config)
 }
 

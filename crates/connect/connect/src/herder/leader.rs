@@ -233,7 +233,7 @@ impl Herder {
 
     async fn fence_producers(&self, name: &str, config: &Properties, tasks: u32) -> ApiResult<()> {
         let mut secrets = self.catalog.masker(config).secrets(config);
-        let config = self.catalog.resolve(config, &mut secrets).await?;
+        let config = self.catalog.resolve_for_client(config, &mut secrets).await?;
         // The tasks' producers have the permissions for their transactional ids, and know their cluster.
         let mut properties = self.environment.settings.client_properties(Client::Producer, &config);
         properties.entry("client.id".to_owned()).or_insert_with(|| format!("connector-adminclient-{name}"));
@@ -291,7 +291,7 @@ impl Herder {
     async fn resolved(&self, name: &str) -> ApiResult<(Properties, Secrets)> {
         let config = self.connector(name)?.config;
         let mut secrets = self.catalog.masker(&config).secrets(&config);
-        Ok((self.catalog.resolve(&config, &mut secrets).await?, secrets))
+        Ok((self.catalog.resolve_for_client(&config, &mut secrets).await?, secrets))
     }
 
     /// Writes a session key if there is none, or if it has expired.

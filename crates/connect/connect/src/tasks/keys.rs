@@ -193,6 +193,25 @@ fn check_exactly_once(settings: &TaskSettings, connector: &dyn Connector, proper
     errors
 }
 
+/// Checks only the files and the logins that the effective overrides would use.
+pub(crate) fn check_credentials(
+    settings: &TaskSettings,
+    files: &dyn FileAccess,
+    properties: &Properties,
+) -> Vec<ConfigError> {
+    let mut errors = Vec::new();
+    for client in Client::ALL {
+        let prefix = format!("{}override.", client.prefix());
+        let mut overrides = with_prefix(properties, &prefix);
+        overrides.retain(|name, _| settings.check_override(name).is_ok());
+        errors.extend(overrides.iter().flat_map(|(name, value)| check_files(files, &format!("{prefix}{name}"), value)));
+        if !overrides.is_empty() {
+            errors.extend(files.check_login(&prefix, &settings.client_properties(client, properties)).err());
+        }
+    }
+    errors
+}
+
 /// Checks the keys `{producer,consumer,admin}.override.*` against the policy, the allowed files and the clients.
 pub(super) fn check_overrides(
     settings: &TaskSettings,

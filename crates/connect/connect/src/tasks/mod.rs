@@ -40,7 +40,7 @@ use connect_api::{FileAccess, Properties, Result};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use keys::{check_pipeline, common_keys, find_connector, joined};
+pub(crate) use keys::{check_credentials, check_pipeline, common_keys, find_connector, joined};
 pub(crate) use restart::catch_panic;
 pub(crate) use settings::{Client, TaskSettings};
 
