@@ -25,11 +25,9 @@ pub(super) fn check(client: &ClientConfig, stored: &Configs, allowed: &[String])
     if let Some((key, _)) = named.iter().find(|(_, value)| value.is_some_and(|value| !allowed.contains(value))) {
         return Err(invalid(format!("{key} is not allowed: add its value to {ALLOWED_LOCATIONS} on every broker")));
     }
-    let is_token_file =
-        |name: &String| name.starts_with("oauth.") && name.ends_with(".location") && !name.contains(".ssl.");
     let uses_file = client.sasl_assertion_file.is_some()
         || client.sasl_assertion_key_file.is_some()
-        || options.keys().any(is_token_file);
+        || options.keys().any(|name| name.starts_with("oauth.") && is_identity_file(name));
     if uses_file { check_hosts(client, &options, allowed) } else { Ok(()) }
 }
 
@@ -39,8 +37,13 @@ pub(super) fn check_new(client: &ClientConfig, stored: &Configs, allowed: &[Stri
     let options = login_options(stored);
     let scheme = client.sasl_token_endpoint.as_deref().and_then(|url| url.get(..5));
     let uses_file =
-        scheme.is_some_and(|it| it.eq_ignore_ascii_case("file:")) || options.contains_key("ssl.keystore.location");
+        scheme.is_some_and(|it| it.eq_ignore_ascii_case("file:")) || options.keys().any(|name| is_identity_file(name));
     if uses_file { check_hosts(client, &options, allowed) } else { Ok(()) }
+}
+
+/// Whether an option of a login module names a token or a key. Only the trusted certificates prove nothing.
+fn is_identity_file(option: &str) -> bool {
+    option.strip_suffix(".location").is_some_and(|name| !name.ends_with("ssl.truststore") && !name.ends_with("ssl.ca"))
 }
 
 fn login_options(stored: &Configs) -> BTreeMap<String, String> {
@@ -86,10 +89,13 @@ mod tests {
             ("sasl.oauthbearer.token.endpoint.url", "FILE:/f"),
             ("sasl.jaas.config", r#"M required oauth.access.token.location="/f";"#),
             ("sasl.jaas.config", r#"M required oauth.client.assertion.location="/f";"#),
+            ("sasl.jaas.config", r#"M required oauth.ssl.keystore.location="/f";"#),
+            ("sasl.jaas.config", r#"M required ssl.key.location="/f";"#),
         ] {
             assert!(error(&[pair], &["/f", "source:9093"]).contains("source:9092 is not allowed"), "{pair:?}");
             assert_eq!(error(&[pair], &["/f", "source:9092"]) + &error(&[pair], &["/f", "source"]), "");
         }
+        assert_eq!(error(&[("sasl.jaas.config", r#"M required oauth.ssl.truststore.location="/f";"#)], &["/f"]), "");
         let proxy = [("sasl.oauthbearer.assertion.file", "/f"), ("sasl.jaas.config", "M required https.proxyHost=p;")];
         assert!(error(&proxy, &["/f", "source"]).contains("p is not allowed"));
     }

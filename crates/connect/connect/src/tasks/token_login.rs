@@ -1,11 +1,13 @@
 //! Keeps the worker's OAuth credentials from a connector that changes where they would be sent.
 
 use connect_api::Properties;
+use security::jaas::LoginModule;
 use vltava_client::config::with_java_names;
 
 const ASSERTION_PREFIX: &str = "sasl.oauthbearer.assertion.";
 const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
 const JAAS: &str = "sasl.jaas.config";
+const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 
 /// Removes from a client's `inherited` keys the credentials that these overrides could send elsewhere, or could use
 /// to claim another identity. Such a connector must bring its own.
@@ -19,14 +21,20 @@ pub(super) fn withhold(inherited: &mut Properties, overrides: &Properties) {
     let changes_any = changes_request || changes(JAAS) || changes("bootstrap.servers");
     inherited.retain(|key, value| match key.as_str() {
         TOKEN_ENDPOINT => !(changes_any && value.trim().get(..5).is_some_and(|it| it.eq_ignore_ascii_case("file:"))),
-        JAAS if value.contains("oauth.") => !changes_any,
+        JAAS if has_strimzi_options(value) => !changes_any,
         // As with a password, a connector may use a client secret for another cluster, but not for another provider.
         JAAS => !(changes_request && value.contains("OAuthBearerLoginModule")),
         _ if key.starts_with("sasl.oauthbearer.client.") && key.ends_with(".secret") => {
             !(changes_request || changes(JAAS))
         }
-        _ => !(changes_any && key.starts_with(ASSERTION_PREFIX)),
+        // A provider may accept one assertion for several client ids.
+        _ => !((changes_any || changes(CLIENT_ID)) && key.starts_with(ASSERTION_PREFIX)),
     });
+}
+
+fn has_strimzi_options(jaas: &str) -> bool {
+    let mut options = LoginModule::parse(jaas.trim()).into_iter().flatten().flat_map(|module| module.options);
+    options.any(|(name, _)| name.starts_with("oauth."))
 }
 
 #[cfg(test)]
@@ -59,6 +67,9 @@ mod tests {
                 assert!(!is_inherited(credential, key, "other"), "{credential:?} {key}");
             }
         }
+        assert!(!is_inherited(files[0], CLIENT_ID, "other") && !is_inherited(files[1], CLIENT_ID, "other"));
+        let password = (JAAS, r#"PlainLoginModule required username="a@oauth.example.com" password=p;"#);
+        assert!(is_inherited(password, "bootstrap.servers", "other:1"));
         for credential in files {
             for key in ["bootstrap.servers", "metadata.broker.list", JAAS] {
                 assert!(!is_inherited(credential, key, "other:1"), "{credential:?} {key}");
