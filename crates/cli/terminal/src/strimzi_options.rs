@@ -10,7 +10,18 @@ use security::strimzi;
 use crate::pairs::ask;
 
 /// The variables that carry options for the JVM. A later one overrides an earlier one.
-const JAVA_OPTIONS: [&str; 3] = ["JAVA_TOOL_OPTIONS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_OPTS"];
+const JAVA_OPTIONS: [&str; 10] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
+];
 
 /// Writes the environment's options into the login module of each of Strimzi's classes. Returns whether one changed.
 pub(crate) fn add(pairs: &mut Vec<(String, String)>) -> bool {
@@ -47,17 +58,49 @@ fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option
 fn options(variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
     let of = |name: &str| variable(&name.to_uppercase().replace('.', "_")).or_else(|| variable(name));
     let mut options: BTreeMap<_, _> = strimzi::option_names().filter_map(|it| Some((it.to_owned(), of(it)?))).collect();
-    for text in JAVA_OPTIONS.into_iter().filter_map(variable) {
-        let properties = text.split_whitespace().filter_map(|word| word.strip_prefix("-D")?.split_once('='));
+    for name in JAVA_OPTIONS {
+        // The JVM reads quotes in its own variables. Kafka's scripts only split theirs.
+        let words = words(&variable(name).unwrap_or_default(), name.contains("JAVA"));
+        let properties = words.iter().filter_map(|word| word.strip_prefix("-D")?.split_once('='));
         let own = properties.filter(|(name, _)| name.starts_with("oauth."));
         options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
     options
 }
 
+/// Splits a text at white space. With `has_quotes`, quotes keep a word together, and are removed.
+fn words(text: &str, has_quotes: bool) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
+    for letter in text.chars() {
+        match quote {
+            Some(open) if open == letter => quote = None,
+            None if has_quotes && matches!(letter, '"' | '\'') => quote = Some(letter),
+            None if letter.is_whitespace() => words.push(std::mem::take(&mut word)),
+            _ => word.push(letter),
+        }
+    }
+    words.push(word);
+    words
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restriction_is_found_wherever_java_finds_it() {
+        for (name, text, expected) in [
+            ("JAVA_TOOL_OPTIONS", r#"-Xmx1g "-Doauth.custom.claim.check=@.a == 'x'""#, "@.a == 'x'"),
+            ("JDK_JAVA_OPTIONS", r#"-Doauth.custom.claim.check="@.a == 'x'" -Xmx1g"#, "@.a == 'x'"),
+            ("_JAVA_OPTIONS", "'-Doauth.custom.claim.check=@.a && @.b'", "@.a && @.b"),
+            ("EXTRA_ARGS", "-name kafkaServer -Doauth.custom.claim.check=@.a=='x'", "@.a=='x'"),
+        ] {
+            let found = options(&|asked| (asked == name).then(|| text.to_owned()));
+            assert_eq!(found.get("oauth.custom.claim.check").map(String::as_str), Some(expected), "{name}");
+        }
+    }
 
     #[test]
     fn properties_override_variables_and_variables_override_the_module() {
