@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use clap::Args;
-use security::{AclIndex, Authorizer, Decision, Principal, Reason, Resource, StandardAuthorizer};
+use security::{
+    AclIndex, Authorizer, Decision, Operation, Principal, Reason, Resource, ResourceType, StandardAuthorizer,
+};
 use serde_json::json;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table};
@@ -61,8 +63,7 @@ impl Explain {
                 Granted::One(operation) => std::slice::from_ref(operation),
             });
             for operation in operations {
-                let decision = authorizer.decide(&principal, host, *operation, Resource { kind, name });
-                let reason = reason(decision);
+                let (decision, reason) = decide(&authorizer, &principal, host, *operation, Resource { kind, name });
                 table.row([operation.name(), kind.name(), name, if decision.allowed { "yes" } else { "no" }, &reason]);
                 let acl = if let Reason::Acl(acl) = decision.reason { Some(document(acl)) } else { None };
                 decisions.push(json!({
@@ -152,6 +153,23 @@ async fn own_principal(admin: &Admin, node: types::NodeId) -> Result<Principal, 
     principal.ok_or_else(|| Failure::usage("the node does not report this command's principal; use --principal"))
 }
 
+/// The decision and its reason. As in the brokers, Create and Delete on the cluster cover even topics with a denial.
+fn decide<'a>(
+    authorizer: &'a Authorizer,
+    principal: &Principal,
+    host: IpAddr,
+    operation: Operation,
+    resource: Resource<'_>,
+) -> (Decision<'a>, String) {
+    let own = authorizer.decide(principal, host, operation, resource);
+    let of_cluster = authorizer.decide(principal, host, operation, Resource::CLUSTER);
+    let is_covered = resource.kind == ResourceType::Topic && matches!(operation, Operation::Create | Operation::Delete);
+    if is_covered && !own.allowed && of_cluster.allowed {
+        return (of_cluster, format!("{} on the cluster covers all topics: {}", operation.name(), reason(of_cluster)));
+    }
+    (own, reason(own))
+}
+
 fn reason(decision: Decision<'_>) -> String {
     match (decision.reason, decision.allowed) {
         (Reason::NoAuthorizer, _) => "no authorizer is configured".to_owned(),
@@ -160,5 +178,34 @@ fn reason(decision: Decision<'_>) -> String {
         (Reason::Acl(acl), false) => format!("denied by {}", words(acl)),
         (Reason::Default, true) => "the resource has no ACLs, and allow.everyone.if.no.acl.found is true".to_owned(),
         (Reason::Default, false) => "no ACL allows it".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use security::{Acl, PatternType, Permission};
+
+    use super::*;
+
+    #[test]
+    fn permission_on_the_cluster_overrides_a_denial_on_the_topic() {
+        let denial = Acl {
+            kind: ResourceType::Topic,
+            name: "t".into(),
+            pattern: PatternType::Literal,
+            principal: "Group:guests".into(),
+            host: "*".into(),
+            operation: Granted::All,
+            permission: Permission::Deny,
+        };
+        let acls = Arc::new(AclIndex::new([denial]));
+        let principal = Principal::user("alice").with_groups(&["guests"]);
+        let allows = |allow_without_acl, operation| {
+            let standard = StandardAuthorizer { allow_without_acl, acls: acls.clone(), ..Default::default() };
+            let authorizer = Authorizer::Standard(standard);
+            decide(&authorizer, &principal, Ipv4Addr::LOCALHOST.into(), operation, Resource::topic("t")).0.allowed
+        };
+        assert!(allows(true, Operation::Create) && allows(true, Operation::Delete));
+        assert!(!allows(false, Operation::Create) && !allows(true, Operation::Alter));
     }
 }
