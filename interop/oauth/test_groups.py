@@ -40,7 +40,8 @@ def test_page(folder, provider):
             shell.run(step)
         with node:
             shell.run(acls)
-            assert add_acl(node, "User:alice", "--cluster").returncode == 0
+            assert vltava("acls", "add", "--principal", "User:alice", "--operation", "describe,describe-configs",
+                          "--cluster", "-b", node.address).returncode == 0
             token = provider.access_token("id-7", iss=provider.origin, preferred_username="alice", groups=["billing"])
             done = vltava("acls", "explain", "--operation", "write,delete", "--topic", "orders", "--json",
                           *with_token(folder, address, token))
