@@ -402,9 +402,11 @@ impl Task {
         match (&self.mode, &mode) {
             (_, Mode::Nothing) => {
                 self.mode = Mode::Nothing;
-                let left = self.consumer.unsubscribe().await;
+                // The instance has left in any case. A failed automatic commit only repeats records.
+                if let Err(error) = self.consumer.unsubscribe().await {
+                    tracing::debug!(%error, "the last commit of a subscription has failed");
+                }
                 *self.ledger.lock() = Ledger::default();
-                left?;
             }
             (Mode::Topics(_) | Mode::Pattern(_) | Mode::Partitions(_), _) if is_other_kind => {
                 let text = "topics, a pattern and an assignment exclude each other: delete the subscription first";
