@@ -8,8 +8,8 @@ import subprocess
 import time
 from contextlib import closing, contextmanager
 from datetime import datetime
-from urllib.parse import parse_qsl
 from urllib.error import HTTPError
+from urllib.parse import parse_qsl
 from urllib.request import Request, urlopen
 
 import pytest
