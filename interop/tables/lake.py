@@ -135,11 +135,12 @@ class Lake:
                 expect(not found, "\n".join([heading, *found[:4]]))
 
     def conditions(self, topic: Topic) -> dict[str, dict[str, Any]]:
-        """By name, the conditions that `cluster health` reports for a topic."""
+        """By name, the conditions that `cluster health` reports for a topic's table."""
         command = [str(VLTAVA), *HEALTH, "--json", "-b", self.nodes.bootstrap]
         report = json.loads(subprocess.run(command, capture_output=True, check=False).stdout or "{}")
         conditions = [it for finding in report.get("findings", []) for it in finding.get("conditions", [])]
-        return {it["name"]: it for it in conditions if it["subject"].get("topic") == topic.name}
+        return {it["name"]: it for it in conditions
+                if it["name"].startswith("table-") and it["subject"].get("topic") == topic.name}
 
     def await_condition(self, topic: Topic, name: str) -> dict[str, Any]:
         return wait_for(name, lambda: self.conditions(topic), until=lambda found: name in found, max_delay=1)[name]

@@ -3,13 +3,14 @@
 import duckdb
 import pytest
 import requests
+from pyiceberg.catalog import load_catalog
 from pyiceberg.exceptions import ForbiddenError, NoSuchTableError, OAuthError, UnauthorizedError
 
 from harness.cluster import Cluster
 from harness.node import Node
 from harness.ports import reserve_address
 from harness.waiting import eventually, wait_for
-from tables.engines import Engines
+from tables.engines import Engines, open_duckdb
 from tables.formats import Source
 from tables.lake import Lake
 from tables.writers import in_node
@@ -83,6 +84,14 @@ def test_engines_read_only_the_tables_of_topics_that_their_user_may_read(lake):
             engines.duckdb_rows("salaries")
     with pytest.raises((OAuthError, UnauthorizedError)):
         Engines(lake.url, "reader:wrong")
+
+
+def test_the_lines_that_describe_prints_work(lake):
+    lines = request(lake, "reader", "GET", "/tables/orders").json()["connect"]
+    lines = {name: it.replace("USER", "reader").replace("PASSWORD", "reader-secret") for name, it in lines.items()}
+    with open_duckdb() as database:
+        assert database.execute(lines["duckdb"]).to_arrow_table().num_rows == 1
+    assert eval(lines["pyiceberg"], {"load_catalog": load_catalog}).num_rows == 1
 
 
 def test_each_route_needs_a_login_and_its_permission(lake):

@@ -1,6 +1,8 @@
 """Generated schemas, values and schema changes, bad records, and what an operator does to a topic. One node has all."""
 
 import json
+import math
+import time
 from decimal import Decimal
 
 import pytest
@@ -8,7 +10,7 @@ import pytest
 from harness.cluster import cluster
 from harness.environment import IS_LONG
 from harness.ports import reserve_address
-from harness.waiting import eventually, wait_for
+from harness.waiting import TIMEOUT_SECONDS, eventually, wait_for
 from registry.registries import OPENER, call
 from tables.engines import Engines
 from tables.expected import Fit, Sample, instant
@@ -19,6 +21,7 @@ from tables.writers import in_node
 
 SHAPES = 10 if IS_LONG else 1
 VERSIONS = 4
+DAY_MS = 86_400_000
 REGISTRY = reserve_address()
 FIRST = b'{"long": 1, "double": 0.5, "text": "a", "struct": {"a": 1}, "list": [1]}'
 # After the first record, each of these may get an error. None may change silently.
@@ -106,15 +109,27 @@ def test_filters_find_their_rows_through_the_partitions_and_bounds_of_files(lake
         records = lake.await_records(topic)
     rows = lake.engines.pyiceberg_rows(topic.name)
     for column in ("int", "long", "double", "string", "cents", "decimal", "date", "micros"):
-        # NaN equals nothing.
-        values = sorted({it[column] for it in rows if it[column] is not None and it[column] == it[column]})
+        values = sorted({it[column] for it in rows if it[column] is not None and str(it[column]) != "nan"})
         for value in (values[0], values[-1]):
             wanted = sum(it[column] == value for it in rows)
             query = f'SELECT count(*) FROM lake.kafka.filtered WHERE "{column}" = ?'
             assert lake.engines.database.execute(query, [value]).fetchall() == [(wanted,)], (column, value)
+    # No bound covers NaN, so a manifest must count it.
+    nans = sum(it["double"] is not None and math.isnan(it["double"]) for it in rows)
+    assert len(lake.engines.duckdb_rows(topic.name, 'isnan("double")')) == nans
     middle = instant(int(sorted(it.timestamp for it in records)[len(records) // 2].timestamp()) * 1000)
     later = lake.engines.pyiceberg_rows(topic.name, row_filter=f"\"_kafka\".timestamp >= '{middle.isoformat()}'")
     assert len(later) == sum(it.timestamp >= middle for it in records)
+
+
+def test_retention_removes_the_files_of_old_days_only(lake):
+    topic = lake.create("trimmed", 1, configs=[ENABLED, f"vltava.table.retention.ms={2 * DAY_MS}"])
+    for days in (5, 1, 0):
+        lake.producer.produce(topic.name, b'{"days": %d}' % days, timestamp=int(time.time() * 1000) - days * DAY_MS)
+    assert lake.producer.flush(TIMEOUT_SECONDS) == 0
+    lake.await_records(topic)
+    eventually("the rows", lambda: lake.describe(topic.name)["rows"], 2)
+    assert sorted(it["days"] for it in lake.engines.duckdb_rows(topic.name)) == [0, 1]
 
 
 def test_a_table_begins_at_the_log_start_and_follows_new_partitions(lake):
