@@ -60,7 +60,9 @@ impl Stored {
     /// `None` if the topic neither has a table nor should have one.
     fn describe(&self, shared: &Shared, name: &str, topic: Option<&Topic>, conditions: &[Active]) -> Option<Value> {
         let topic = topic.filter(|topic| topic.is_enabled);
-        if topic.is_none() && self.fields.is_none() && self.failure.is_none() {
+        // The catalog can have tables of other writers.
+        let is_own = self.fields.as_ref().is_some_and(|fields| !fields["mode"].is_null());
+        if topic.is_none() && !is_own && self.failure.is_none() {
             return None;
         }
         let own = || conditions.iter().filter(|condition| condition.subject.topic.as_deref() == Some(name));

@@ -5,6 +5,7 @@ use iceberg::Change;
 use crate::Shared;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, MAX_COMMIT_ATTEMPTS};
+use crate::options::Mode;
 use crate::progress::Progress;
 use crate::topics::is_standby;
 
@@ -36,6 +37,12 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
 /// Returns whether there was a table.
 pub(super) async fn drop_table(shared: &Shared, name: &str) -> Result<bool> {
     check_not_standby(shared, name).await?;
+    // The service's credentials may reach tables that no topic's ACLs cover.
+    if shared.config.catalog.is_some()
+        && shared.lake.catalog.load(name).await?.is_some_and(|it| Mode::of(&it).is_none())
+    {
+        return Err(Error::Stopped(format!("the table {name} was not created from a topic; drop it in its catalog")));
+    }
     let existed = retried(&shared.lake, || async { Ok(shared.lake.catalog.drop_table(name).await?) }).await?;
     if existed {
         tracing::info!(topic = name, "dropped a table");

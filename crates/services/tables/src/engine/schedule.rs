@@ -19,7 +19,7 @@ const MAX_SCHEDULED_JOBS: usize = MAX_JOBS - 2;
 /// A new writer commits soon, whatever its interval: the table appears, or a failure turns out to be over.
 const FIRST_COMMIT_DELAY: Duration = Duration::from_secs(1);
 /// An idle writer notices within five intervals, or within this time, that the table was dropped through another process.
-const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// A table that has records to read and gets none for this long is stalled.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));

@@ -105,6 +105,11 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     wait_for_rows(&writer, Some("admin"), 1, 5).await;
     assert_eq!(call(&writer, Some("admin"), "GET /v1/config", "").await.0, 404);
 
+    let foreign = json!({"name": "foreign", "schema": crate::rows::initial_schema().to_json(0)}).to_string();
+    assert_eq!(call(&catalog, Some("admin"), "POST /v1/namespaces/kafka/tables", &foreign).await.0, 200);
+    assert_eq!(call(&writer, Some("admin"), "GET /tables/foreign", "").await.0, 404);
+    assert_eq!(call(&writer, Some("admin"), "DELETE /tables/foreign", "").await.0, 409);
+
     let table = "/v1/namespaces/kafka/tables/orders";
     let body = json!({"name": "orders", "schema": {}, "requirements": [], "updates": []}).to_string();
     let reads = [format!("GET {table}"), format!("HEAD {table}"), "GET /tables/orders".to_owned()];
