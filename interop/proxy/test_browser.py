@@ -21,7 +21,9 @@ PAGE = Path(__file__).with_name("page.html").read_bytes()
 NAME = "proxy.test"
 FLAGS = ["--headless", "--disable-gpu", "--disable-software-rasterizer", "--disable-quic", "--no-first-run",
          "--disable-background-networking", "--disable-component-update", "--disable-sync",
-         "--no-proxy-server", f"--host-resolver-rules=MAP {NAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+         # Every browser with a window sends Accept-Language.
+         "--accept-lang=en", "--no-proxy-server",
+         f"--host-resolver-rules=MAP {NAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
          *(["--no-sandbox"] if os.geteuid() == 0 else [])]
 
 

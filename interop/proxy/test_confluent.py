@@ -25,12 +25,12 @@ INTENDED = {
         200, (r'v2 avro value (10|15)|v2 jsonschema value {"id":1\.0}|v2 avro with an id and a schema|.*"smallest"}'
               r'|read Protobuf as avro|v3 {"value":{"type":"json".*')),
     "a Protobuf string must be a JSON string": (400, r'v2 protobuf value {"note":1}'),
-    "a subscription needs either topics or a pattern": (422, r".*/subscription (empty|both)"),
+    "a string with half of a surrogate pair is stored as it is": (200, r'v2 json value "\\ud83d"'),
     "an invalid name or an empty body fails the whole request": (400, r"POST /topics/a%20b|v3 "),
     "a caller's mistake is no server error": (
         400, r'v2 body .*"partition":-1.*|.*/records\S+ idle|POST .*/offsets no offset|.* an invalid pattern'),
     "an error has another code, or a body": (
-        400, (r'GET /nothing|DELETE /topics/three|v2 body null|.*"enable\.auto\.commit".*|v3 a batch with no id'
+        400, (r'GET /nothing|DELETE /topics/three|.*"enable\.auto\.commit".*|v3 a batch with no id'
               r"|.*/acls\?operation=X")),
     "an error in a stream has another code, or is reported once": (
         200, r'v3 ({|null|ONE{]ONE|{"partition_id":5}|{"headers":\[{}]}|avro with a (missing version|schema alone))'),

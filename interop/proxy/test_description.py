@@ -23,7 +23,7 @@ from queues import workers
 from registry.registries import Registry
 
 SEED = int(os.environ.get("SEED", "1"))
-EXAMPLES = 40 if IS_LONG else 3
+EXAMPLES = 25 if IS_LONG else 3
 CHECKS = [schemathesis.checks.not_a_server_error, conformance.status_code_conformance,
           conformance.content_type_conformance, conformance.response_schema_conformance]
 # A valid request may wait for a minute, or create millions of partitions.

@@ -24,19 +24,45 @@ use crate::shared::Shared;
 const MAX_CONTROL_BYTES: usize = 1 << 20;
 
 pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
-    let (parts, body) = request.into_parts();
+    let (parts, mut body) = request.into_parts();
+    let awaits_continue = parts.headers.contains_key(header::EXPECT);
     let path = parts.uri.path();
     let path = path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
     let found = ROUTES.iter().find(|route| route.method == parts.method.as_str() && route.matches(path));
     let mut response = match found {
-        Some(route) => handle(&shared, route, parts, body).await.unwrap_or_else(IntoResponse::into_response),
+        Some(route) => handle(&shared, route, parts, &mut body).await.unwrap_or_else(IntoResponse::into_response),
         None => no_route(path),
     };
     if response.status() == StatusCode::METHOD_NOT_ALLOWED {
         response.headers_mut().entry(header::ALLOW).or_insert(HeaderValue::from_static(""));
     }
+    if !response.status().is_success() && !body.is_end_stream() {
+        let max_bytes = 2 * shared.config.http.server.limits.max_body_bytes as u64;
+        if awaits_continue || body.size_hint().upper().is_none_or(|bytes| bytes > max_bytes) {
+            response = last_of_connection(response);
+        }
+        if !awaits_continue {
+            tokio::spawn(discard(body, max_bytes));
+        }
+    }
     shared.monitor.counters.requests[usize::from(response.status().as_u16() / 100).clamp(2, 5) - 2].add(1);
     response
+}
+
+/// Reads the body of a rejected request. Otherwise the server closes the connection, and a client that is still sending
+/// sees a reset instead of the error. The connection's idle timeout ends a slow body.
+async fn discard(mut body: Body, max_bytes: u64) {
+    let mut bytes = 0;
+    while bytes <= max_bytes
+        && let Ok(Some(data)) = next_data(&mut body).await
+    {
+        bytes += data.len() as u64;
+    }
+}
+
+/// Keeps the client from reusing a connection whose request may stay unread.
+fn last_of_connection(response: impl IntoResponse) -> Response {
+    ([(header::CONNECTION, "close")], response).into_response()
 }
 
 fn no_route(path: &str) -> Response {
@@ -49,7 +75,7 @@ fn no_route(path: &str) -> Response {
         .into_response()
 }
 
-async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, body: Body) -> Result<Response> {
+async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, body: &mut Body) -> Result<Response> {
     let endpoints = &shared.config.endpoints;
     if route.name.starts_with("api.") {
         if !endpoints.has_api_of(route.name) {
@@ -86,7 +112,9 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
     };
     let max_bytes = shared.config.http.server.limits.max_body_bytes;
     let (handler, max_bytes) = match route.handler {
-        Handler::Stream(handler) => return handler(call, body).await,
+        Handler::Stream(handler) => {
+            return Ok(handler(call, std::mem::take(body)).await.unwrap_or_else(last_of_connection));
+        }
         Handler::Records(handler) => (handler, max_bytes),
         Handler::Plain(handler) | Handler::Held(handler) => (handler, max_bytes.min(MAX_CONTROL_BYTES)),
         Handler::Public(_) => unreachable!("it has returned above"),
@@ -133,7 +161,7 @@ async fn authenticate(shared: &Shared, parts: &mut Parts) -> Result<Who> {
 }
 
 /// The body is charged as it arrives, so a client that only announces a large one holds nothing.
-async fn read_body(mut body: Body, max_bytes: usize, charge: &mut Charge) -> Result<Bytes> {
+async fn read_body(body: &mut Body, max_bytes: usize, charge: &mut Charge) -> Result<Bytes> {
     let too_large = || {
         let key = if max_bytes == MAX_CONTROL_BYTES { "" } else { " (http.max.request.bytes)" };
         Code::TooLarge.with(format_args!("the request body exceeds {max_bytes} bytes{key}"))
@@ -143,7 +171,7 @@ async fn read_body(mut body: Body, max_bytes: usize, charge: &mut Charge) -> Res
         return Err(too_large());
     }
     let mut bytes = Vec::new();
-    while let Some(data) = next_data(&mut body).await? {
+    while let Some(data) = next_data(body).await? {
         if bytes.len() + data.len() > max_bytes {
             return Err(too_large());
         }
