@@ -13,7 +13,9 @@ from console.browser import FAST_TIMERS, NARROW, WIDE, BrowserTest
 from console.nodes import MARKUP, ORDERS, Shop, shop
 from harness.environment import VLTAVA
 from harness.node import SingleNode
+from harness.ports import reserve_address
 from harness.server import write_properties
+from harness.waiting import wait_for
 
 # In an SVG drawing, the property `href` is no string.
 LINK_TARGETS = "(links) => links.map((it) => new URL(it.getAttribute('href'), document.baseURI).href)"
@@ -390,6 +392,27 @@ class ConsoleTest(BrowserTest):
         self.save("topic-acls")
         self.open("clients")
         self.see(MARKUP)
+
+    def test_7_tables(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.open("tables")
+        self.see("No table service")
+        console = reserve_address()
+        settings = {"vltava.store.url": (self.cluster.folder / "lake").as_uri(), "vltava.console.listener": console,
+                    "vltava.tables.listener": reserve_address()}
+        node = self.enterClassContext(SingleNode(self.cluster.folder, settings, name="tables"))
+        for words in (["topics", "create", "clicks", "--config=vltava.table.enable=true"], ["produce", "clicks"]):
+            subprocess.run([VLTAVA, *words, "-b", node.address], input=json.dumps({MARKUP: 1}).encode(), check=True)
+        wait_for("the console", lambda: "Stop with Ctrl-C." in node.log.read_text())
+        self.page.goto(f"http://{console}/tables")
+        self.see("kafka.clicks running append 1 0")
+        self.save("tables")
+        self.follow("kafka.clicks")
+        self.see(MARKUP)
+        self.save("table")
+        self.fill({"confirm": "clicks"})
+        self.press("Drop the table")
+        self.see("Dropped the table of clicks.")
 
     def test_8_every_linked_page(self) -> None:
         self.resize(NARROW)
