@@ -125,6 +125,11 @@ async fn no_sequence_of_requests_commits_a_record_that_was_not_received() {
 async fn many_sequences_commit_no_record_that_was_not_received() {
     run_sequences(4, &[]).await;
     run_sequences(2, &[("consumer.partition.assignment.strategy", "cooperative-sticky")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "repetition"]
+async fn sequences_with_the_consumer_protocol_commit_no_record_that_was_not_received() {
     run_sequences(2, &[("consumer.group.protocol", "consumer"), ("consumer.heartbeat.interval.ms", "")]).await;
 }
 

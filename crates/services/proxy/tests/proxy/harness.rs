@@ -48,7 +48,9 @@ pub async fn start(broker: &TestBroker, set: &[(&str, &str)]) -> (Proxy, Api) {
         ("consumer.heartbeat.interval.ms", "50"),
         ("consumer.fetch.max.wait.ms", "20"),
     ];
-    let (config, warnings) = ProxyConfig::from_properties(usual.iter().chain(set).copied()).unwrap();
+    // An empty value removes a usual key.
+    let keys = usual.iter().chain(set).copied().filter(|(key, _)| !set.contains(&(key, "")));
+    let (config, warnings) = ProxyConfig::from_properties(keys).unwrap();
     assert_eq!(warnings, [""; 0]);
     let proxy = Proxy::start(config).await.unwrap();
     let api = Api::new(&proxy.urls()[0], &[]);
