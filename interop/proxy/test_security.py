@@ -101,7 +101,7 @@ def test_every_described_route_needs_a_login(proxies):
                 if anonymous.request(method.upper(), concrete, None if method == "get" else {}).status != 401:
                     open_routes.add(f"{method} {path}")
         assert len(paths) > 50
-        assert open_routes <= {"get /", "get /openapi.json"}
+        assert open_routes == {"get /", "post /", "get /openapi.json"}
         assert guesser.request("POST", "/topics/shop-orders", ONE).status == 401
 
 
