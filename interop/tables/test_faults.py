@@ -181,12 +181,13 @@ def check_maintenance(run):
     tables = [run.lake.engines.table(it.name) for it in run.topics]
     old = {path for it in tables for path in unreferenced_files(it)}
     assert old and all(len(it.snapshots()) <= MAX_SNAPSHOTS for it in tables)
-    restart({"maintenance.enable": "true", "orphan.retention.ms": 4000})
+    restart({"maintenance.enable": "true", "orphan.retention.ms": 8000})
 
     def remaining():
         # An unreferenced manifest stays until a later commit.
-        run.write()
-        time.sleep(1)
+        for topic, source in zip(run.topics, run.sources, strict=True):
+            run.lake.send(topic, [source.sample()])
+        time.sleep(2)
         return old & {path for it in run.topics for path in stored_files(run.lake.engines.table(it.name))}
 
     wait_for("the deletion of the files", remaining, until=lambda left: not left)
@@ -199,7 +200,7 @@ def check_snapshots(run):
     records = run.lake.log(topic)
     table = run.lake.engines.table(topic.name)
     assert int(table.current_snapshot().summary["total-data-files"]) < table.metadata.last_sequence_number
-    for snapshot in table.snapshots():
+    for snapshot in table.snapshots()[::1 if IS_LONG else MAX_SNAPSHOTS // 2]:
         rows = table.scan(snapshot_id=snapshot.snapshot_id).to_arrow().to_pylist()
         ends = dict(sorted((it["_kafka"]["partition"], it["_kafka"]["offset"]) for it in rows))
         prefix = [it for it in records if it.offset <= ends.get(it.partition, -1)]

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use config::service::{Table, console, http, proxy, registry, streams};
+use config::service::{Table, console, http, proxy, registry, streams, tables};
 
 /// Compares a page with what `generate` makes of its current text.
 fn check(name: &str, generate: impl Fn(&str) -> String) {
@@ -40,6 +40,7 @@ fn key_tables_of_the_services_are_up_to_date() {
     check("console.md", |page| with_table(page, "console.rs", console::KEYS));
     check("rest-proxy.md", |page| with_table(page, "proxy.rs", proxy::KEYS));
     check("streams.md", |page| with_table(page, "streams.rs", streams::KEYS));
+    check("tables.md", |page| with_table(page, "tables.rs", tables::KEYS));
     check("schema-registry.md", |page| {
         with_table(&with_table(page, "registry.rs", registry::KEYS), "http.rs", http::KEYS)
     });
