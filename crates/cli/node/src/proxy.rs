@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ::proxy::ProxyConfig;
 use clap::{Args, Subcommand};
+use config::{SecurityProtocol, Settings};
 use observe::Loggers;
 use terminal::exit::Failure;
 use terminal::{config_file, pairs};
@@ -133,6 +134,7 @@ pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
             _ => (key, value),
         });
         let config = read_config(registry.into_iter().chain(own).collect())?;
+        check_exposure(&service.node, &config)?;
         let requires_authentication = config.requires_authentication();
         let proxy = ::proxy::Proxy::start(config).await.map_err(Failure::new)?;
         // The node may have stopped waiting for the URL.
@@ -144,9 +146,50 @@ pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
     })
 }
 
+/// A node's first listener may be an open one that only other nodes can reach, often with a super user's permissions.
+/// If another listener authenticates its clients, the proxy does not offer the open one to other machines by default.
+fn check_exposure(node: &Settings, config: &ProxyConfig) -> Result<(), Failure> {
+    let listeners = node.listeners();
+    let wants_certificate = |name: &str| node.listener_value(name, None, "ssl.client.auth").text() != Some("none");
+    let secured = listeners.all.iter().filter(|it| !listeners.is_controller(&it.name)).find(|it| {
+        it.security_protocol.has_sasl()
+            || (it.security_protocol == SecurityProtocol::Ssl && wants_certificate(&it.name))
+    });
+    let is_chosen = node.with_prefix("vltava.proxy.").iter().any(|(key, value)| {
+        key == "bootstrap.servers" || (key == "http.authentication" && value.trim().eq_ignore_ascii_case("none"))
+    });
+    match secured.filter(|_| !config.requires_authentication() && !config.is_local() && !is_chosen) {
+        Some(listener) => Err(Failure::new(format!(
+            "the listener {} authenticates its clients, but the proxy would admit anyone as User:ANONYMOUS. Point \
+             `vltava.proxy.bootstrap.servers` and `vltava.proxy.client.*` at that listener, or set \
+             `vltava.proxy.http.authentication=none` to accept this",
+            listener.name
+        ))),
+        None => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn open_listener_beside_an_authenticating_one_is_not_offered_to_other_machines() {
+        for (second, host, further, starts) in [
+            ("SASL_PLAINTEXT", "0.0.0.0", "ssl.client.auth=none", false),
+            ("SASL_PLAINTEXT", "0.0.0.0", "vltava.proxy.http.authentication=none", true),
+            ("SASL_PLAINTEXT", "localhost", "ssl.client.auth=none", true),
+            ("SSL", "0.0.0.0", "ssl.client.auth=required", false),
+            ("SSL", "0.0.0.0", "ssl.client.auth=none", true),
+        ] {
+            let listeners =
+                format!("listeners=PLAINTEXT://localhost:1,{second}://localhost:2,CONTROLLER://localhost:3");
+            let keys = [listeners, "sasl.enabled.mechanisms=SCRAM-SHA-256".to_owned(), further.to_owned()];
+            let (node, _) = config_file::load(None, &keys).unwrap();
+            let (config, _) = ProxyConfig::from_properties([("listeners", format!("http://{host}:4"))]).unwrap();
+            assert_eq!(check_exposure(&node, &config).is_ok(), starts, "{second} {host} {further}");
+        }
+    }
 
     #[test]
     fn variables_of_confluents_image_become_keys() {

@@ -105,17 +105,12 @@ impl Clients {
         let mut admin = AdminConfig::new(config.client.clone());
         let mut producer = config.producer.clone();
         let mut consumer = config.consumer.clone();
-        let mut registry = config.registry.clone();
+        let registry = config.registry_for(who.map_or(Credentials::Anonymous, |who| who.caller.credentials()));
         if let Some(who) = who {
             let client: Option<ClientConfig> = config.http.client_of(who.caller.credentials());
             admin.client = client.ok_or_else(|| Code::Unauthenticated.with("send a password or a token"))?;
             producer.client = admin.client.clone();
             consumer.client = admin.client.clone();
-            registry.credentials = registry.credentials.or(match who.caller.credentials() {
-                Credentials::Basic { user, password } => Some(formats::client::Credentials::Basic { user, password }),
-                Credentials::Bearer(token) => Some(formats::client::Credentials::Bearer(token)),
-                Credentials::Anonymous | Credentials::Certificate(_) => None,
-            });
         }
         Ok(Clients {
             producer: Producer::new(producer)?,

@@ -1,6 +1,7 @@
 //! The proxy's settings, under Confluent's keys.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use aws_lc_rs::hmac;
 use axum::http::HeaderValue;
 use formats::client::ClientOptions;
 use vltava_client::{AdminConfig, ClientConfig, ConsumerConfig, KeyWarning, ProducerConfig, ShareConsumerConfig};
-use vltava_http::{ConfigError, Cors, Listener, Properties};
+use vltava_http::{ConfigError, Cors, Credentials, Listener, Properties};
 
 /// Confluent's keys that restrict access and are not implemented, each with its replacement.
 const UNSUPPORTED: [(&str, &str); 10] = [
@@ -35,7 +36,8 @@ pub struct ProxyConfig {
     pub(crate) client: ClientConfig,
     pub(crate) producer: ProducerConfig,
     pub(crate) consumer: ConsumerConfig,
-    pub(crate) registry: ClientOptions,
+    registry: ClientOptions,
+    has_registry_url: bool,
     pub(crate) advertised_url: Option<String>,
     pub(crate) host_name: Option<String>,
     pub(crate) read_timeout: Duration,
@@ -69,6 +71,25 @@ impl ProxyConfig {
     /// Whether callers must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
+    }
+
+    /// Whether only this machine can reach the listeners.
+    pub fn is_local(&self) -> bool {
+        let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        self.http.server.listeners.iter().all(|it| it.host.eq_ignore_ascii_case("localhost") || is_loopback(&it.host))
+    }
+
+    /// The settings of a caller's registry client. The default URL gets no credentials, because any local user can
+    /// listen there.
+    pub(crate) fn registry_for(&self, caller: Credentials) -> ClientOptions {
+        let mut options = self.registry.clone();
+        options.credentials = options.credentials.or(match caller {
+            _ if !self.has_registry_url => None,
+            Credentials::Basic { user, password } => Some(formats::client::Credentials::Basic { user, password }),
+            Credentials::Bearer(token) => Some(formats::client::Credentials::Bearer(token)),
+            Credentials::Anonymous | Credentials::Certificate(_) => None,
+        });
+        options
     }
 
     /// The URL under which other proxies reach this one.
@@ -117,7 +138,8 @@ impl Endpoints {
         };
         let is_in = |list: &BTreeSet<String>| list.contains(name) || list.contains(&family);
         // A list that was written to keep callers from reading cannot know these endpoints.
-        let is_new_way_to_read = matches!(name, "api.v2.consumers.receive" | "api.v2.consumers.events");
+        let is_new_way_to_read =
+            matches!(name.strip_prefix("api.v2.consumers."), Some("receive" | "events" | "consume-string"));
         let blocks_reading =
             |it: &String| it == "api.v2.consumers.create" || it.starts_with("api.v2.consumers.consume-");
         let is_blocked = is_in(&self.blocked) || (is_new_way_to_read && self.blocked.iter().any(blocks_reading));
@@ -159,6 +181,7 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         producer,
         consumer,
         registry: keys.registry()?,
+        has_registry_url: properties.get("schema.registry.url").is_some_and(|url| !url.is_empty()),
         advertised_url: keys.list("advertised.listeners").first().map(|url| url.trim_end_matches('/').to_owned()),
         host_name: keys.text("host.name"),
         read_timeout,
@@ -292,6 +315,22 @@ mod tests {
         assert!(config.registry.credentials.is_some() && !config.endpoints.has_v3);
         assert!(config.producer.idempotence && config.producer.acks == vltava_client::Acks::All);
         assert_eq!(warnings, ["`producer.*`: the key `lingr.ms` is unknown: did you mean `linger.ms`?"]);
+    }
+
+    #[test]
+    fn callers_credentials_go_only_to_a_configured_registry() {
+        for (url, is_sent) in [("", false), ("http://localhost:8081", true)] {
+            let (config, _) = ProxyConfig::from_properties([("schema.registry.url", url)]).unwrap();
+            assert_eq!(config.registry_for(Credentials::Bearer("token".to_owned())).credentials.is_some(), is_sent);
+        }
+    }
+
+    #[test]
+    fn list_that_blocks_confluents_formats_also_blocks_strings() {
+        let blocked = ("api.endpoints.blocklist", "api.v2.consumers.consume-binary");
+        let endpoints = ProxyConfig::from_properties([blocked]).unwrap().0.endpoints;
+        assert!(!endpoints.lists_allow("api.v2.consumers.consume-string"));
+        assert!(endpoints.lists_allow("api.v2.consumers.consume-avro"));
     }
 
     #[test]

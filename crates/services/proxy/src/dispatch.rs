@@ -90,8 +90,12 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
         return Ok(response(StatusCode::OK, JSON, text()));
     }
     check_fetch_site(route, &parts)?;
-    let forwarded = parts.headers.get(FORWARDED).filter(|_| matches!(route.handler, Handler::Held(_)));
+    let forwarded = parts.headers.get(FORWARDED);
     let is_forwarded = forwarded.is_some();
+    // A peer connects with its own certificate, which must never stand in for a caller.
+    if is_forwarded && !matches!(route.handler, Handler::Held(_)) {
+        return Err(Code::Forbidden.with("only requests for instances and receipts can be forwarded"));
+    }
     let who = match forwarded {
         Some(header) => Box::pin(shared.forwarded_caller(header, &parts)).await?,
         None => authenticate(shared, &mut parts).await?,

@@ -15,6 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use runtime::{Clock, Random};
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
@@ -42,6 +43,19 @@ const ACTING: [Acting; 3] = [Acting::Open, Acting::Own, Acting::Delegated];
 pub(crate) struct Peer {
     pub(crate) id: u64,
     url: Arc<str>,
+}
+
+impl Peer {
+    /// The URL parser takes a backslash for a slash and resolves `..`. Either would let a caller's names choose another
+    /// route of the peer.
+    fn url_of(&self, path_and_query: &str) -> Result<reqwest::Url> {
+        let path = path_and_query.split('?').next().unwrap_or_default();
+        if path.split('/').any(|segment| matches!(&*percent_decode_str(segment).decode_utf8_lossy(), "." | "..")) {
+            return Err(Code::BadRequest.with("a name in the path cannot be `.` or `..`"));
+        }
+        let text = format!("{}{}", self.url, path_and_query.replace('\\', "%5C"));
+        reqwest::Url::parse(&text).map_err(|error| Code::BadRequest.with(error))
+    }
 }
 
 pub(crate) struct Peers {
@@ -160,8 +174,7 @@ impl Shared {
     ) -> Result<reqwest::RequestBuilder> {
         let client =
             self.peers.client.get_or_init(|| self.config.http.peer_client().map_err(|it| Code::Failed.with(it)));
-        let url =
-            reqwest::Url::parse(&format!("{}{path_and_query}", peer.url)).map_err(|it| Code::BadRequest.with(it))?;
+        let url = peer.url_of(path_and_query)?;
         let acting = ACTING.iter().position(|it| *it == who.acting).unwrap_or_default();
         let principal = URL_SAFE_NO_PAD.encode(who.caller.principal().to_string());
         let groups = URL_SAFE_NO_PAD.encode(who.caller.principal().encode_groups());

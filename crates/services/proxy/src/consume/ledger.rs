@@ -16,7 +16,7 @@ pub(super) type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
 #[derive(Default)]
 pub(super) struct Ledger {
     pub(super) buffer: VecDeque<ConsumerRecord>,
-    /// The first offset of each partition in the last response.
+    /// The lowest offset of each partition in the last response.
     pub(super) unconfirmed: BTreeMap<TopicPartition, i64>,
     /// Partitions whose records the ledger has dropped. The consumer keeps their positions until their last commit ends.
     pub(super) revoked: BTreeSet<TopicPartition>,
@@ -26,7 +26,9 @@ impl Ledger {
     /// Moves the first records of the buffer into the last response.
     pub(super) fn hand_out(&mut self, count: usize) {
         for record in self.buffer.drain(..count) {
-            self.unconfirmed.entry(record.partition).or_insert(record.offset);
+            // Offsets start again after a truncation, and in a recreated topic.
+            let first = self.unconfirmed.entry(record.partition).or_insert(record.offset);
+            *first = record.offset.min(*first);
         }
     }
 
@@ -90,6 +92,25 @@ impl RebalanceListener for Listener {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn response_whose_offsets_start_again_is_unconfirmed_from_the_lowest() {
+        let partition = TopicPartition::new("t", 0);
+        let record = |offset| ConsumerRecord {
+            partition: partition.clone(),
+            offset,
+            timestamp_ms: 0,
+            timestamp_type: vltava_client::TimestampType::CreateTime,
+            leader_epoch: None,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+        };
+        let mut ledger = Ledger { buffer: [100, 0, 1].map(record).into(), ..Ledger::default() };
+        ledger.hand_out(3);
+        let points = ledger.commit_points(Offsets::from([(partition.clone(), CommittedOffset::new(2))]));
+        assert_eq!(points[&partition].offset, 0);
+    }
 
     #[test]
     fn position_of_a_revoked_partition_is_not_committed_later() {

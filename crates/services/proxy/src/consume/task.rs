@@ -165,13 +165,27 @@ impl Task {
         match command {
             Command::Read(_, reply) if reply.is_closed() => {}
             Command::Read(read, mut reply) => {
-                let page = self.read(&read, &mut reply).await;
+                let page = self.read(&read, &mut reply).await.map_err(|error| self.end_if_expired(error));
                 if let Err(Ok(Page { serial: Some(_), .. })) = reply.send(page) {
                     self.last_response.lock().iter().for_each(|(_, delivery)| delivery.report(Outcome::Lost));
                 }
             }
-            Command::Change(action, reply) => drop(reply.send(Box::pin(self.change(action)).await)),
+            Command::Change(action, reply) => {
+                let result = Box::pin(self.change(action)).await;
+                drop(reply.send(result.map_err(|error| self.end_if_expired(error))));
+            }
         }
+    }
+
+    /// The consumer keeps the password or token of the request that created it. When the brokers reject that, the caller
+    /// must create the instance again. A 401 would blame its current credentials, which are valid.
+    fn end_if_expired(&self, error: Error) -> Error {
+        if !error.is(Code::Unauthenticated) {
+            return error;
+        }
+        self.closing.cancel();
+        Code::NoInstance
+            .with(format_args!("the instance's credentials have expired; create it again: {}", error.message))
     }
 
     /// Polls with all partitions paused. A new partition is not paused yet, so it can add one poll to the buffer.
@@ -196,10 +210,7 @@ impl Task {
                 Some(bytes)
             }
             Err(error) => {
-                // The credentials have expired. The caller gets 40403, and creates the instance with its current ones.
-                if Error::from(error.clone()).is(Code::Unauthenticated) {
-                    self.closing.cancel();
-                }
+                self.end_if_expired(error.clone().into());
                 self.failure = Some(error);
                 None
             }

@@ -129,6 +129,43 @@ async fn caller_with_a_certificate_gets_only_its_own_permissions_at_any_proxy() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forwarded_request_stays_on_its_route() {
+    let broker = crate::harness::broker(1, &[]).await;
+    let (_first, owner) = start(&broker, &[]).await;
+    let (_second, other) = start(&broker, &[]).await;
+    let cluster = owner.get("/v3/clusters").await["data"][0]["cluster_id"].as_str().unwrap().to_owned();
+    let name = format!(r"a\..\..\..\..\v3\clusters\{cluster}\topics\t");
+    owner.ok("POST /consumers/g", json!({"name": name})).await;
+    read_until(&mut other.raw("DELETE /consumers/../instances/..", "\r\n").await, r#""error_code":400"#).await;
+    read_until(&mut other.raw(&format!("DELETE /consumers/g/instances/{name}"), "\r\n").await, "HTTP/1.1 204").await;
+    assert_eq!(owner.metric("instances").await, 0.0);
+    owner.with("vltava-forwarded", "any").fails(&format!("DELETE /v3/clusters/{cluster}/topics/t"), "", 40301).await;
+    assert_eq!(owner.get("/topics").await, json!(["t"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instance_with_expired_credentials_tells_its_caller_to_create_it_again() {
+    let broker = TestBroker::secured_with(&[&BROKER_KEYS[..], &[("connections.max.reauth.ms", "1000")]].concat()).await;
+    let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
+    admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
+    broker.allow("carol", Operation::Read, ResourceType::Topic, "t").await;
+    broker.allow("carol", Operation::Read, ResourceType::Group, "g").await;
+    let (_proxy, api) = start_secured(&broker, &[("http.authentication.sasl.mechanism", "SCRAM-SHA-256")]).await;
+    let with_password = async |password: &str| {
+        let change =
+            ScramChange::Set { mechanism: ScramMechanism::Sha256, password: password.into(), iterations: None };
+        admin.alter_scram_credentials([("carol".to_owned(), change)]).await.into_values().for_each(Result::unwrap);
+        let carol = api.password("carol", password);
+        until_allowed(&carol, "GET /topics/t/partitions", "").await;
+        carol
+    };
+    let instance = with_password("old").await.subscriber("g", "a", true).await;
+    let carol = with_password("new").await;
+    carol.fails(&format!("GET {instance}/records?timeout=60000"), "", 40403).await;
+    until_allowed(&carol, "POST /consumers/g", r#"{"name": "a"}"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proxies_trust_only_peers_with_their_secret() {
     let broker = TestBroker::secured_with(&BROKER_KEYS).await;
     let (_owner, owner) = start_secured(&broker, &[("peer.secret", "one")]).await;
