@@ -1,6 +1,6 @@
 //! Makes the next snapshot of a table: writes its manifests, and returns the request that commits it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::manifest::{self, Entry, Manifest, Origin, Status};
 use crate::metadata::{Commit, MAIN, Reference, Requirement, Snapshot, Update};
@@ -10,6 +10,10 @@ use crate::{Content, DataFile, LiveFile, Result, Schema, Table};
 const MAX_SMALL_MANIFESTS: usize = 32;
 /// The most entries of a new manifest. One with less than half of them is small.
 const MAX_MANIFEST_ENTRIES: usize = 1000;
+/// Beyond this much memory for summaries and schemas, snapshots expire early. Each commit loads them all.
+const MAX_HISTORY_BYTES: usize = 16 << 20;
+/// A schema's memory, for each byte of its JSON.
+const SCHEMA_BYTES_PER_BYTE: usize = 10;
 
 /// Which snapshots a commit removes. Those of tags and branches stay.
 #[derive(Clone, Copy, Debug)]
@@ -102,13 +106,27 @@ impl Table {
     pub fn expire(&self, expiry: Expiry) -> Option<Update> {
         let mut snapshots: Vec<&Snapshot> = self.metadata.snapshots.iter().collect();
         snapshots.sort_by_key(|snapshot| snapshot.sequence_number);
-        let surplus = snapshots.len().saturating_sub(expiry.max_count);
+        let surplus = snapshots.len().saturating_sub(expiry.max_count.min(self.count_affordable(&snapshots)));
         let cutoff_ms = self.files.clock.now_ms().saturating_sub(expiry.retention_ms);
         let old = snapshots.windows(2).enumerate();
         let old = old.filter(|(index, pair)| *index < surplus || pair[1].timestamp_ms <= cutoff_ms);
         let mut snapshot_ids: Vec<i64> = old.map(|(_, pair)| pair[0].snapshot_id).collect();
         snapshot_ids.retain(|id| self.metadata.refs.values().all(|reference| reference.snapshot_id != *id));
         (!snapshot_ids.is_empty()).then_some(Update::RemoveSnapshots { snapshot_ids })
+    }
+
+    /// How many of the last snapshots fit into [`MAX_HISTORY_BYTES`].
+    fn count_affordable(&self, snapshots: &[&Snapshot]) -> usize {
+        let schemas = self.metadata.schemas.iter();
+        let mut uncounted: HashMap<_, _> = schemas.map(|schema| (schema["schema-id"].as_i64(), schema)).collect();
+        let mut bytes = 0;
+        let fits = |snapshot: &&&Snapshot| {
+            let schema = uncounted.remove(&snapshot.schema_id.map(i64::from));
+            bytes += schema.map_or(0, |schema| SCHEMA_BYTES_PER_BYTE * schema.to_string().len());
+            bytes += snapshot.summary.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+            bytes <= MAX_HISTORY_BYTES
+        };
+        snapshots.iter().rev().take_while(fits).count()
     }
 
     /// The manifests of the data files or of the delete files. It rewrites those that lose a file, and small ones.

@@ -81,6 +81,7 @@ impl Warehouse {
             directory: if directory.is_empty() { directory } else { directory + "/" },
             location: location.trim_end_matches('/').to_owned(),
             url,
+            suffix: String::new(),
             scratch: self.scratch.clone(),
             clock: self.clock.clone(),
             random: self.random.clone(),
@@ -124,6 +125,8 @@ pub struct Files {
     /// As the catalog spells it.
     location: String,
     pub(crate) url: String,
+    /// The end of the names of the table's own files, if other tables may have the same location.
+    pub(crate) suffix: String,
     pub(crate) scratch: Arc<Path>,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
@@ -146,7 +149,13 @@ impl Files {
     /// A URL that no other file has. It contains the time, because a listing of the store does not.
     pub(crate) fn new_path(&self, directory: &str, extension: &str) -> String {
         let (now_ms, unique) = (self.clock.now_ms(), u128::from_be_bytes(self.random.next_16()));
-        format!("{}/{directory}/{OWN_PREFIX}{now_ms}-{unique:032x}.{extension}", self.location)
+        format!("{}/{directory}/{OWN_PREFIX}{now_ms}-{unique:032x}{}.{extension}", self.location, self.suffix)
+    }
+
+    /// When this crate began to write a file. `None` for the files of other writers and of other tables.
+    pub fn creation_time(&self, path: &str) -> Option<i64> {
+        let (stem, _) = path.rsplit('/').next()?.split_once('.')?;
+        stem.strip_suffix(&self.suffix)?.strip_prefix(OWN_PREFIX)?.split_once('-')?.0.parse().ok()
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes> {
@@ -174,9 +183,4 @@ impl Files {
     pub async fn delete(&self, path: &str) -> Result<()> {
         Ok(self.store.delete(&self.name(path)?).await?)
     }
-}
-
-/// When this crate began to write a file. `None` for the files of other writers.
-pub fn creation_time(path: &str) -> Option<i64> {
-    path.rsplit('/').next()?.strip_prefix(OWN_PREFIX)?.split_once('-')?.0.parse().ok()
 }

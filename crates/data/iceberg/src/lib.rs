@@ -28,7 +28,7 @@ mod table;
 pub use column::{Batch, Column, Span};
 pub use commit::{Change, Expiry};
 pub use error::{Error, Result};
-pub use files::{Files, Warehouse, creation_time};
+pub use files::{Files, Warehouse};
 pub use manifest::{Content, DataFile};
 pub use schema::{Field, Kind, Schema};
 pub use table::{LiveFile, LiveFiles, Table};

@@ -312,5 +312,9 @@ impl Metadata {
         // The log must have no gaps, or a query by time would find the wrong snapshot.
         let last_removed = self.snapshot_log.iter().rposition(|entry| ids.contains(&entry.snapshot_id));
         self.snapshot_log.drain(..last_removed.map_or(0, |index| index + 1));
+        // Each new column adds a whole schema. The highest id stays, so that none is used twice.
+        let used: HashSet<i64> = self.snapshots.iter().filter_map(|it| it.schema_id).map(i64::from).collect();
+        let is_needed = |id: i64| id >= i64::from(self.current_schema_id) || used.contains(&id);
+        self.schemas.retain(|schema| schema["schema-id"].as_i64().is_none_or(is_needed));
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use config::Scope;
 
 pub(crate) const PREFIX: &str = "vltava.table.";
+/// The table property with the topic's name. A catalog may ignore case, and so give two topics one table.
+pub(crate) const TOPIC_PROPERTY: &str = "vltava.topic";
 
 /// How values are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +27,8 @@ pub(crate) enum Mode {
     Upsert,
     /// The rows that Debezium's events describe, by their key.
     Changes,
+    /// The same with keys that are 64-bit numbers. From 2^24 on, these look as if they began with a schema id.
+    ChangesByNumber,
 }
 
 impl Mode {
@@ -36,13 +40,21 @@ impl Mode {
             Mode::Append => "append",
             Mode::Upsert => "upsert",
             Mode::Changes => "changes",
+            Mode::ChangesByNumber => "changes-by-number",
         }
     }
 
-    /// `None` for a table that this service has not created.
+    pub(crate) fn has_change_events(self) -> bool {
+        matches!(self, Mode::Changes | Mode::ChangesByNumber)
+    }
+
+    /// `None` for a table that this service has not created for the topic of its name.
     pub(crate) fn of(table: &iceberg::Table) -> Option<Mode> {
+        if table.metadata.properties.get(TOPIC_PROPERTY).is_some_and(|topic| *topic != table.name) {
+            return None;
+        }
         let name = table.metadata.properties.get(Mode::PROPERTY)?;
-        [Mode::Append, Mode::Upsert, Mode::Changes].into_iter().find(|mode| mode.name() == name)
+        [Mode::Append, Mode::Upsert, Mode::Changes, Mode::ChangesByNumber].into_iter().find(|mode| mode.name() == name)
     }
 }
 

@@ -10,6 +10,7 @@ use crate::topics::Topic;
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 const KEY: &str = "vltava.progress";
+const ROLLED_BACK: &str = "it was rolled back to a snapshot whose offsets are unknown, so it may lack rows";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
@@ -46,7 +47,15 @@ impl Progress {
     pub(crate) fn of(table: &Table) -> Result<Option<Progress>> {
         let in_snapshot = table.metadata.ancestors().find_map(|snapshot| snapshot.summary.get(KEY));
         let parsed = in_snapshot.or(table.metadata.properties.get(KEY)).map(|text| serde_json::from_str(text));
-        parsed.transpose().map_err(|error| Error::Stopped(format!("the table's {KEY} is corrupt: {error}")))
+        let corrupt = |error| Error::Stopped(format!("the table's {KEY} is corrupt: {error}"));
+        let Some(mut progress): Option<Progress> = parsed.transpose().map_err(corrupt)? else { return Ok(None) };
+        if in_snapshot.is_none() {
+            let current = table.metadata.snapshot().map_or(0, |snapshot| snapshot.sequence_number);
+            if table.metadata.snapshots.iter().any(|it| it.sequence_number > current && it.summary.contains_key(KEY)) {
+                progress.difference.get_or_insert_with(|| ROLLED_BACK.to_owned());
+            }
+        }
+        Ok(Some(progress))
     }
 
     pub(crate) fn offset_sum(&self) -> i64 {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use store::ErrorKind;
 
+use crate::files::MAX_METADATA_BYTES;
 use crate::metadata::{Commit, Metadata, NewTable};
 use crate::{Error, Files, Result, Table, Warehouse};
 
@@ -77,6 +78,12 @@ impl BuiltIn {
 
     pub(super) async fn drop_table(&self, name: &str) -> Result<bool> {
         let files = self.files(name)?;
+        // On a file system that ignores case, this may be the directory of another table.
+        if let Ok((_, Some(Metadata { location, .. }))) = current(&files).await
+            && location.rsplit('/').next().is_some_and(|other| other != name && other.eq_ignore_ascii_case(name))
+        {
+            return Err(Error::Invalid(format!("the name {name} leads to the table in {location}")));
+        }
         // Listed first, so that no file of a later table is among them.
         let paths = files.list("").await?;
         let (mut version, exists) = latest(&files).await?;
@@ -126,6 +133,10 @@ async fn current(files: &Files) -> Result<(u64, Option<Metadata>)> {
 
 /// Fails with [`Error::Conflict`] only if the version is another writer's.
 async fn publish(files: &Files, version: u64, content: Vec<u8>) -> Result<()> {
+    if content.len() as u64 > MAX_METADATA_BYTES {
+        let cause = "the table's metadata would be too large to read; expire its snapshots, or enable maintenance";
+        return Err(Error::invalid(cause));
+    }
     let content = Bytes::from(content);
     match files.store.create(&files.name(&path(files, version))?, content.clone()).await {
         // The store's client may have repeated a request that had succeeded.

@@ -149,7 +149,11 @@ impl Rest {
             metadata_location: Option<String>,
         }
         let loaded: Loaded = response.parse()?;
-        super::table(&self.warehouse, name, loaded.metadata, loaded.metadata_location)
+        let mut table = super::table(&self.warehouse, name, loaded.metadata, loaded.metadata_location)?;
+        // A renamed table keeps its location, and the next table of its former name gets the same one.
+        let id: String = table.metadata.table_uuid.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
+        table.files.suffix = format!("-{}", id.to_ascii_lowercase());
+        Ok(table)
     }
 
     async fn base(&self) -> Result<&str> {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Buf, Bytes};
@@ -60,6 +61,9 @@ impl<'a> DataReader<'a> {
         let invalid = |cause: &str| Error::Invalid(format!("cannot read {}: {cause}", file.path));
         let (name, size) = (files.name(&file.path)?, file.bytes.cast_unsigned());
         let mut tail = files.store.get_range(&name, size.saturating_sub(TAIL_BYTES)..size).await?;
+        if tail.len() as u64 != size.min(TAIL_BYTES) {
+            return Err(invalid("it is shorter than its manifest says"));
+        }
         let Some([a, b, c, d, b'P', b'A', b'R', b'1']) = tail.last_chunk().copied() else {
             return Err(invalid("it is no Parquet file"));
         };
@@ -122,7 +126,10 @@ impl<'a> DataReader<'a> {
                     .leaves()
                     .into_iter()
                     .zip(group.readers.get_mut().unwrap_or_else(PoisonError::into_inner));
-                let columns = leaves.map(|(leaf, reader)| read_column(leaf, reader, rows)).collect::<Result<_>>()?;
+                let read = || leaves.map(|(leaf, reader)| read_column(leaf, reader, rows)).collect::<Result<_>>();
+                // The `parquet` crate panics on some corrupt pages.
+                let corrupt = |_| Error::Invalid(format!("{} has a corrupt page", self.name));
+                let columns = catch_unwind(AssertUnwindSafe(read)).map_err(corrupt)??;
                 return Ok(Some(Batch { columns, rows }.convert(&self.present, self.schema)));
             }
             self.group = None;
@@ -135,7 +142,10 @@ impl<'a> DataReader<'a> {
         let group = self.metadata.row_group(index);
         let chunks: Vec<&ColumnChunkMetaData> = self.indexes.iter().map(|index| group.column(*index)).collect();
         let source = Arc::new(self.fetch(chunks.clone()).await?);
-        let (mut readers, mut bytes) = (Vec::new(), 1_i64);
+        // The columns that the file lacks are filled with nulls: within a list, one for each element.
+        let entries = chunks.iter().map(|chunk| chunk.num_values()).fold(group.num_rows(), i64::max);
+        let missing = self.schema.root().columns.len() - chunks.len();
+        let (mut readers, mut bytes) = (Vec::new(), entries.saturating_mul(4 * missing as i64).saturating_add(1));
         for chunk in chunks {
             let pages = SerializedPageReader::new(source.clone(), chunk, group.num_rows() as usize, None)?;
             readers.push(get_column_reader(chunk.column_descr_ptr(), Box::new(pages)));

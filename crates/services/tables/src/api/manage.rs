@@ -14,6 +14,9 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
     check_not_standby(shared, name).await?;
     let accepted = retried(&shared.lake, || async {
         let Some(table) = shared.lake.catalog.load(name).await? else { return Ok(None) };
+        if Mode::of(&table).is_none() {
+            return Err(Error::Stopped(format!("the table {name} was not created from this topic")));
+        }
         let Some(progress) = Progress::of(&table)? else { return Ok(Some(Vec::new())) };
         // The logs are described after the load, so that they are not behind the table.
         let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
@@ -41,7 +44,9 @@ pub(super) async fn drop_table(shared: &Shared, name: &str) -> Result<bool> {
     if shared.config.catalog.is_some()
         && shared.lake.catalog.load(name).await?.is_some_and(|it| Mode::of(&it).is_none())
     {
-        return Err(Error::Stopped(format!("the table {name} was not created from a topic; drop it in its catalog")));
+        return Err(Error::Stopped(format!(
+            "the table {name} was not created from this topic; drop it in its catalog"
+        )));
     }
     let existed = retried(&shared.lake, || async { Ok(shared.lake.catalog.drop_table(name).await?) }).await?;
     if existed {
@@ -52,8 +57,8 @@ pub(super) async fn drop_table(shared: &Shared, name: &str) -> Result<bool> {
 }
 
 async fn check_not_standby(shared: &Shared, name: &str) -> Result<()> {
-    let is_enabled = shared.topics.borrow().contains_key(name);
-    match is_enabled && is_standby(&shared.admin, name).await? {
+    // Also for a topic that seems to have no table: it may not be discovered yet, or be enabled only in the primary.
+    match is_standby(&shared.admin, name).await? {
         true => Err(Error::Stopped(format!(
             "the topic {name} is a read-only copy; change its table from the primary cluster"
         ))),

@@ -40,7 +40,7 @@ pub(crate) async fn merge_and_trim(
     retention_ms: Option<i64>,
 ) -> Result<bool> {
     for _ in 0..MAX_MERGES {
-        let Some(table) = lake.catalog.load(name).await? else { return Ok(true) };
+        let Some(table) = lake.catalog.load(name).await?.filter(|it| Mode::of(it).is_some()) else { return Ok(true) };
         let schema = table.metadata.schema()?;
         check_schema(&schema).map_err(iceberg::Error::Invalid)?;
         let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;

@@ -6,14 +6,15 @@
 
 use std::collections::BTreeSet;
 
-use iceberg::{Change, creation_time};
+use iceberg::Change;
 
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
+use crate::options::Mode;
 use crate::progress::Progress;
 
 pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result<()> {
-    let Some(mut table) = lake.catalog.load(name).await? else { return Ok(()) };
+    let Some(mut table) = lake.catalog.load(name).await?.filter(|it| Mode::of(it).is_some()) else { return Ok(()) };
     // A table without commits expires no snapshot by itself.
     if let Some(update) = table.expire(lake.maintenance.expiry) {
         let mut commit = table.conditional_commit();
@@ -23,8 +24,13 @@ pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result
             committed => table = committed?,
         }
     }
+    // Iceberg's mark of a table whose files are shared, as with the branches of a Nessie catalog.
+    if table.metadata.properties.get("gc.enabled").is_some_and(|flag| !flag.eq_ignore_ascii_case("true")) {
+        return Ok(());
+    }
     let retention_ms = lake.maintenance.orphan_retention_ms;
-    let is_old_at = |path: &str, time_ms: i64| creation_time(path).is_some_and(|it| it < time_ms - retention_ms);
+    let is_old_at =
+        |path: &str, time_ms: i64| table.files.creation_time(path).is_some_and(|it| it < time_ms - retention_ms);
     let now_ms = lake.clock.now_ms();
     let mut orphans = BTreeSet::new();
     for directory in ["data", "manifests"] {

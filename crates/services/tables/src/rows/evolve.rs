@@ -10,6 +10,12 @@ use crate::values::MAX_DEPTH;
 /// JSON objects that are used as maps would otherwise add columns without end.
 pub(super) const MAX_COLUMNS: usize = 1000;
 pub(super) const MAX_NAME_BYTES: usize = 255;
+/// The most nulls that new columns add to the buffered rows.
+const MAX_FILLED_ENTRIES: usize = 1 << 20;
+
+/// New columns would make the buffered rows too large, so these must be flushed first.
+#[derive(Debug)]
+pub(crate) struct Full;
 
 pub(super) enum SchemaChange {
     /// Adds a field without ids to the struct with this id. The root's id is 0.
@@ -20,10 +26,13 @@ pub(super) enum SchemaChange {
 
 impl Rows {
     /// Applies the changes that the table allows. Returns false if there is none.
-    pub(super) fn evolve(&mut self, changes: Vec<SchemaChange>) -> bool {
+    pub(super) fn evolve(&mut self, mut changes: Vec<SchemaChange>) -> Result<bool, Full> {
         if changes.is_empty() {
-            return false;
+            return Ok(false);
         }
+        // Only widening changes the rows at once, so it comes after all that can fail.
+        changes.sort_by_key(|change| matches!(change, SchemaChange::Widen(..)));
+        let (mut last_id, mut filled_entries) = (self.last_id, 0);
         let mut root = self.schema.root().clone();
         let mut room = Room { names: HashSet::new(), columns: MAX_COLUMNS.saturating_sub(root.columns.len()) };
         room.note_names(&root, "");
@@ -36,7 +45,13 @@ impl Rows {
                     if !room.admit(&mut field, &path, depth) {
                         continue;
                     }
-                    field.assign_ids(&mut self.last_id);
+                    let sibling = &self.batch.columns[target.columns.start];
+                    let entries = if target.depth == 0 { self.batch.rows } else { sibling.entries() };
+                    filled_entries += entries * field.leaves().len();
+                    if filled_entries > MAX_FILLED_ENTRIES {
+                        return Err(Full);
+                    }
+                    field.assign_ids(&mut last_id);
                     // `_kafka` stays the last column.
                     let kafka = target.children.iter().position(|child| depth == 0 && child.name == KAFKA);
                     target.children.insert(kafka.unwrap_or(target.children.len()), field);
@@ -60,9 +75,10 @@ impl Rows {
             self.bytes = self.bytes.max(self.batch.bytes());
             self.kafka = kafka_position(&schema);
             self.schema = schema;
+            self.last_id = last_id;
             self.bindings.clear();
         }
-        is_changed
+        Ok(is_changed)
     }
 }
 

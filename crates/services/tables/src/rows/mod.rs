@@ -16,6 +16,7 @@ use std::sync::Arc;
 use iceberg::{Batch, Column, Field, Kind, Schema};
 use vltava_client::ConsumerRecord;
 
+pub(crate) use self::evolve::Full;
 use self::evolve::SchemaChange;
 use self::typed::Binding;
 use crate::values::{MAX_CACHED_SHAPES, Shape, Value};
@@ -102,6 +103,14 @@ pub(crate) struct Rows {
     seen: Vec<bool>,
 }
 
+/// What has become of a value.
+enum Outcome {
+    /// It is in the data columns, apart from the field that this error names.
+    Columns(Option<String>),
+    /// Its row has no data columns, with the error if that is one.
+    NoColumns(Option<String>),
+}
+
 /// One attempt to write a row.
 struct Row<'a> {
     columns: &'a mut [Column],
@@ -179,15 +188,20 @@ impl Rows {
     }
 
     /// Appends a record's row. Returns false if the row has an error.
-    pub(crate) fn append(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> bool {
+    pub(crate) fn append(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> Result<bool, Full> {
         self.append_with(record, value, None)
     }
 
     /// Like [`Rows::append`], with an error that does not concern the value.
-    pub(crate) fn append_with(&mut self, record: &ConsumerRecord, value: &Value<'_>, other: Option<&str>) -> bool {
-        let error = match self.append_value(value) {
-            Ok(misfit) => misfit,
-            Err(cause) => {
+    pub(crate) fn append_with(
+        &mut self,
+        record: &ConsumerRecord,
+        value: &Value<'_>,
+        other: Option<&str>,
+    ) -> Result<bool, Full> {
+        let error = match self.append_value(value)? {
+            Outcome::Columns(misfit) => misfit,
+            Outcome::NoColumns(cause) => {
                 self.batch.discard_incomplete_row();
                 let kafka = &self.schema.root().children[self.kafka].columns;
                 let columns = self.batch.columns.iter_mut().enumerate().filter(|(index, _)| !kafka.contains(index));
@@ -197,24 +211,24 @@ impl Rows {
             }
         };
         let keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
-        self.append_kafka(record, other.map(str::to_owned).or(error), keeps_raw)
+        Ok(self.append_kafka(record, other.map(str::to_owned).or(error), keeps_raw))
     }
 
-    /// Returns why a field does not fit. Fails if the row has no data columns, with the error if it is one.
-    fn append_value(&mut self, value: &Value<'_>) -> Result<Option<String>, Option<String>> {
+    fn append_value(&mut self, value: &Value<'_>) -> Result<Outcome, Full> {
         let shape = match value {
-            Value::Tombstone | Value::Bytes => return Err(None),
+            Value::Tombstone | Value::Bytes => return Ok(Outcome::NoColumns(None)),
             // A topic of plain text is no error, but one such record among objects is.
             Value::Unrecognized => {
-                return Err(self.data_fields().next().map(|_| "the value is no JSON object".to_owned()));
+                let error = self.data_fields().next().map(|_| "the value is no JSON object".to_owned());
+                return Ok(Outcome::NoColumns(error));
             }
-            Value::Invalid(cause) => return Err(Some(cause.clone())),
+            Value::Invalid(cause) => return Ok(Outcome::NoColumns(Some(cause.clone()))),
             Value::Json(_, shape) => shape.as_ref(),
             Value::Typed(_, shape) => Some(shape),
         };
         let mut rounds_left = MAX_SCHEMA_ROUNDS;
         loop {
-            let binding = shape.map(|shape| self.binding(shape));
+            let binding = shape.map(|shape| self.binding(shape)).transpose()?;
             let root = self.schema.root();
             self.seen.clear();
             let mut row = Row {
@@ -231,14 +245,16 @@ impl Rows {
                 (Value::Json(text, _), _) => row.json_root(root, text),
                 _ => Ok(()),
             };
-            written.map_err(|error| Some(error.to_string()))?;
+            if let Err(error) = written {
+                return Ok(Outcome::NoColumns(Some(error.to_string())));
+            }
             let Row { entries, misfit, changes, .. } = row;
             if changes.is_empty() || rounds_left == 0 {
                 self.bytes += ENTRY_BYTES * (entries + self.batch.columns.len());
-                return Ok(misfit.map(|(id, member, cause)| self.describe_misfit(id, member, cause)));
+                return Ok(Outcome::Columns(misfit.map(|(id, member, cause)| self.describe_misfit(id, member, cause))));
             }
             self.batch.discard_incomplete_row();
-            rounds_left = if self.evolve(changes) { rounds_left - 1 } else { 0 };
+            rounds_left = if self.evolve(changes)? { rounds_left - 1 } else { 0 };
         }
     }
 
@@ -261,17 +277,17 @@ impl Rows {
     }
 
     /// The columns of a shape. The first call adds those that are missing.
-    fn binding(&mut self, shape: &Arc<Shape>) -> Arc<Binding> {
+    fn binding(&mut self, shape: &Arc<Shape>) -> Result<Arc<Binding>, Full> {
         if let Some((_, binding)) = self.bindings.iter().find(|(known, _)| Arc::ptr_eq(known, shape)) {
-            return binding.clone();
+            return Ok(binding.clone());
         }
         let mut changes = Vec::new();
         typed::bind_root(self.schema.root(), shape, &mut changes);
-        self.evolve(changes);
+        self.evolve(changes)?;
         let binding = Arc::new(typed::bind_root(self.schema.root(), shape, &mut Vec::new()));
         self.bindings.truncate(MAX_CACHED_SHAPES - 1);
         self.bindings.push_front((shape.clone(), binding.clone()));
-        binding
+        Ok(binding)
     }
 
     fn append_kafka(&mut self, record: &ConsumerRecord, mut error: Option<String>, keeps_raw: bool) -> bool {

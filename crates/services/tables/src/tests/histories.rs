@@ -43,7 +43,7 @@ fn generate(random: &Random, mode: Mode) -> Vec<Vec<ConsumerRecord>> {
                 row["text"] = PLACEHOLDER.into();
                 envelope("u", row)
             }
-            (Mode::Changes, _) => envelope("c", row),
+            _ => envelope("c", row),
         };
         // A compacted topic can have a key in several partitions.
         let key = if mode == Mode::Changes { format!("{partition}/{}", pick(8)) } else { pick(12).to_string() };
@@ -345,6 +345,24 @@ async fn key_that_moves_keeps_one_row_and_a_wrong_order_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn keys_that_are_large_numbers_are_not_taken_for_one_key_with_two_schema_ids() {
+    let keys: [i64; 3] = [5, (1 << 24) + 5, (2 << 24) + 5];
+    // The last two are the same bytes as one key of the schemas 1 and 2. Only the event tells them apart.
+    for (keys, has_number, rows) in [(&keys[..], true, 3), (&keys[1..], true, 2), (&keys[1..], false, 1)] {
+        let world = World::new(1, &[], None);
+        for (offset, key) in (0..).zip(keys) {
+            let mut writer = world.open(&world.process()).await.unwrap();
+            let event = json!({"op": "c", "source": {}, "after": {"id": if has_number { *key } else { 5 }}});
+            let mut record = record(0, offset, None, Some(event.to_string().into()));
+            record.key = Some(key.to_be_bytes().to_vec().into());
+            append(&mut writer, &record).await.unwrap();
+            writer.commit().await.unwrap();
+        }
+        assert_eq!(world.rows().await.len(), rows, "{keys:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn retention_removes_whole_days() {
     let world = World::new(1, &[], None);
     // Twenty records a day.
@@ -409,4 +427,28 @@ async fn corrupt_manifests_and_metadata_are_errors_and_no_panics() {
         world.store.insert(&name, content);
     }
     assert!(errors >= 90, "{errors}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn corrupt_data_files_are_errors_and_no_panics() {
+    let world = World::new(1, &[], None);
+    world.commit_values([r#"{"a":[1,2],"b":"x","c":1.5}"#; 3]).await;
+    let table = world.table().await.unwrap();
+    let (schema, live) = (table.metadata.schema().unwrap(), table.live_files(0).await.unwrap());
+    let (name, content) = world.store.objects().into_iter().find(|(name, _)| name.ends_with(".parquet")).unwrap();
+    let read = async |file: &iceberg::DataFile| {
+        let mut reader = iceberg::data_file::DataReader::open(&table.files, file, &schema).await?;
+        while reader.next().await?.is_some() {}
+        Ok::<_, iceberg::Error>(())
+    };
+    let file = &live.data[0].file;
+    assert!(read(&iceberg::DataFile { bytes: file.bytes + 1, ..file.clone() }).await.is_err());
+    let mut errors = 0;
+    for position in (0..content.len()).step_by(3) {
+        let mut corrupt = content.to_vec();
+        corrupt[position] ^= 1 << (position % 8);
+        world.store.insert(&name, corrupt.into());
+        errors += usize::from(read(file).await.is_err());
+    }
+    assert!(errors > 100, "{errors}");
 }

@@ -5,6 +5,8 @@
 mod formats;
 mod histories;
 mod json;
+mod limits;
+mod neighbors;
 mod service;
 
 use std::collections::BTreeMap;

@@ -109,6 +109,13 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     assert_eq!(call(&catalog, Some("admin"), "POST /v1/namespaces/kafka/tables", &foreign).await.0, 200);
     assert_eq!(call(&writer, Some("admin"), "GET /tables/foreign", "").await.0, 404);
     assert_eq!(call(&writer, Some("admin"), "DELETE /tables/foreign", "").await.0, 409);
+    // After a rename, two tables of an external catalog have one location. Each deletes only its own files.
+    let (config, _) = TablesConfig::from_properties(pairs(&external), Vec::new()).unwrap();
+    let lake = crate::open_lake(&config, &runtime::Clock::system(), &runtime::Random::system()).unwrap();
+    let orders = lake.catalog.load("orders").await.unwrap().unwrap();
+    let other = lake.catalog.load("foreign").await.unwrap().unwrap();
+    let path = orders.live_files(0).await.unwrap().data.remove(0).file.path;
+    assert!(orders.files.creation_time(&path).is_some() && other.files.creation_time(&path).is_none());
 
     let table = "/v1/namespaces/kafka/tables/orders";
     let body = json!({"name": "orders", "schema": {}, "requirements": [], "updates": []}).to_string();

@@ -88,6 +88,27 @@ pub(crate) fn key_payload(key: &[u8]) -> &[u8] {
     }
 }
 
+/// Whether an event's key is a number as `LongConverter` writes it. One that could also be a schema id with three more
+/// bytes is a number only if the event has it too.
+pub(crate) fn is_number(key: &[u8], event: &Value<'_>) -> bool {
+    fn contains(datum: &Datum<'_>, number: i64) -> bool {
+        match datum {
+            Datum::Integer(found) => *found == i128::from(number),
+            Datum::Number(text) => text.parse() == Ok(number),
+            Datum::Items(items) => items.iter().any(|item| contains(item, number)),
+            Datum::Incomplete(known, _) => contains(known, number),
+            _ => false,
+        }
+    }
+    let Ok(number) = key.try_into().map(i64::from_be_bytes) else { return false };
+    match event {
+        _ if number < 1 << 24 => true,
+        Value::Json(text, _) => text.contains(&number.to_string()),
+        Value::Typed(datum, _) => contains(datum, number),
+        _ => false,
+    }
+}
+
 /// Recognizes the value that stands for a TOAST column which an update has not changed.
 pub(crate) struct Placeholder {
     /// The text, and its other forms: base64, hex, the JSON of an hstore, and the UUID in an array of UUIDs.

@@ -54,6 +54,7 @@ impl Writer {
         target.pending_since_ms = None;
         target.upserts.clear();
         target.schema_id = table.metadata.current_schema_id;
+        target.last_column_id = target.rows.last_id;
         // Another engine may have changed the schema since a commit whose response was lost.
         if table.metadata.schema()? == target.rows.schema { Ok(()) } else { Err(Error::Superseded) }
     }
@@ -62,9 +63,13 @@ impl Writer {
     pub(super) fn check(&self, table: Option<&Table>) -> Result<()> {
         let is_same = match (table, &self.target) {
             (Some(table), Some(target)) => {
-                Progress::of(table)?.map(|progress| progress.commit).unwrap_or_default() == self.committed.commit
+                let (commit, difference) =
+                    Progress::of(table)?.map(|it| (it.commit, it.difference)).unwrap_or_default();
+                commit == self.committed.commit
+                    && difference == self.committed.difference
                     && table.metadata.table_uuid == target.uuid
                     && table.metadata.current_schema_id == target.schema_id
+                    && table.metadata.last_column_id == target.last_column_id
                     && table.metadata.spec()?.fields.first().map(|field| &field.transform) == target.transform.as_ref()
             }
             (table, target) => table.is_none() && target.is_none(),

@@ -71,7 +71,8 @@ impl KeyHasher {
         let mut hasher = self.0;
         match mode {
             // A database's row stays the same row when new partitions move its key.
-            Mode::Changes => hasher.write(key_payload(key)),
+            Mode::ChangesByNumber if key.len() == size_of::<i64>() => hasher.write(key),
+            Mode::Changes | Mode::ChangesByNumber => hasher.write(key_payload(key)),
             _ => {
                 hasher.write_i32(partition);
                 hasher.write(key);

@@ -25,9 +25,9 @@ pub(crate) use self::key_index::KeyIndex;
 use self::upserts::Upserts;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
-use crate::options::Mode;
+use crate::options::{Mode, TOPIC_PROPERTY};
 use crate::progress::{Position, Progress};
-use crate::rows::{KAFKA, KafkaColumn, Rows, check_schema, initial_schema, kafka_field, timestamp_of};
+use crate::rows::{Full, KAFKA, KafkaColumn, Rows, check_schema, initial_schema, kafka_field, timestamp_of};
 use crate::topics::Topic;
 use crate::values::debezium::{self, Event};
 use crate::values::{Decoder, Value};
@@ -78,6 +78,8 @@ pub(crate) struct Writer {
 struct Target {
     uuid: String,
     schema_id: i32,
+    /// Another engine that adds a column and drops it again returns to the same schema, but has used up a field id.
+    last_column_id: i32,
     mode: Mode,
     /// The name of the partition transform.
     transform: Option<String>,
@@ -95,6 +97,8 @@ impl Writer {
     /// Loads the table. `topic` must know all its logs.
     pub(crate) async fn open(lake: Arc<Lake>, state: Arc<TableState>, topic: Arc<Topic>) -> Result<Writer> {
         let table = lake.catalog.load(&topic.name).await?;
+        // This comes first, because `resume` is no remedy for another topic's table.
+        table.as_ref().map(mode_of).transpose()?;
         let stored = table.as_ref().map(Progress::of).transpose()?.flatten();
         let committed = stored.unwrap_or_else(|| Progress::initial(&topic, lake.clock.now_ms()));
         let snapshot = table.as_ref().and_then(|table| table.metadata.snapshot());
@@ -182,7 +186,7 @@ impl Writer {
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         match &mut self.target {
             Some(target) => {
-                let is_exact = target.append(record, value, &self.lake);
+                let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
                 self.state.count_record(is_exact);
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
@@ -205,8 +209,12 @@ impl Writer {
                     Value::Tombstone if may_wait => self.undecided.push((record.clone(), None)),
                     Value::Invalid(cause) if may_wait => self.undecided.push((record.clone(), Some(cause))),
                     value => {
-                        let has_changes = may_be_changes && debezium::is_envelope(value);
-                        return Err(Need::Table(if has_changes { Mode::Changes } else { self.plain_mode() }));
+                        let is_number = record.key.as_deref().is_some_and(|key| debezium::is_number(key, &value));
+                        return Err(Need::Table(match may_be_changes && debezium::is_envelope(value) {
+                            true if is_number => Mode::ChangesByNumber,
+                            true => Mode::Changes,
+                            false => self.plain_mode(),
+                        }));
                     }
                 }
                 self.undecided_bytes += size(record);
@@ -287,12 +295,20 @@ impl Writer {
             location: None,
             schema: schema.to_json(0),
             partition_spec: Some(PartitionSpec { spec_id: 0, fields: field.into_iter().collect() }),
-            properties: [("format-version", "2"), (Mode::PROPERTY, mode.name())]
-                .map(|(a, b)| (a.into(), b.into()))
-                .into(),
+            properties: [
+                ("format-version", "2"),
+                (Mode::PROPERTY, mode.name()),
+                (TOPIC_PROPERTY, self.topic.name.as_str()),
+            ]
+            .map(|(a, b)| (a.into(), b.into()))
+            .into(),
             stage_create: false,
         };
         let table = match self.lake.catalog.create(new).await {
+            // The name may also be taken by a view, or by a table that this principal cannot see.
+            Err(iceberg::Error::Conflict(cause)) if !self.lake.catalog.exists(&self.topic.name).await? => {
+                return Err(Error::Unavailable(format!("the catalog neither creates nor returns it: {cause}")));
+            }
             Err(iceberg::Error::Conflict(_)) => return Err(Error::Superseded),
             created => created?,
         };
@@ -306,7 +322,7 @@ impl Writer {
         let target = self.target.insert(Target::new(&table, Upserts::new(hasher))?);
         for (record, cause) in std::mem::take(&mut self.undecided) {
             let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
-            self.state.count_record(is_exact);
+            self.state.count_record(is_exact.expect("these values add no columns"));
         }
         Ok(())
     }
@@ -337,15 +353,15 @@ impl Writer {
     }
 }
 
+fn mode_of(table: &Table) -> Result<Mode> {
+    let cause = "a table with this name exists, and was not created from this topic; choose another `namespace`";
+    Ok(Mode::of(table).ok_or_else(|| iceberg::Error::Invalid(cause.to_owned()))?)
+}
+
 impl Target {
     fn new(table: &Table, upserts: Upserts) -> Result<Target> {
         let unusable = |cause: String| Error::Table(iceberg::Error::Invalid(cause));
-        let foreign = || {
-            unusable(
-                "a table with this name exists, and was not created from a topic; choose another `namespace`".into(),
-            )
-        };
-        let mode = Mode::of(table).ok_or_else(foreign)?;
+        let mode = mode_of(table)?;
         let schema = table.metadata.schema()?;
         check_schema(&schema).map_err(unusable)?;
         let field = table.metadata.spec()?.fields.first();
@@ -357,6 +373,7 @@ impl Target {
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),
             schema_id: table.metadata.current_schema_id,
+            last_column_id: table.metadata.last_column_id,
             mode,
             transform: field.map(|field| field.transform.clone()),
             files: table.files.clone(),
@@ -383,14 +400,15 @@ impl Target {
 
     /// Returns false if the record's row has an error.
     #[inline]
-    fn append(&mut self, record: &ConsumerRecord, value: Value<'_>, lake: &Lake) -> bool {
+    fn append(&mut self, record: &ConsumerRecord, value: Value<'_>, lake: &Lake) -> std::result::Result<bool, Full> {
         let event = match self.mode {
             Mode::Append => {
+                let is_exact = self.rows.append(record, &value)?;
                 self.partitions.insert(self.partition_of(timestamp_of(record)));
-                return self.rows.append(record, &value);
+                return Ok(is_exact);
             }
             Mode::Upsert => Event::Plain(value),
-            Mode::Changes => debezium::unwrap(value),
+            Mode::Changes | Mode::ChangesByNumber => debezium::unwrap(value),
         };
         self.upserts.append(&mut self.rows, self.mode, record, event, &lake.placeholder)
     }

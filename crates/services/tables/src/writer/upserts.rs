@@ -13,7 +13,7 @@ use super::unchanged::Unchanged;
 use super::{Target, Writer};
 use crate::error::Result;
 use crate::options::Mode;
-use crate::rows::{KafkaColumn, Rows, kafka_field};
+use crate::rows::{Full, KafkaColumn, Rows, kafka_field};
 use crate::values::Value;
 use crate::values::debezium::{Event, Placeholder};
 
@@ -119,28 +119,30 @@ impl Upserts {
         record: &ConsumerRecord,
         event: Event<'_>,
         placeholder: &Placeholder,
-    ) -> bool {
+    ) -> std::result::Result<bool, Full> {
         let (partition, row) = (record.partition.partition, rows.batch.rows);
         self.newest_ms = self.newest_ms.max(record.timestamp_ms);
-        let late = if mode == Mode::Changes && record.timestamp_ms < self.newest_ms - MAX_SKEW_MS { LATE } else { 0 };
+        let late =
+            if mode.has_change_events() && record.timestamp_ms < self.newest_ms - MAX_SKEW_MS { LATE } else { 0 };
         let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key) | late);
         match (event, key) {
             (Event::Truncate, _) => {
                 self.buffered_truncates.insert(partition, row);
                 self.has_truncate_mark = true;
-                true
+                Ok(true)
             }
             (Event::Delete | Event::Plain(Value::Tombstone), Some(key)) => {
                 self.buffered.push(delete_entry(key, row));
-                true
+                Ok(true)
             }
             (Event::Plain(value), Some(key)) => {
+                let is_exact = rows.append(record, &value)?;
                 self.buffered.push(row_entry(key, row));
-                rows.append(record, &value)
+                Ok(is_exact)
             }
             (Event::Row(value), Some(key)) => {
+                let is_exact = rows.append(record, &value)?;
                 self.buffered.push(row_entry(key, row));
-                let is_exact = rows.append(record, &value);
                 let fields = rows.data_fields().filter(|field| placeholder.is_last_of(field, &rows.batch.columns));
                 let fields: Vec<i32> = fields.map(|field| field.id).collect();
                 if !fields.is_empty() {
@@ -148,7 +150,7 @@ impl Upserts {
                     rows.bytes += raw.len();
                     self.unchanged.insert(row, Unchanged { fields, raw });
                 }
-                is_exact
+                Ok(is_exact)
             }
             (Event::Plain(value) | Event::Row(value), None) => rows.append_with(record, &value, Some(NO_KEY)),
             (Event::Delete, None) => rows.append_with(record, &Value::Tombstone, Some(NO_KEY)),
@@ -232,7 +234,8 @@ impl Target {
         for data in &live.data {
             let found = index.find(&data.file, flushed)?;
             let first_event = |row: &Entry| flushed[flushed.partition_point(|event| *event < hash_of(*row))];
-            is_reordered |= self.mode == Mode::Changes && found.iter().any(|row| may_be_older(first_event(row), *row));
+            is_reordered |=
+                self.mode.has_change_events() && found.iter().any(|row| may_be_older(first_event(row), *row));
             let mut positions: Vec<u32> = found.into_iter().map(number_of).collect();
             positions.extend(self.truncated_rows(&data.file, None).await?);
             if positions.is_empty() {
