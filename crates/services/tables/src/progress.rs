@@ -21,6 +21,11 @@ pub(crate) struct Progress {
     pub(crate) positions: Vec<Position>,
     /// The table has all records that the topic had at this time.
     pub(crate) caught_up_ms: i64,
+    /// In a table of change events, the newest timestamps of all events and of the deletes. They reveal a wrong order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) newest_event_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) newest_delete_ms: Option<i64>,
     /// Why the table may have rows that the topic lacks. `resume` clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) difference: Option<String>,
@@ -39,6 +44,8 @@ impl Progress {
             topic_id: topic.id.to_string(),
             positions,
             caught_up_ms: now_ms,
+            newest_event_ms: None,
+            newest_delete_ms: None,
             difference: None,
         }
     }

@@ -345,6 +345,25 @@ async fn key_that_moves_keeps_one_row_and_a_wrong_order_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn old_event_of_a_moved_key_is_reported_after_a_delete_and_after_a_restart() {
+    let home = vltava_client::partition_for_key(b"a", 3);
+    let former = (home + 1) % 3;
+    let update = change(home, 0, Some("a"), 20_000);
+    let delete = ConsumerRecord { value: None, ..update.clone() };
+    let other_delete = ConsumerRecord { value: None, ..change(former, 0, Some("b"), 20_000) };
+    for (first, partition, differs) in [(update, former, true), (delete, former, true), (other_delete, home, false)] {
+        let world = World::new(1, &[], None);
+        world.open(&world.process()).await.unwrap().provide(Need::Table(Mode::Changes)).await.unwrap();
+        for record in [first, change(partition, 0, Some("a"), 10_000)] {
+            let mut writer = world.open(&world.process()).await.unwrap();
+            append(&mut writer, &record).await.unwrap();
+            writer.commit().await.unwrap();
+        }
+        assert_eq!(Progress::of(&world.table().await.unwrap()).unwrap().unwrap().difference.is_some(), differs);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn keys_that_are_large_numbers_are_not_taken_for_one_key_with_two_schema_ids() {
     let keys: [i64; 3] = [5, (1 << 24) + 5, (2 << 24) + 5];
     // The last two are the same bytes as one key of the schemas 1 and 2. Only the event tells them apart.

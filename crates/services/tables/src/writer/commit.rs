@@ -14,7 +14,7 @@ use crate::lake::MAX_COMMIT_ATTEMPTS;
 use crate::options::Mode;
 use crate::progress::Progress;
 
-const REORDERED: &str = "keys have moved between partitions, and an older event may have replaced a newer one; \
+pub(super) const REORDERED: &str = "keys have moved between partitions, and an older event may have replaced a newer one; \
     a new snapshot of the source table repairs the rows";
 
 impl Writer {

@@ -19,10 +19,11 @@ use formats::wire::SchemaId;
 use iceberg::data_file::DataWriter;
 use iceberg::metadata::{NewTable, PartitionField, PartitionSpec};
 use iceberg::{Batch, DataFile, Files, Table};
-use vltava_client::ConsumerRecord;
+use vltava_client::{ConsumerRecord, partition_for_key};
 
+use self::commit::REORDERED;
 pub(crate) use self::key_index::KeyIndex;
-use self::upserts::Upserts;
+use self::upserts::{MAX_SKEW_MS, Upserts};
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
 use crate::options::{Mode, TOPIC_PROPERTY};
@@ -107,7 +108,8 @@ impl Writer {
             return Err(Error::Stopped(obstacle));
         }
         let hasher = state.index.lock().await.hasher();
-        let target = table.as_ref().map(|table| Target::new(table, Upserts::new(hasher))).transpose()?;
+        let upserts = Upserts::new(hasher, committed.newest_event_ms.unwrap_or(0));
+        let target = table.as_ref().map(|table| Target::new(table, upserts)).transpose()?;
         let progress = Progress { topic_id: topic.id.to_string(), ..committed.clone() };
         let decoder = Decoder::new(lake.registry.clone());
         let mut writer = Writer {
@@ -186,8 +188,10 @@ impl Writer {
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         match &mut self.target {
             Some(target) => {
+                let rows_before = target.rows.batch.rows;
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
                 self.state.count_record(is_exact);
+                let is_row = target.mode.has_change_events().then_some(target.rows.batch.rows > rows_before);
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
                 if target.upserts.take_truncate_mark() && is_local() {
@@ -195,6 +199,9 @@ impl Writer {
                     self.differ(format!(
                         "the truncate at offset {offset} has removed only the rows of partition {partition}"
                     ));
+                }
+                if let Some(is_row) = is_row {
+                    self.check_order(record, is_row);
                 }
             }
             None => {
@@ -223,6 +230,21 @@ impl Writer {
         self.skip_to(record.partition.partition, Position(record.offset, None));
         self.progress.positions[record.partition.partition as usize] = Position(record.offset + 1, record.leader_epoch);
         Ok(())
+    }
+
+    /// A deleted key leaves nothing with which a later event could be compared. So a row is suspect if it is older than
+    /// any delete, and is not in the partition that the default partitioner gives its key now.
+    fn check_order(&mut self, record: &ConsumerRecord, is_row: bool) {
+        let (Some(key), progress) = (record.key.as_deref(), &mut self.progress) else { return };
+        progress.newest_event_ms = progress.newest_event_ms.max(Some(record.timestamp_ms));
+        if !is_row {
+            progress.newest_delete_ms = progress.newest_delete_ms.max(Some(record.timestamp_ms));
+        } else if progress.newest_delete_ms > Some(record.timestamp_ms.saturating_add(MAX_SKEW_MS))
+            && progress.difference.is_none()
+            && partition_for_key(key, self.topic.logs.len()) != record.partition.partition
+        {
+            self.differ(REORDERED.to_owned());
+        }
     }
 
     /// Passes offsets without records: transaction markers, aborted records, or what compaction has removed.
@@ -319,7 +341,7 @@ impl Writer {
             "created a table"
         );
         let hasher = self.state.index.lock().await.hasher();
-        let target = self.target.insert(Target::new(&table, Upserts::new(hasher))?);
+        let target = self.target.insert(Target::new(&table, Upserts::new(hasher, 0))?);
         for (record, cause) in std::mem::take(&mut self.undecided) {
             let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
             self.state.count_record(is_exact.expect("these values add no columns"));

@@ -23,7 +23,7 @@ const MAX_TOUCHED_KEYS: usize = 1 << 19;
 const MAX_UNCHANGED_ROWS: usize = 4096;
 
 /// Events whose timestamps differ by less are not taken to be out of order.
-const MAX_SKEW_MS: i64 = 1000;
+pub(super) const MAX_SKEW_MS: i64 = 1000;
 const NO_KEY: &str = "the record has no key, so it replaces or deletes no row";
 
 /// The entry of a row. A delete before that row has the number below it, so sorting puts a key's events in their order.
@@ -62,14 +62,14 @@ pub(super) struct Upserts {
     /// The same with the number of pending files.
     flushed_truncates: BTreeMap<i32, usize>,
     has_truncate_mark: bool,
-    /// The newest timestamp of an event that this writer has read.
+    /// The newest timestamp of an event that the table has read.
     newest_ms: i64,
     /// Whether a flush has found an event that may be older than the one which it replaces.
     is_reordered: bool,
 }
 
 impl Upserts {
-    pub(super) fn new(hasher: KeyHasher) -> Upserts {
+    pub(super) fn new(hasher: KeyHasher, newest_ms: i64) -> Upserts {
         Upserts {
             hasher,
             buffered: Vec::new(),
@@ -78,13 +78,13 @@ impl Upserts {
             buffered_truncates: BTreeMap::new(),
             flushed_truncates: BTreeMap::new(),
             has_truncate_mark: false,
-            newest_ms: 0,
+            newest_ms,
             is_reordered: false,
         }
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Upserts { newest_ms: self.newest_ms, ..Upserts::new(self.hasher) };
+        *self = Upserts::new(self.hasher, self.newest_ms);
     }
 
     /// It is 0 only if there is nothing to delete.
@@ -122,8 +122,11 @@ impl Upserts {
     ) -> std::result::Result<bool, Full> {
         let (partition, row) = (record.partition.partition, rows.batch.rows);
         self.newest_ms = self.newest_ms.max(record.timestamp_ms);
-        let late =
-            if mode.has_change_events() && record.timestamp_ms < self.newest_ms - MAX_SKEW_MS { LATE } else { 0 };
+        let late = if mode.has_change_events() && record.timestamp_ms < self.newest_ms.saturating_sub(MAX_SKEW_MS) {
+            LATE
+        } else {
+            0
+        };
         let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key) | late);
         match (event, key) {
             (Event::Truncate, _) => {
