@@ -1,6 +1,7 @@
 """Tables continue after a restore and after a mirror's switch, and report the rows whose records are lost."""
 
 import shutil
+import time
 
 import pytest
 
@@ -10,6 +11,7 @@ from harness.node import new_cluster_id
 from harness.ports import reserve_address
 from harness.waiting import wait_for
 from mirrors.support import await_end, client_file, describe, run
+from registry.registries import call
 from tables.engines import Engines
 from tables.formats import Source
 from tables.lake import ENABLED, Lake
@@ -67,6 +69,14 @@ def test_mirror(folder, switch):
         wait_for("the mirrored topics", lambda: len(describe(second, "primary")) == len(topics))
         for topic in topics:
             await_end(second, "primary", topic.name, len(primary.log(topic)))
+        if switch == "promote":
+            # The standby must not drop the primary's table, even if its own copy of the topic enables none.
+            primary.vltava("configs alter --topic events --set vltava.table.enable=false")
+            wait_for("the mirrored key", lambda: standby.describe("events").get("state") == "disabled")
+            time.sleep(2)  # The service discovers topics every second.
+            assert call(f"{standby.url}/tables/events", method="DELETE")[0] == 409
+            primary.vltava("configs alter --topic events --set vltava.table.enable=true")
+            wait_for("the mirrored key", lambda: standby.describe("events").get("state") == "running")
         if switch == "failover":
             standby.vltava("mirrors pause primary")
             fill(primary, topics[:1], sources)
