@@ -43,6 +43,7 @@ pub struct ProxyConfig {
     pub(crate) read_timeout: Duration,
     pub(crate) max_read_bytes: usize,
     pub(crate) instance_timeout: Duration,
+    pub(crate) redelivers_after_reset: bool,
     pub(crate) endpoints: Endpoints,
     pub(crate) max_batch_entries: usize,
     pub(crate) memory_bytes: usize,
@@ -187,6 +188,7 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         read_timeout,
         max_read_bytes,
         instance_timeout,
+        redelivers_after_reset: keys.flag("redeliver.after.reset")?,
         endpoints: Endpoints {
             has_v2: keys.flag("api.v2.enable")?,
             has_v3: keys.flag("api.v3.enable")?,

@@ -27,6 +27,8 @@ const ROWS: &[Row] = rows! {
         "An unused instance ends after this time."
     "consumer.*" = Derived("`fetch.max.bytes=1048576`");
         "Consumer keys."
+    "redeliver.after.reset" = Is("true");
+        "Whether a reset connection means that its response was not received."
     "schema.registry.url" = Is("http://localhost:8081");
         "The Schema Registry."
     "schema.registry.*" = Derived("the caller's credentials");

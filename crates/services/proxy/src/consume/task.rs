@@ -25,7 +25,7 @@ use crate::shared::Shared;
 const LINGER: Duration = Duration::from_millis(20);
 /// How long a request waits until the previous response is written. After that, the response counts as lost.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Some load balancers reset every connection. After this many resets in a row, a reset no longer means a loss.
+/// Some load balancers reset every connection. Their callers would never advance, so this many in a row are an error.
 const MAX_RESETS: u32 = 3;
 /// How long an automatic commit may delay requests. It continues in the background.
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -236,11 +236,21 @@ impl Task {
         let Some((_, delivery)) = last else { return Ok(()) };
         let outcome = timeout(WRITE_TIMEOUT, delivery.after(Outcome::Sending)).await.unwrap_or(Outcome::Lost);
         *self.last_response.lock() = None;
-        self.resets = if outcome == Outcome::Reset { self.resets.saturating_add(1) } else { 0 };
+        let is_reset = outcome == Outcome::Reset && self.shared.config.redelivers_after_reset;
+        self.resets = if is_reset { self.resets + 1 } else { 0 };
         let unconfirmed = std::mem::take(&mut self.ledger.lock().unconfirmed);
-        if outcome == Outcome::Lost || (1..=MAX_RESETS).contains(&self.resets) {
+        if outcome == Outcome::Lost || is_reset {
             self.shared.monitor.counters.lost.add(1);
             self.seek(unconfirmed)?;
+        }
+        if self.resets == MAX_RESETS {
+            self.resets = 0;
+            let message = format!(
+                "the connections of the last {MAX_RESETS} reads were reset, so the next read returns their records again. \
+                 If a load balancer resets every connection, set the proxy's key redeliver.after.reset=false"
+            );
+            tracing::warn!("{message}");
+            return Err(Code::Retriable.with(message));
         }
         Ok(())
     }

@@ -48,7 +48,7 @@ async fn automatic_commit_covers_a_response_only_after_the_next_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unread_response_is_returned_again_unless_the_client_always_resets() {
+async fn unread_response_is_returned_again_however_often_the_client_resets() {
     let broker = broker(1, &[]).await;
     let (_proxy, api) = start(&broker, &[]).await;
     api.produce(10..40, 1).await;
@@ -57,10 +57,25 @@ async fn unread_response_is_returned_again_unless_the_client_always_resets() {
     api.lose_response(&request).await;
     assert_eq!(api.read(&instance, 4).await, [10, 11]);
     assert_eq!(api.metric("lost_responses_total").await, 1.0);
-    for _ in 0..4 {
-        api.lose_response(&request).await;
+    for _ in 0..2 {
+        for _ in 0..3 {
+            api.lose_response(&request).await;
+        }
+        assert!(api.fails(&request, "", 50003).await.contains("redeliver.after.reset=false"));
     }
-    assert_eq!(api.read(&instance, 4).await, [14, 15]);
+    assert_eq!(api.read(&instance, 4).await, [12, 13]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn load_balancer_that_resets_every_connection_can_be_declared() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[("redeliver.after.reset", "false")]).await;
+    api.produce(10..40, 1).await;
+    let instance = api.subscriber("g", "a", true).await;
+    for _ in 0..4 {
+        api.lose_response(&format!("GET {instance}/records?timeout=60000&max_bytes=4")).await;
+    }
+    assert_eq!(api.read(&instance, 4).await, [18, 19]);
 }
 
 /// Two instances of a group take random requests, and sometimes lose a response.
