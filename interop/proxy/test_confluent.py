@@ -25,6 +25,8 @@ INTENDED = {
         200, (r'v2 avro value (10|15)|v2 jsonschema value {"id":1\.0}|v2 avro with an id and a schema|.*"smallest"}'
               r'|read Protobuf as avro|v3 {"value":{"type":"json".*')),
     "a Protobuf string must be a JSON string": (400, r'v2 protobuf value {"note":1}'),
+    "an Avro field that the schema lacks is not dropped": (400, r"v2 avro value 5"),
+    "a missing partition is no unknown result": (200, r"v2 a missing partition( in the path)?"),
     "a string with half of a surrogate pair is stored as it is": (200, r'v2 json value "\\ud83d"'),
     "an invalid name or an empty body fails the whole request": (400, r"POST /topics/a%20b|v3 "),
     "a caller's mistake is no server error": (

@@ -44,6 +44,12 @@ fn too_large() -> DataError {
     DataError::new(format_args!("the value expands to more than {MAX_OUTPUT_BYTES} bytes"))
 }
 
+fn unknown_field(name: &str) -> DataError {
+    DataError::new(format_args!(
+        "unknown or repeated field `{name:.100}`: correct it, remove it or add it to the schema"
+    ))
+}
+
 /// Each character is the byte with its code.
 fn latin1(input: &mut Scanner<'_>) -> Result<Vec<u8>, DataError> {
     let text = input.string().map_err(syntax)?;
@@ -107,7 +113,8 @@ impl Encoder<'_> {
         }
     }
 
-    /// Members are encoded as they come while they are in the schema's order. Unknown ones are ignored, as in Avro.
+    /// Members are encoded as they come while they are in the schema's order. Avro's own decoder ignores unknown ones,
+    /// which stores the default in place of a misspelled field.
     fn record(&mut self, record: &Record, input: &mut Scanner<'_>) -> Done {
         let mut next = 0;
         let mut deferred = std::collections::BTreeMap::new();
@@ -117,19 +124,19 @@ impl Encoder<'_> {
             if let Some(field) = record.fields.get(next).filter(|field| field.name == name) {
                 self.value(field.node, input).map_err(|error| error.within(&field.name))?;
                 next += 1;
-            } else {
-                deferred.insert(name, input.skip().map_err(syntax)?);
+            } else if deferred.insert(name.clone(), input.skip().map_err(syntax)?).is_some() {
+                return Err(unknown_field(&name));
             }
             more = input.more(b'}').map_err(syntax)?;
         }
         for field in &record.fields[next..] {
-            let encoded = match deferred.get(field.name.as_str()) {
+            let encoded = match deferred.remove(field.name.as_str()) {
                 Some(text) => self.value(field.node, &mut scanner(text)),
                 None => self.schema.encode_default(field, self.out),
             };
             encoded.map_err(|error| error.within(&field.name))?;
         }
-        Ok(())
+        deferred.keys().next().map_or(Ok(()), |name| Err(unknown_field(name)))
     }
 
     fn block(&mut self, inner: NodeId, close: u8, input: &mut Scanner<'_>) -> Done {
@@ -294,7 +301,7 @@ mod tests {
             r#"{{"id":9007199254740993,"note":{{"string":"a"}},"price":"12","day":3,"rates":{{"x":[0.1,"NaN"],"y":[]}},"next":{{"n.R":{inner}}}}}"#
         );
         assert_eq!(round_trip(&text).unwrap().1, text);
-        let (bytes, _) = round_trip(r#"{"rates":{},"day":1,"other":[],"price":"12","id":2}"#).unwrap();
+        let (bytes, _) = round_trip(r#"{"rates":{},"day":1,"price":"12","id":2}"#).unwrap();
         assert_eq!(bytes, [4, 0, 4, b'1', b'2', 2, 0, 0]);
     }
 

@@ -156,6 +156,11 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         }
     }
     keys.unread.retain(|key, _| !KEYS.ignores(key) && !is_http_key(key));
+    for key in ["client.acks", "producer.acks"] {
+        if keys.unread.remove(key).is_some_and(|acks| acks != "-1" && !acks.eq_ignore_ascii_case("all")) {
+            keys.warnings.push(format!("`{key}` is ignored, so remove it: the proxy always writes with acks=all"));
+        }
+    }
     let read_timeout = keys.duration("consumer.request.timeout.ms")?;
     let max_read_bytes = keys.number("consumer.request.max.bytes", 1)?;
     let instance_timeout = keys.duration("consumer.instance.timeout.ms")?;
@@ -168,7 +173,8 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     let buffer = memory_bytes.min(i32::MAX as usize).to_string();
     let defaults = [("linger.ms", "1"), ("batch.size", "65536"), ("max.block.ms", "5000"), ("buffer.memory", &buffer)];
     let producer = keys.client("producer.", &common, &defaults, ProducerConfig::from_properties)?;
-    let defaults = [("fetch.max.bytes", "1048576"), ("group.id", "unused")];
+    // A mistyped name in a subscription must not create a topic.
+    let defaults = [("fetch.max.bytes", "1048576"), ("group.id", "unused"), ("allow.auto.create.topics", "false")];
     let mut consumer = keys.client("consumer.", &common, &defaults, ConsumerConfig::from_properties)?;
     // Instances with one static id would fence each other.
     consumer.group_instance_id = None;

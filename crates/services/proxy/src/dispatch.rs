@@ -100,6 +100,7 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
         Some(header) => Box::pin(shared.forwarded_caller(header, &parts)).await?,
         None => authenticate(shared, &mut parts).await?,
     };
+    check_query(route, parts.uri.query().unwrap_or_default())?;
     let values = route.path.split('/').zip(parts.uri.path().split('/')).filter(|(it, _)| it.starts_with('{'));
     let decoded = values.map(|(_, value)| percent_decode_str(value).decode_utf8().map(String::from));
     let parameters = decoded.collect::<Result<_, _>>().map_err(|_| Code::BadRequest.with("the path is not UTF-8"))?;
@@ -130,6 +131,20 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
             read.map_err(|_| Code::TooSlow.with("the request body did not arrive within http.idle.timeout.ms"))??;
     }
     handler(call).await
+}
+
+/// Rejects unknown query parameters of queues and events. Confluent's routes ignore them, as its clients expect.
+fn check_query(route: &Route, query: &str) -> Result<()> {
+    if query.is_empty() || !(route.path.starts_with("/queues/") || route.path.ends_with("/events")) {
+        return Ok(());
+    }
+    let known = route.signature.split(' ').filter_map(|word| Some(word.strip_prefix('?')?.split_once(':')?.0));
+    let known = Vec::from_iter(known);
+    let names = query.split('&').filter_map(|pair| pair.split('=').next());
+    let mut names = names.map(|name| percent_decode_str(name).decode_utf8_lossy());
+    let Some(name) = names.find(|name| !name.is_empty() && !known.contains(&&**name)) else { return Ok(()) };
+    let known = if known.is_empty() { "only a JSON body".to_owned() } else { known.join(", ") };
+    Err(Code::BadRequest.with(format_args!("unknown query parameter `{name:.100}`: this route takes {known}")))
 }
 
 /// An image or a link on another site makes a browser send a GET without `Origin`, and a read moves an instance on.

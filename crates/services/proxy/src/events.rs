@@ -142,6 +142,8 @@ impl Stream {
 
     /// Reads these partitions from `next`, or else from `start`.
     async fn assign(&mut self, partitions: Vec<i32>, start: OffsetSpec) -> Result<()> {
+        // The seek below fetches them again.
+        self.records.clear();
         let new = partitions.iter().filter(|number| !self.next.contains_key(number));
         let new = Vec::from_iter(new.map(|number| (self.partition(*number), start)));
         let admin = self.call.clients()?.admin.clone();
@@ -157,12 +159,17 @@ impl Stream {
         let mut out = Vec::new();
         while self.records.is_empty() && out.is_empty() {
             if Instant::now() >= self.next_tick {
-                self.follow_topic().await?;
+                self.follow_topic()
+                    .await
+                    .or_else(|error| if error.is(Code::Retriable) { Ok(()) } else { Err(error) })?;
                 self.next_tick = Instant::now() + tick(&self.call);
                 out.extend_from_slice(b":\n\n");
             } else {
                 self.records
                     .extend(self.consumer.poll(self.next_tick.saturating_duration_since(Instant::now())).await?);
+                if self.may_be_recreated() {
+                    self.follow_topic().await?;
+                }
             }
             for (partition, offset, count) in self.consumer.take_skipped() {
                 out.extend(event(
@@ -223,13 +230,18 @@ impl Stream {
         out.push(b'\n');
     }
 
+    /// The consumer moves to the start of a recreated topic by itself. Its records must not get the old topic's tag,
+    /// because they would be delivered again when the tag changes.
+    fn may_be_recreated(&self) -> bool {
+        self.records.iter().any(|record| {
+            self.next.get(&record.partition.partition).is_none_or(|next| *next == 0 || record.offset < *next)
+        })
+    }
+
     /// Reads new partitions, and all of a recreated topic, from their start.
     async fn follow_topic(&mut self) -> Result<()> {
         let admin = self.call.clients()?.admin.within(tick(&self.call));
-        let topic = match describe_topic(&self.call, &admin, self.call.parameter(0)).await {
-            Err(error) if error.is(Code::Retriable) => return Ok(()),
-            topic => topic?,
-        };
+        let topic = describe_topic(&self.call, &admin, self.call.parameter(0)).await?;
         let partitions = match self.is_whole_topic {
             true => Vec::from_iter(0..topic.partitions.len() as i32),
             false => self.next.keys().copied().collect(),

@@ -337,6 +337,7 @@ impl Task {
             }
             match printed {
                 Ok(()) => out.extend_from_slice(b"},"),
+                Err(error) if count == 0 && error.is(Code::Undecodable) => return Err(with_remedy(record, &error)),
                 Err(error) if count == 0 => return Err(error),
                 Err(_) => {
                     out.truncate(start);
@@ -480,6 +481,17 @@ impl Task {
         }
         self.seek(offsets)
     }
+}
+
+/// Every read fails at an undecodable record until the caller seeks past it.
+fn with_remedy(record: &ConsumerRecord, error: &Error) -> Error {
+    let partition = &record.partition;
+    let next = json!({"topic": &*partition.topic, "partition": partition.partition, "offset": record.offset + 1});
+    Code::Undecodable.with(format_args!(
+        "{}. An instance with the format binary can read it. To skip it, POST to this instance's /positions: {}",
+        error.message,
+        json!({"offsets": [next]})
+    ))
 }
 
 fn payload(record: &ConsumerRecord) -> usize {

@@ -250,7 +250,10 @@ async fn write_results(
                 let code = if is_any(&[Code::Unauthenticated, Code::Forbidden]) {
                     status = if error.is(Code::Forbidden) { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
                     error.code
-                } else if is_any(&[Code::Retriable, Code::AtLimit, Code::NoTopic, Code::NoPartition]) {
+                } else if error.is(Code::NoPartition) {
+                    // The record was never sent. Confluent's 50003 would mean that it may be stored.
+                    error.code
+                } else if is_any(&[Code::Retriable, Code::AtLimit, Code::NoTopic]) {
                     Code::Retriable as u32
                 } else {
                     Code::Failed as u32

@@ -25,6 +25,7 @@ use crate::consume::MAX_WAIT;
 use crate::error::{Code, Error, Result};
 use crate::format::{Format, Printer};
 use crate::json::{Loose, push_number};
+use crate::metadata::describe_topic;
 
 const MAX_JOBS: usize = 500;
 const MAX_RECEIPTS: usize = 1000;
@@ -83,6 +84,11 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
     let printer = clients.printer(request.format.as_deref().map_or(Ok(Format::Json), Format::parse)?)?;
     let authorization = call.who.authorization().cloned();
     let key = Key { owner: call.who.owner(), authorization, group: group.to_owned(), topic: request.topic };
+    let has_member = call.shared.queues.0.lock().ids.contains_key(&key);
+    // A mistyped topic would look like an empty queue.
+    if !has_member && !clients.consumer(&call.who).allow_auto_create_topics {
+        Box::pin(describe_topic(&call, &clients.admin, &key.topic)).await?;
+    }
     let deadline = Instant::now() + wait;
     // Jobs that are acquired must be handed out, so the budget decides before.
     call.shared.budget.check()?;

@@ -197,8 +197,9 @@ async fn undecodable_record_fails_reads_until_the_caller_seeks_past_it() {
     }
     api.ok(&format!("POST {instance}/offsets"), Null).await;
     assert_eq!(committed(&admin(&broker), "g").await, [(0, 1)]);
-    api.ok(&format!("POST {instance}/positions"), json!({"offsets": [{"topic": "t", "partition": 0, "offset": 2}]}))
-        .await;
+    let message = api.fails(&format!("GET {instance}/records"), "", 40801).await;
+    let (_, remedy) = message.split_once("/positions: ").expect("the error names the way on");
+    api.ok(&format!("POST {instance}/positions"), serde_json::from_str(remedy).unwrap()).await;
     assert_eq!(api.read(&instance, 100).await, [3]);
 }
 

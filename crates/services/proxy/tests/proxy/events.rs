@@ -1,7 +1,7 @@
 //! Topics as server-sent events.
 
 use serde_json::json;
-use vltava_client::TopicPartition;
+use vltava_client::{Execution, NewTopic, TopicPartition};
 
 use crate::harness::{admin, broker, read_until, start};
 
@@ -37,4 +37,35 @@ async fn stream_resumes_after_the_last_event_id() {
 
     let mut socket = api.raw("GET /topics/t/events?partition=0&last_event_id=0:3@deleted", "\r\n").await;
     assert!(read_until(&mut socket, "data: ").await.contains("id: 0:2@"), "offsets of another topic are not used");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_topic_is_delivered_once() {
+    for old_records in [0, 2] {
+        let broker = broker(1, &[]).await;
+        let admin = admin(&broker);
+        let (_proxy, api) = start(&broker, &[]).await;
+        let mut socket = api.raw("GET /topics/t/events", "\r\n").await;
+        read_until(&mut socket, "id: 0:0@").await;
+        if old_records > 0 {
+            api.produce(0..old_records, 1).await;
+            read_until(&mut socket, "id: 0:2@").await;
+        }
+        admin.delete_topics(["t"]).await.into_values().for_each(Result::unwrap);
+        assert!(admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await["t"].is_ok());
+        api.produce(10..13, 1).await;
+        let id = admin.describe_topics(["t"]).await["t"].as_ref().unwrap().id.to_string();
+        let text = read_until(&mut socket, &format!("id: 0:3@{id:.8}")).await;
+        assert_eq!(text.matches("data:").count(), 3, "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_query_parameter_is_rejected_except_on_confluents_routes() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    let message = api.fails("GET /topics/t/events?format=json&form=earliest", "", 400).await;
+    assert!(message.ends_with("`form`: this route takes format, from, partition, last_event_id"), "{message}");
+    api.fails("POST /queues/q/receive?timeout=5", r#"{"topic": "t"}"#, 400).await;
+    assert_eq!(api.get("/topics?other=1").await, json!(["t"]));
 }

@@ -73,6 +73,31 @@ async fn values_of_all_five_formats_keep_their_digits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn field_that_the_schema_lacks_is_rejected() {
+    let broker = broker(1, &[]).await;
+    let (_registry, _proxy, api) = with_registry(&broker).await;
+    let avro =
+        r#"{"type":"record","name":"R","fields":[{"name":"i","type":"int"},{"name":"f","type":"int","default":0}]}"#;
+    for (format, schema) in
+        [("avro", avro), ("protobuf", "syntax = \"proto3\"; message M { int32 i = 1; int32 f = 2; }")]
+    {
+        let api = api.with("content-type", &format!("application/vnd.kafka.{format}.v2+json"));
+        let request = format!("POST /topics/{format}");
+        let body = |value: &str| format!(r#"{{"value_schema": {}, "records": [{{"value": {value}}}]}}"#, json!(schema));
+        for value in [r#"{"i":1,"ff":3}"#, r#"{"ff":3,"i":1}"#] {
+            let message = api.fails(&request, &body(value), 400).await;
+            assert!(message.contains("ff"), "{message}");
+        }
+        if format == "avro" {
+            for value in [r#"{"i":1,"i":2}"#, r#"{"f":1,"f":2,"i":1}"#, r#"{"f":1,"i":1,"f":2}"#] {
+                assert!(api.fails(&request, &body(value), 400).await.contains("repeated field"));
+            }
+        }
+        assert_eq!(api.call(&request, &body(r#"{"f":3,"i":1}"#)).await.json["offsets"][0]["offset"], 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plain_json_is_stored_without_spaces_and_headers_are_returned_on_request() {
     let broker = broker(1, &[]).await;
     let (_proxy, api) = start(&broker, &[]).await;
@@ -98,7 +123,7 @@ async fn invalid_record_stops_the_whole_request_and_a_rejected_one_only_itself()
         json!([{"value": 1}, {"value": "x".repeat(2 << 20)}, {"partition": 5}, {"partition": 6}, {"value": 2}]);
     let response = api.ok("POST /topics/t", json!({"records": records})).await;
     let results: Value = list(&response["offsets"]).iter().map(|it| json!([it["offset"], it["error_code"]])).collect();
-    assert_eq!(results, json!([[0, null], [null, 50002], [null, 50003], [null, 50003], [1, null]]));
+    assert_eq!(results, json!([[0, null], [null, 50002], [null, 40402], [null, 40402], [1, null]]));
     assert_eq!((api.metric("produced_records_total").await, api.metric("failed_records_total").await), (2.0, 3.0));
 }
 
@@ -142,4 +167,16 @@ async fn stream_that_is_larger_than_the_budget_keeps_its_order() {
     let offsets = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["offset"].as_i64());
     assert!(offsets.eq((0..1000).map(Some)), "{text:.1000}");
     api.until_metric("memory_bytes", 0.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn configuration_cannot_weaken_acks() {
+    let broker = broker(1, &[]).await;
+    let servers = broker.address().to_string();
+    let keys = [("listeners", "http://127.0.0.1:0"), ("bootstrap.servers", &servers), ("producer.acks", "0")];
+    let (config, warnings) = proxy::ProxyConfig::from_properties(keys).unwrap();
+    assert!(warnings.concat().starts_with("`producer.acks` is ignored"), "{warnings:?}");
+    let proxy = proxy::Proxy::start(config).await.unwrap();
+    let response = Api::new(&proxy.urls()[0], &[]).ok("POST /topics/t", json!({"records": [{"value": 1}]})).await;
+    assert_eq!(response["offsets"][0]["offset"], 0);
 }

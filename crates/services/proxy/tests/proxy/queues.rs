@@ -85,3 +85,15 @@ async fn unused_member_leaves_its_partitions_and_keeps_its_jobs() {
         jobs.iter().map(|job| (job["value"].as_i64(), job["delivery_count"].as_i64())).collect();
     assert_eq!(counts, (0..8).map(|value| (Some(value), Some(1))).collect());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reading_a_mistyped_topic_does_not_create_it() {
+    let broker = broker(1, &[("auto.create.topics.enable", "true")]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    api.fails("POST /queues/q/receive", r#"{"topic": "typo"}"#, 40403).await;
+    api.produce(0..1, 1).await;
+    api.ok("POST /consumers/g", json!({"name": "a", "format": "json"})).await;
+    api.ok("POST /consumers/g/instances/a/subscription", json!({"topics": ["t", "typo"]})).await;
+    assert_eq!(api.read("/consumers/g/instances/a", 100).await, [0]);
+    assert_eq!(api.get("/topics").await, json!(["t"]));
+}
