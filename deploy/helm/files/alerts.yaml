@@ -152,7 +152,7 @@ groups:
         labels: {condition: group-denials-ignored, severity: warning}
         annotations:
           summary: 'An ACL denies a group something, but a broker ignores groups.'
-          description: 'Set vltava.acl.groups.claim on it, or deny the groups'' users by name; `vltava acls list` shows the ACLs.'
+          description: 'Set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups'' users by name; `vltava acls list` shows the ACLs.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTokenKeysFailing
         expr: 'vltava_condition{job!="",name="token-keys-failing"} > 0'
@@ -160,7 +160,7 @@ groups:
         labels: {condition: token-keys-failing, severity: warning}
         annotations:
           summary: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and rejects tokens with newer ones.'
-          description: 'Make the URL reachable that `vltava configs describe --broker NODE --all` shows for the JWKS endpoint.'
+          description: 'Make the JWKS endpoint return its keys; the log has its URL, and so does `vltava configs describe --broker NODE --all` unless it is a Strimzi option.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCorruptLog
         expr: 'vltava_condition{job!="",name="corrupt-log"} > 0'

@@ -75,6 +75,6 @@ where
     }
 
     fn file(&self, key: &str, location: &str) -> Result<Vec<u8>, String> {
-        (self.read)(location).map_err(|error| format!("`{key}` {location}: {error}"))
+        (self.read)(location).map_err(|error| format!("`{key}` {}: {error}", store::shown_location(location)))
     }
 }

@@ -252,8 +252,28 @@ impl Add {
             }
         }
         tell(&mut report, &added, "nothing was added");
+        let mut notes: Vec<String> = added.iter().filter_map(|acl| principal_warning(&acl.principal)).collect();
+        notes.sort();
+        notes.dedup();
+        if added.iter().any(|acl| acl.denied_group().is_some()) {
+            notes.extend(explain::missing_claim_note(admin).await);
+        }
+        notes.iter().for_each(|note| report.line(format!("Warning: {note}")));
+        if !notes.is_empty() {
+            report.set("notes", notes);
+        }
         Ok(report)
     }
+}
+
+/// Why an ACL for this principal will not apply as it appears to. Kafka accepts such ACLs, so they are not rejected.
+fn principal_warning(principal: &str) -> Option<String> {
+    let (kind, name) = principal.split_once(':')?;
+    let known = ["User", "Group"].into_iter().find(|known| known.eq_ignore_ascii_case(kind))?;
+    if known == "Group" && name == "*" {
+        return Some(format!("{principal} is not a wildcard. Name each group, or use User:* for all principals."));
+    }
+    (known != kind).then(|| format!("{principal} does not match {known}:{name}, because the type is case-sensitive."))
 }
 
 impl Remove {

@@ -51,13 +51,14 @@ pub(crate) async fn read_file(path: &str) -> Result<Option<String>, Error> {
     match blocking(move || Disk::os().read_bounded(Path::new(&owned), MAX_BYTES)).await? {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Error::permanent(format!("cannot read {path}: {error}"))),
+        Err(error) => Err(Error::permanent(format!("cannot read {}: {error}", tls::store::shown_location(path)))),
     }
 }
 
 /// It is read for each request, because Kubernetes rotates it.
 pub(crate) async fn read_token(path: &str) -> Result<String, Error> {
-    read_file(path).await?.ok_or_else(|| Error::retriable(format!("the token file {path} does not exist")))
+    let shown = tls::store::shown_location(path);
+    read_file(path).await?.ok_or_else(|| Error::retriable(format!("the token file {shown} does not exist")))
 }
 
 /// A client that trusts the system's CAs, if the URL needs TLS.

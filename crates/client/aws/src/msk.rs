@@ -18,6 +18,24 @@ const USER_AGENT: &str = concat!("vltava/", env!("CARGO_PKG_VERSION"));
 /// A longer response of a broker is rejected before it is parsed.
 const MAX_RESPONSE_BYTES: usize = 16 * 1024;
 
+/// The options of AWS's library. The last three have no effect here.
+const OPTIONS: [&str; 14] = [
+    "awsProfileName",
+    "awsRoleArn",
+    "awsRoleSessionName",
+    "awsRoleExternalId",
+    "awsRoleAccessKeyId",
+    "awsRoleSecretAccessKey",
+    "awsRoleSessionToken",
+    "awsStsRegion",
+    "awsShouldUseFips",
+    "awsAddDefaultProviders",
+    "awsMskRegionProvider",
+    "awsDebugCreds",
+    "awsMaxRetries",
+    "awsMaxBackOffTimeMs",
+];
+
 type Options = BTreeMap<String, String>;
 
 /// How the signature is sent.
@@ -77,6 +95,17 @@ fn option<'a>(options: &'a Options, name: &str) -> Option<&'a str> {
     options.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
+/// Ignoring a misspelled role or profile would authenticate the client as another identity.
+fn check_names(options: &Options) -> Result<(), String> {
+    let is_for_iam = |name: &str| ["aws", "role"].iter().any(|start| name.to_ascii_lowercase().starts_with(start));
+    let unknown = options.keys().find(|name| is_for_iam(name) && !OPTIONS.contains(&name.as_str()));
+    let Some(name) = unknown else { return Ok(()) };
+    Err(match OPTIONS.iter().find(|known| known.eq_ignore_ascii_case(name)) {
+        Some(known) => format!("the option {name} is unknown: use {known}"),
+        None => format!("the option {name} is unknown: remove it, or use one of {}", OPTIONS.join(", ")),
+    })
+}
+
 fn own_keys(options: &Options) -> Option<Credentials> {
     let get = |name| option(options, name);
     get("awsRoleArn")?;
@@ -99,6 +128,7 @@ pub struct MskLogin {
 impl MskLogin {
     /// Reads the login module's options, and does no I/O. The error names the option to correct.
     pub fn new(form: Form, options: &Options, environment: Environment, clock: Clock) -> Result<MskLogin, String> {
+        check_names(options)?;
         let get = |name| option(options, name).map(str::to_owned);
         let region = get("awsStsRegion").filter(|region| region != "aws-global");
         // It becomes part of a host name, to which this process sends its credentials.

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use runtime::Disk;
 use serde_json::{Map, Value};
+use tls::StoreError;
 
 use crate::field::{Unavailable, read};
 
@@ -131,7 +132,12 @@ impl Assertion {
             text = format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----");
         }
         let key = tls::store::private_key(text.as_bytes(), self.passphrase.as_deref());
-        Ok(key.map_err(|error| Unavailable::invalid(&self.key_file, error))?.secret_der().to_vec())
+        let problem = |error: StoreError| match error {
+            StoreError::NoKey => "it contains no private key".to_owned(),
+            StoreError::NoPassword => format!("{error}: set sasl.oauthbearer.assertion.private.key.passphrase"),
+            _ => error.to_string(),
+        };
+        Ok(key.map_err(|error| Unavailable::invalid(&self.key_file, problem(error)))?.secret_der().to_vec())
     }
 }
 

@@ -40,7 +40,8 @@ pub(crate) struct Unavailable {
 
 impl Unavailable {
     pub(crate) fn invalid(path: &Path, problem: impl fmt::Display) -> Unavailable {
-        Unavailable { reason: format!("cannot use {}: {problem}", path.display()), is_final: true }
+        let path = path.to_string_lossy();
+        Unavailable { reason: format!("cannot use {}: {problem}", tls::store::shown_location(&path)), is_final: true }
     }
 }
 

@@ -121,7 +121,8 @@ impl<'a> Keys<'a> {
         let location = self.get(&location_key).ok_or_else(|| self.error(&location_key, &format!("not set: {need}")))?;
         let kind = StoreKind::parse(self.get(&type_key).unwrap_or("JKS"));
         let kind = kind.ok_or_else(|| self.error(&type_key, &"PEM, PKCS12 and JKS are supported"))?;
-        let bytes = read_store(location).map_err(|error| self.error(&location_key, &format!("{location}: {error}")))?;
+        let bytes = read_store(location)
+            .map_err(|error| self.error(&location_key, &format!("{}: {error}", store::shown_location(location))))?;
         Ok((bytes, kind))
     }
 }

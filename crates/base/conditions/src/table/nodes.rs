@@ -77,12 +77,12 @@ kinds! {
     /// An ACL denies a group something, but a broker ignores groups.
     GROUP_DENIALS_IGNORED = Kind::warning("group-denials-ignored")
         .problem("broker {key} ignores the ACLs that deny groups")
-        .remedy("set vltava.acl.groups.claim on it, or deny the groups' users by name; `vltava acls list` shows the ACLs");
+        .remedy("set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups' users by name; `vltava acls list` shows the ACLs");
 
     /// A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and rejects tokens with newer ones.
     TOKEN_KEYS_FAILING = Kind::warning("token-keys-failing")
         .problem("{reporter} cannot load the token signing keys of listener {key}")
-        .remedy("make the URL reachable that `vltava configs describe --broker {node} --all` shows for the JWKS endpoint")
+        .remedy("make the JWKS endpoint return its keys; the log has its URL, and so does `vltava configs describe --broker {node} --all` unless it is a Strimzi option")
         .private_cause()
         .after_seconds(3);
 }

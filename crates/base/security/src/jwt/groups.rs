@@ -5,40 +5,58 @@
 use serde_json::Value;
 
 use super::path::ClaimPath;
-use super::{Jwt, TokenError};
+use super::{Claims, Jwt, TokenError};
 
 /// The most groups that a token may have. Each one costs a look-up in every authorization that is not cached.
 pub const MAX_GROUPS: usize = 1_000;
 
 /// Where tokens list their groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupsClaim(ClaimPath);
+pub struct GroupsClaim {
+    path: ClaimPath,
+    /// A name with dots, read as a path. It applies to tokens that have no claim with the whole name.
+    fallback: Option<ClaimPath>,
+}
 
 impl GroupsClaim {
     /// Reads a claim's name, or a path such as `$.realm_access.roles`. `None` for a path that is not supported.
     pub fn parse(text: &str) -> Option<GroupsClaim> {
-        let is_path = text.starts_with(['$', '[']);
-        if is_path { ClaimPath::parse(text) } else { Some(ClaimPath::top_level(text)) }.map(GroupsClaim)
+        if text.starts_with(['$', '[']) {
+            return Some(GroupsClaim { path: ClaimPath::parse(text)?, fallback: None });
+        }
+        Some(GroupsClaim { path: ClaimPath::top_level(text), fallback: ClaimPath::parse(text) })
+    }
+
+    /// Whether a token has the claim, even with an empty list.
+    pub fn is_in(&self, token: &str) -> bool {
+        Jwt::parse(token).is_ok_and(|jwt| self.path_in(&jwt.claims).find(&jwt.claims).is_some())
+    }
+
+    fn path_in(&self, claims: &Claims) -> &ClaimPath {
+        self.fallback.as_ref().filter(|_| self.path.find(claims).is_none()).unwrap_or(&self.path)
     }
 
     /// The groups of a token. The caller must have validated it.
     pub fn groups_of(&self, token: &str) -> Result<Vec<String>, TokenError> {
         let claims = Jwt::parse(token)?.claims;
+        let path = self.path_in(&claims);
         // Entra ID replaces a long list with a reference to it (OpenID Connect Core, 5.6.2), or with `hasgroups`.
-        let is_elsewhere = claims.get("_claim_names").is_some_and(|names| names.get(self.0.first()).is_some())
-            || (self.0.first() == "groups" && claims.has("hasgroups") && !claims.has("groups"));
-        let groups = match self.0.find(&claims) {
+        let is_elsewhere = claims
+            .get("_claim_names")
+            .is_some_and(|names| [path, &self.path].iter().any(|path| names.get(path.first()).is_some()))
+            || (path.first() == "groups" && claims.has("hasgroups") && !claims.has("groups"));
+        let groups = match path.find(&claims) {
             None => &[],
             Some(Value::Array(items)) => items.as_slice(),
             // Strimzi splits such a list, and an LDAP name looks the same. Either reading could miss a denial.
-            Some(Value::String(text)) if text.contains(',') => return Err(TokenError::Claim(self.0.to_string())),
+            Some(Value::String(text)) if text.contains(',') => return Err(TokenError::Claim(path.to_string())),
             Some(one) => std::slice::from_ref(one),
         };
         if is_elsewhere || groups.len() > MAX_GROUPS {
             return Err(TokenError::TooManyGroups);
         }
         let names = groups.iter().map(|group| group.as_str().map(str::to_owned));
-        names.collect::<Option<_>>().ok_or_else(|| TokenError::Claim(self.0.to_string()))
+        names.collect::<Option<_>>().ok_or_else(|| TokenError::Claim(path.to_string()))
     }
 }
 
@@ -48,6 +66,19 @@ mod tests {
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
     use super::*;
+
+    #[test]
+    fn name_with_dots_is_a_claim_or_else_a_path() {
+        let claim = GroupsClaim::parse("a.b").unwrap();
+        let read = |claims: &str| {
+            let token = format!("eyJhbGciOiJSUzI1NiJ9.{}.AAAA", URL_SAFE_NO_PAD.encode(claims));
+            (claim.is_in(&token), claim.groups_of(&token).unwrap().join(" "))
+        };
+        assert_eq!(read(r#"{"a":{"b":["nested"]}}"#), (true, "nested".to_owned()));
+        assert_eq!(read(r#"{"a.b":["whole"],"a":{"b":["nested"]}}"#), (true, "whole".to_owned()));
+        assert_eq!(read(r#"{"a":{"b":[]}}"#), (true, String::new()));
+        assert_eq!(read(r#"{"a":{}}"#), (false, String::new()));
+    }
 
     #[test]
     fn list_in_one_string_is_not_taken_for_one_group() {

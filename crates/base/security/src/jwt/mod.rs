@@ -69,7 +69,7 @@ pub enum TokenError {
     #[error("the token's claim `{0}` is missing or malformed")]
     Claim(String),
     /// Somebody else has issued it.
-    #[error("the token's issuer is not the expected issuer")]
+    #[error("the token's issuer is not the expected issuer; even a trailing slash must match")]
     Issuer,
     /// It is meant for somebody else.
     #[error("the token's audience is not an expected audience")]
@@ -78,7 +78,7 @@ pub enum TokenError {
     #[error("the token has expired")]
     Expired,
     /// Its time has not begun.
-    #[error("the token is not valid yet")]
+    #[error("the token is not valid yet; synchronize the clocks of the broker and the identity provider")]
     NotYet,
     /// It does not reach as far as is asked for.
     #[error("the token lacks the scope `{0}`")]

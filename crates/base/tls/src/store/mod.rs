@@ -2,6 +2,7 @@
 
 mod effort;
 mod jks;
+mod location;
 mod pem;
 mod pem_blocks;
 mod pkcs12;
@@ -10,6 +11,7 @@ use std::fmt;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+pub use location::shown_location;
 pub use pem::{identity_of_pem, private_key, roots_of_pem};
 
 /// The largest store that is read, in bytes.

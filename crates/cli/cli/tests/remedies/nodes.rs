@@ -159,9 +159,16 @@ async fn broker_that_ignores_group_denials_is_reported_until_it_has_the_claim() 
         .set("super.users", "User:ANONYMOUS");
     let mut cluster = cluster.start().await;
     let operator = Operator::of(cluster.address(1));
-    operator.run(&format!("{DENY} orders"));
+    assert!(operator.run(&format!("{DENY} orders")).contains("Warning: Groups do not apply"));
+    assert_eq!(operator.wait_for("group-denials-ignored").await["cause"], "no running broker has a groups claim");
     cluster.set(1, CLAIM, "groups");
     cluster.restart(1).await;
+    eventually("only broker 2 is reported", async || {
+        tokio::time::sleep(super::LOOK_INTERVAL).await;
+        let found = operator.conditions("group-denials-ignored").unwrap_or_default();
+        matches!(&found[..], [only] if only["cause"].to_string().contains("older Vltava"))
+    })
+    .await;
 
     let condition = operator.wait_for("group-denials-ignored").await;
     assert!(operator.run_command(&condition).contains("Group:guests"));

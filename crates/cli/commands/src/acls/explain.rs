@@ -11,7 +11,7 @@ use security::{
 use serde_json::json;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table};
-use vltava_client::{AclFilter, Admin, ConfigResource, DescribeConfigs, ErrorCode, Granted};
+use vltava_client::{AclFilter, Admin, AdminError, ConfigResource, DescribeConfigs, ErrorCode, Granted};
 use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
 use wire::{DescribeActivityRequest, activity_tags};
 
@@ -89,11 +89,18 @@ impl Explain {
 
     fn named_principal(&self, name: &str, settings: &Settings, notes: &mut Vec<String>) -> Result<Principal, Failure> {
         let principal = Principal::parse(name).map_err(|error| Failure::usage(error.to_string()))?;
-        if !self.member_of.is_empty() && settings.get(GROUPS_CLAIM).is_none_or(String::is_empty) {
-            notes.push(format!("Groups do not apply, because the broker does not have {GROUPS_CLAIM}."));
+        if !self.member_of.is_empty()
+            && let Some(note) = claim_note(settings)
+        {
+            notes.push(note);
             return Ok(principal);
         }
-        Ok(principal.with_groups(&self.member_of))
+        // An LDAP name contains commas, so a value is not split.
+        if self.member_of.iter().any(|group| group.contains(',') && !group.contains('=')) {
+            notes.push("A name with commas is one group; repeat --member-of for several.".to_owned());
+        }
+        let groups: Vec<&str> = self.member_of.iter().map(|it| it.strip_prefix("Group:").unwrap_or(it)).collect();
+        Ok(principal.with_groups(&groups))
     }
 
     async fn authorizer(
@@ -104,7 +111,7 @@ impl Explain {
     ) -> Result<Authorizer, Failure> {
         let acls = match admin.describe_acls(&AclFilter::default()).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(Authorizer::AllowEveryone),
-            acls => acls?,
+            acls => acls.map_err(missing_permission)?,
         };
         let resources = self.resources.all();
         let mut relevant = acls.iter().filter(|acl| resources.iter().any(|it| acl.kind == it.0 && acl.is_about(it.1)));
@@ -136,9 +143,32 @@ async fn settings(admin: &Admin, node: types::NodeId) -> Result<Settings, Failur
     for entries in
         admin.describe_configs([ConfigResource::broker(node)], DescribeConfigs::default()).await.into_values()
     {
-        settings.extend(entries?.into_iter().filter_map(|entry| Some((entry.name, entry.value?))));
+        settings.extend(
+            entries.map_err(missing_permission)?.into_iter().filter_map(|entry| Some((entry.name, entry.value?))),
+        );
     }
     Ok(settings)
+}
+
+fn missing_permission(error: AdminError) -> Failure {
+    if error.code() != Some(ErrorCode::ClusterAuthorizationFailed) {
+        return error.into();
+    }
+    Failure::new(
+        "this command needs Describe and DescribeConfigs on the cluster (CLUSTER_AUTHORIZATION_FAILED): \
+         an administrator can run it with --principal",
+    )
+}
+
+fn claim_note(settings: &Settings) -> Option<String> {
+    let is_unset = settings.get(GROUPS_CLAIM).is_none_or(String::is_empty);
+    is_unset.then(|| format!("Groups do not apply, because the broker does not have {GROUPS_CLAIM}."))
+}
+
+/// A note if the first broker ignores groups. `None` also if its settings cannot be read.
+pub(super) async fn missing_claim_note(admin: &Admin) -> Option<String> {
+    let node = admin.nodes().await.ok()?.first()?.id;
+    claim_note(&settings(admin, node).await.ok()?)
 }
 
 async fn own_principal(admin: &Admin, node: types::NodeId) -> Result<Principal, Failure> {

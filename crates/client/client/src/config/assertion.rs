@@ -65,6 +65,6 @@ fn file(key: &str, path: &Option<String>) -> Result<Option<PathBuf>, String> {
     let Some(path) = path else { return Ok(None) };
     match Disk::os().read_bounded(Path::new(path), security::jwt::MAX_TOKEN_BYTES) {
         Ok(_) => Ok(Some(path.into())),
-        Err(error) => Err(format!("`{PREFIX}.{key}` {path}: {error}")),
+        Err(error) => Err(format!("`{PREFIX}.{key}` {}: {error}", tls::store::shown_location(path))),
     }
 }

@@ -172,6 +172,9 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     }
     let needed = |set: Option<String>, key: &str, name: &str| {
         set.or_else(|| option(name)).ok_or_else(|| {
+            if config.sasl_assertion_key_file.is_some() {
+                return "an assertion needs `sasl.oauthbearer.assertion.claim.iss`".to_owned();
+            }
             format!("neither `sasl.oauthbearer.client.credentials.{key}` nor the login module option {name} is set")
         })
     };

@@ -53,7 +53,7 @@ fn separate_pem_files(config: &ClientConfig) -> Result<Option<(String, String)>,
     let read = |key: &str, location: &str| {
         let text = read_store(location)
             .and_then(|bytes| config::text::decode(&bytes).map(String::from).map_err(|error| error.to_string()));
-        text.map_err(|error| format!("`{key}` {location}: {error}"))
+        text.map_err(|error| format!("`{key}` {}: {error}", tls::store::shown_location(location)))
     };
     match (&config.ssl_certificate_location, &config.ssl_key_location) {
         _ if config.ssl_keystore_location.is_some() || config.ssl_keystore_key.is_some() => Ok(None),

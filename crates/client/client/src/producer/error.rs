@@ -57,7 +57,7 @@ pub enum SendError {
         last: Option<Box<SendError>>,
     },
     /// The broker refused.
-    #[error("{partition} rejected the batch: {code}{}", words(message.as_deref()))]
+    #[error("{partition} rejected the batch: {code}{}{}", words(message.as_deref()), remedy(*code))]
     Refused {
         /// The partition.
         partition: TopicPartition,
@@ -110,6 +110,14 @@ impl SendError {
 
 fn words(message: Option<&str>) -> String {
     message.map(|message| format!(" ({message})")).unwrap_or_default()
+}
+
+/// As in Java's client, a principal that may write to no topic fails in InitProducerId, with the cluster's error code.
+fn remedy(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::ClusterAuthorizationFailed => "; the principal needs Write on the topic, and no ACL may deny it",
+        _ => "",
+    }
 }
 
 fn last_failure(last: Option<&SendError>) -> String {

@@ -199,7 +199,8 @@ impl Source<'_> {
     /// What is wrong with the file that the keys `ssl.keystore.*` or `ssl.truststore.*` name.
     fn unreadable(&self, store: &str, error: impl std::fmt::Display) -> String {
         let key = format!("ssl.{store}.location");
-        self.failed(&key, format_args!("{}: {error}", self.text(&key).unwrap_or_default()))
+        let location = self.text(&key).unwrap_or_default();
+        self.failed(&key, format_args!("{}: {error}", store::shown_location(&location)))
     }
 
     fn files(&self, disk: &Disk) -> Result<Files, String> {

@@ -3,6 +3,8 @@
 //! A broker that ignores groups would allow what a denial for a group forbids. Apache Kafka and earlier versions do so.
 //! A broker that applies them therefore registers with a private feature.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use config::Settings;
 use metadata::ClusterImage;
 use metadata::image::{Broker, FeatureRange};
@@ -18,6 +20,28 @@ pub(super) fn claim(settings: &Settings) -> Result<Option<GroupsClaim>, String> 
         text => GroupsClaim::parse(text).map(Some).ok_or_else(|| {
             format!("{CLAIM_KEY} is {text}: use a claim's name, or a path of names such as $.realm_access.roles")
         }),
+    }
+}
+
+/// Whether the tokens that this node has accepted had the claim. With a misspelled claim, no denial applies.
+#[derive(Debug, Default)]
+pub(crate) struct ClaimUsage {
+    present: AtomicBool,
+    absent: AtomicBool,
+}
+
+impl ClaimUsage {
+    /// Records an accepted token. Once a token has had the claim, this parses no more.
+    pub(crate) fn record(&self, claim: &GroupsClaim, token: &str) {
+        if !self.present.load(Ordering::Relaxed) {
+            let outcome = if claim.is_in(token) { &self.present } else { &self.absent };
+            outcome.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// True if there were tokens, and none had the claim.
+    pub(crate) fn is_always_absent(&self) -> bool {
+        self.absent.load(Ordering::Relaxed) && !self.present.load(Ordering::Relaxed)
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) struct Authorization {
     allow_without_acl: bool,
     /// `vltava.acl.groups.claim`.
     pub(crate) groups_claim: Option<GroupsClaim>,
+    pub(crate) claim_usage: Arc<groups::ClaimUsage>,
 }
 
 /// Why somebody is asked about.
@@ -62,7 +63,12 @@ impl Authorization {
         };
         let allow_without_acl = settings.get_bool("allow.everyone.if.no.acl.found");
         let groups_claim = groups::claim(settings)?;
-        Ok(Authorization { current: Arc::new(ArcSwap::from_pointee(authorizer)), allow_without_acl, groups_claim })
+        Ok(Authorization {
+            current: Arc::new(ArcSwap::from_pointee(authorizer)),
+            allow_without_acl,
+            groups_claim,
+            claim_usage: Arc::default(),
+        })
     }
 
     /// The authorizer as it is now.

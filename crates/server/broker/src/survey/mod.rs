@@ -57,14 +57,27 @@ impl Survey {
     }
 }
 
-/// The brokers concerned cannot know, so one of the others reports them.
+/// A broker reports a claim that its tokens lack, and that no broker has one. Apache Kafka and older versions cannot
+/// report themselves, so the first broker that applies groups reports those that do not.
 fn ignored_group_denials(node: &Node) -> Vec<Condition> {
-    let image = node.cluster.image();
-    if !node.authorization.has_group_denials() || groups::first_applying(&image) != Some(node.id) {
+    let authorization = &node.authorization;
+    if node.broker.is_none() || !authorization.has_group_denials() {
         return Vec::new();
     }
-    let cause = "it is Apache Kafka or an older Vltava, or it has no groups claim";
-    groups::ignoring(&image).into_iter().map(|id| GROUP_DENIALS_IGNORED.because(cause).key(id.to_string())).collect()
+    let image = node.cluster.image();
+    let first = groups::first_applying(&image);
+    let mut found = Vec::new();
+    if authorization.claim_usage.is_always_absent() {
+        found.push((node.id, "no token that it has accepted since its start had the configured groups claim"));
+    }
+    if first.is_none() && authorization.groups_claim.is_none() {
+        found.push((node.id, "no running broker has a groups claim"));
+    }
+    if first == Some(node.id) {
+        let cause = "it is Apache Kafka or an older Vltava, or it has no groups claim";
+        found.extend(groups::ignoring(&image).into_iter().map(|id| (id, cause)));
+    }
+    found.into_iter().map(|(id, cause)| GROUP_DENIALS_IGNORED.because(cause).key(id.to_string())).collect()
 }
 
 fn listeners(node: &Node) -> impl Iterator<Item = Condition> {

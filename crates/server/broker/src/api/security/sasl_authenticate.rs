@@ -91,7 +91,10 @@ pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, 
             return Err(TokenError::StaleKeys);
         }
         let accepted = session.door().judge(token, node.clock.now_ms())?;
-        groups = node.authorization.groups_claim.as_ref().map(|claim| claim.groups_of(token)).transpose()?;
+        if let Some(claim) = &node.authorization.groups_claim {
+            groups = Some(claim.groups_of(token)?);
+            node.authorization.claim_usage.record(claim, token);
+        }
         Ok(accepted)
     };
     let heard = session.authentication().hear(session.door(), bytes, now, credential, owner, judge);
