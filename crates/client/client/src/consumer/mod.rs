@@ -212,7 +212,7 @@ impl Consumer {
         let group = config.group_id.as_ref().map(|id| Group::new(&config, &cluster, id, &sender));
         // One word waits, however often that happens while nobody polls.
         let (changed, news) = mpsc::channel(1);
-        let watcher = tokio::spawn(watch(cluster.clone(), changed)).abort_handle();
+        let watcher = tokio::spawn(watch(&cluster, changed)).abort_handle();
         Ok(Consumer {
             fetcher: Fetcher::new(cluster.clone(), config.clone(), answered, sender.clone()),
             next_auto_commit: Instant::now() + config.auto_commit_interval,
@@ -400,17 +400,26 @@ impl Group {
 }
 
 /// Tells the consumer of each change of the metadata.
-async fn watch(cluster: Cluster, changed: mpsc::Sender<()>) {
+fn watch(cluster: &Cluster, changed: mpsc::Sender<()>) -> impl Future<Output = ()> + use<> {
+    // The first metadata can arrive before the task runs. A consumer without a group has no other reason to wake up.
     let mut changes = cluster.metadata_changes();
-    // The cluster lives as long as the consumer.
-    drop(cluster);
-    while changes.changed().await.is_ok() && !matches!(changed.try_send(()), Err(TrySendError::Closed(()))) {}
+    async move { while changes.changed().await.is_ok() && !matches!(changed.try_send(()), Err(TrySendError::Closed(()))) {} }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cluster::Metadata;
+
+    #[tokio::test]
+    async fn metadata_that_arrives_before_the_watcher_runs_wakes_the_consumer() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = silent.local_addr().expect("its address").to_string();
+        let consumer = Consumer::new(ConsumerConfig::new(address)).expect("a valid configuration");
+        consumer.cluster.learn(Metadata::default());
+        tokio::task::yield_now().await;
+        assert_eq!(consumer.news.len(), 1);
+    }
 
     #[tokio::test]
     async fn changes_of_the_metadata_do_not_pile_up_while_nobody_polls() {
