@@ -165,12 +165,17 @@ def is_expiry_under_table(condition: Condition) -> bool:
     return condition.name == "table-differs" and "delete.retention.ms" in condition.text
 
 
+def is_growth_under_table(condition: Condition) -> bool:
+    """An upsert table reports added partitions, because a key that moves keeps its old row."""
+    return condition.name == "table-differs" and "partitions were added" in condition.text
+
+
 def leftovers(rig: Rig) -> Iterator[str]:
     servers = rig.servers
     for condition in conditions(rig):
         # Rule 2 has shown that the queue, the sink and the tables got every record that they had to.
         if (is_compaction_of_jobs(rig, condition) or is_deletion_under_sink(rig, condition)
-                or is_expiry_under_table(condition)):
+                or is_expiry_under_table(condition) or is_growth_under_table(condition)):
             servers.note(f"  {condition.name}: {condition.text}")
             servers.shell(condition.command)
         yield f"{condition.name}: {condition.text}"

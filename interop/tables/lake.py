@@ -152,5 +152,6 @@ class Lake:
         """Runs the command `vltava tables VERB` that a condition prints."""
         pieces = self.await_condition(topic, name)["remedy"].split("`")
         [command] = [it for it in pieces if it.startswith(f"vltava tables {verb}")]
-        subprocess.run([VLTAVA, *command.split()[1:]], stdin=subprocess.DEVNULL, check=True)
+        flags = ["--discard-rows"] if verb == "drop" else []
+        subprocess.run([VLTAVA, *command.split()[1:], *flags], stdin=subprocess.DEVNULL, check=True)
         self.await_no_condition(topic)

@@ -88,6 +88,10 @@ def test_mirror(folder, switch):
         fill(standby, topics, sources, 30)
         standby.verify(*topics)
         assert not standby.conditions(topics[1])
+        if switch == "promote":
+            # The former primary must not change the table any more.
+            assert call(f"{primary.url}/tables/events/resume", method="POST")[0] == 409
+            assert call(f"{primary.url}/tables/events?discard-rows=true", method="DELETE")[0] == 409
         if switch == "failover":
             standby.apply_remedy(topics[0], "table-differs", "resume")
         assert not standby.conditions(topics[0])

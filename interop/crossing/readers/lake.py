@@ -77,7 +77,7 @@ class TableService(Reader):
     def during_recreation(self, topic: Topic) -> Iterator[None]:
         yield
         if topic in self.topics:
-            self.servers.note(f"  vltava tables drop {topic.name}")
-            command = f"vltava tables drop {topic.name} --url {self.url}"
+            self.servers.note(f"  vltava tables drop {topic.name} --discard-rows")
+            command = f"vltava tables drop {topic.name} --discard-rows --url {self.url}"
             wait_for(f"`{command}`", lambda: self.servers.shell(command), until=lambda _: True,
                      transient=(CommandError,))

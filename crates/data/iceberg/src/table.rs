@@ -81,6 +81,21 @@ impl Table {
         Ok(manifests)
     }
 
+    /// The values of a column in the data files, including deleted rows. `None` if a file lacks the statistics.
+    pub async fn count_values(&self, id: i32) -> Result<Option<i64>> {
+        let mut count = 0_i64;
+        for manifest in self.manifests().await? {
+            let entries = manifest.entries(&self.files).await?;
+            for entry in entries.iter().filter(|it| it.status != Status::Deleted && it.file.content == Content::Data) {
+                let Some((_, nulls)) = entry.file.null_counts.iter().find(|(column, _)| *column == id) else {
+                    return Ok(None);
+                };
+                count = count.saturating_add(entry.file.rows.saturating_sub(*nulls));
+            }
+        }
+        Ok(Some(count))
+    }
+
     /// Reads the manifests of the current snapshot. Each file keeps the upper bound of the column `bounded_id`.
     pub async fn live_files(&self, bounded_id: i32) -> Result<LiveFiles> {
         let mut live = LiveFiles::default();

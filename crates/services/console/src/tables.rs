@@ -171,6 +171,7 @@ async fn drop_table(context: Context) -> Outcome {
         let page = load(&context, form).await?;
         return context.rejected(&page.table.table, &page);
     }
-    service(&context)?.call(Method::DELETE, &["tables", topic], "", None).await?;
+    // The user has confirmed it by typing the name.
+    service(&context)?.call(Method::DELETE, &["tables", topic], "discard-rows=true", None).await?;
     context.redirect("tables", &format!("Dropped the table of {topic}."))
 }

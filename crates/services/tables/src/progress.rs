@@ -6,10 +6,13 @@ use iceberg::Table;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::options::Mode;
 use crate::topics::Topic;
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 const KEY: &str = "vltava.progress";
+const MOVED: &str = "another cluster writes the table since a mirror's switch, so resume or drop it there; here, set \
+    `vltava.table.enable=false` on the topic, or give the service another `namespace`";
 const ROLLED_BACK: &str = "it was rolled back to a snapshot whose offsets are unknown, so it may lack rows";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +20,12 @@ pub(crate) struct Progress {
     /// Identifies the commit. Maintenance copies it, because it moves no offset.
     pub(crate) commit: String,
     pub(crate) topic_id: String,
+    /// The topic's ids in the clusters from which it was mirrored. These clusters must not change the table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former_ids: Vec<String>,
+    /// After `resume`, the table may have rows whose records the topic lacks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_resumed: bool,
     /// By partition.
     pub(crate) positions: Vec<Position>,
     /// The table has all records that the topic had at this time.
@@ -42,6 +51,8 @@ impl Progress {
         Progress {
             commit: String::new(),
             topic_id: topic.id.to_string(),
+            former_ids: topic.former_ids.clone(),
+            was_resumed: false,
             positions,
             caught_up_ms: now_ms,
             newest_event_ms: None,
@@ -74,8 +85,30 @@ impl Progress {
         BTreeMap::from([(KEY.to_owned(), serde_json::to_string(self).expect("it has only strings and numbers"))])
     }
 
+    /// Fails in the former primary cluster after a mirror's switch.
+    pub(crate) fn check_not_moved(&self, topic: &Topic) -> Result<()> {
+        let has_moved = !topic.has_id(&self.topic_id) && self.former_ids.contains(&topic.id.to_string());
+        if has_moved { Err(Error::Stopped(MOVED.to_owned())) } else { Ok(()) }
+    }
+
+    /// Why the topic may lack the records of some rows. `None` if it can rebuild the table.
+    pub(crate) fn loss(&self, topic: &Topic, mode: Mode) -> Option<String> {
+        let is_trimmed = topic.logs.iter().flatten().any(|log| log.start > 0);
+        let is_compacted = mode == Mode::Append && topic.tombstone_retention_ms.is_some();
+        let causes = [
+            (is_trimmed, "the topic's oldest records have been deleted"),
+            (is_compacted, "the topic is compacted"),
+            (self.was_resumed, "it was resumed after it had stopped or differed"),
+        ];
+        let cause = causes.into_iter().find(|(applies, _)| *applies).map(|(_, cause)| cause.to_owned());
+        self.obstacle(topic).or_else(|| self.difference.clone()).or(cause)
+    }
+
     /// Why the table cannot continue without a gap, if it cannot.
     pub(crate) fn obstacle(&self, topic: &Topic) -> Option<String> {
+        if let Err(moved) = self.check_not_moved(topic) {
+            return Some(moved.to_string());
+        }
         if !topic.has_id(&self.topic_id) {
             return Some(format!(
                 "the topic has the id {}, but the table was written from {}",
@@ -103,7 +136,7 @@ impl Progress {
 
     /// Accepts every obstacle and difference. The affected partitions continue at their log's start.
     pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
-        let mut resumed = Progress::initial(topic, now_ms);
+        let mut resumed = Progress { was_resumed: true, ..Progress::initial(topic, now_ms) };
         if topic.has_id(&self.topic_id) {
             for (partition, (position, kept)) in resumed.positions.iter_mut().zip(&self.positions).enumerate() {
                 if self.obstacle_in(topic, partition).is_none() {

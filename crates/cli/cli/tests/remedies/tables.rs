@@ -83,10 +83,47 @@ async fn table_of_a_recreated_topic_stops_and_is_resumed_or_rebuilt() {
         let condition = lake.operator.wait_for("table-stopped").await;
         assert!(condition["cause"].as_str().unwrap().contains("the topic has the id"), "{condition}");
         lake.wait_until("stopped", "rows", rows_before).await;
-        lake.operator.run(condition["remedy"].as_str().unwrap().split('`').nth(command).unwrap());
+        let mut line = condition["remedy"].as_str().unwrap().split('`').nth(command).unwrap().to_owned();
+        if line.contains(" drop ") {
+            let rejected = lake.operator.try_run(&line);
+            assert!(String::from_utf8_lossy(&rejected.stderr).contains("--discard-rows"), "{rejected:?}");
+            line.push_str(" --discard-rows");
+        }
+        lake.operator.run(&line);
         lake.wait_until("running", "rows", rows_after).await;
         lake.operator.wait_until_cleared("table-stopped").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_shows_errors_and_ignored_keys_and_keeps_the_only_copy_of_rows() {
+    let lake = Lake::start(1).await;
+    let command = |verb: &str| format!("vltava tables {verb} orders --url {}", lake.url);
+    lake.produce(r#"{"p":2}"#);
+    lake.wait_until("running", "rows", 1).await;
+    // The topic has all records.
+    lake.operator.run(&command("drop"));
+    lake.wait_until("running", "rows", 1).await;
+    let described = lake.operator.run(&command("describe"));
+    assert!(!described.contains("Errors") && !described.contains("Ignored"), "{described}");
+
+    lake.produce(r#"{"p":2.75}"#);
+    lake.wait_until("running", "rows", 2).await;
+    lake.operator
+        .run("vltava configs alter --topic orders --set vltava.table.mode=upsert --set vltava.table.partition.by=hour");
+    let described = lake.operator.run(&command("describe"));
+    for line in ["Errors     1 of", "Ignored    vltava.table.mode", "Ignored    vltava.table.partition.by"] {
+        assert!(described.contains(line), "{described}");
+    }
+    for (loss, cause) in [("delete-records orders:0=1", "oldest records"), ("delete orders", "topic has been deleted")]
+    {
+        lake.operator.run(&format!("vltava topics {loss}"));
+        let rejected = lake.operator.try_run(&command("drop"));
+        assert!(String::from_utf8_lossy(&rejected.stderr).contains(cause), "{rejected:?}");
+    }
+    assert!(lake.operator.run(&command("describe")).contains("disabled: the topic has been deleted"));
+    lake.operator.run(&command("drop --discard-rows"));
+    assert!(!lake.operator.try_run(&command("describe")).status.success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -29,7 +29,7 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     /// `path` is that below `/tables`, and starts with a topic.
-    pub(super) fn call(&self, method: Method, path: &[&str]) -> Result<Value, Failure> {
+    pub(super) fn call(&self, method: Method, path: &[&str], query: Option<&str>) -> Result<Value, Failure> {
         path.first()
             .map(|topic| types::validate_topic_name(topic))
             .transpose()
@@ -42,6 +42,7 @@ impl Endpoint {
             .filter(is_valid);
         let mut url = url.ok_or_else(|| Failure::usage("--url must be an http or https URL without a user"))?;
         url.path_segments_mut().iter_mut().for_each(|segments| _ = segments.pop_if_empty().push("tables").extend(path));
+        url.set_query(query);
         let http = http_client::Builder::new(self.login.tls(url.scheme() == "https")?);
         let mut request = http.timeout(Duration::from_millis(self.timeout_ms.into())).build()?.request(method, url);
         if let Some((user, password)) = self.login.credentials()? {

@@ -34,7 +34,13 @@ enum Verb {
     Resume(Named),
     /// Delete a table with its files. If its topic has `vltava.table.enable=true`, it is written again from the log's start.
     #[command(after_help = "Examples:\n  vltava tables drop orders")]
-    Drop(Named),
+    Drop {
+        /// Drop the table even if its topic no longer has the records of all rows.
+        #[arg(long)]
+        discard_rows: bool,
+        #[command(flatten)]
+        named: Named,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -58,20 +64,21 @@ impl Tables {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let mut report = Report::new();
+        let query = matches!(self.verb, Verb::Drop { discard_rows: true, .. }).then_some("discard-rows=true");
         let (named, method, suffix, show): (_, _, _, fn(&Value, &mut Report)) = match self.verb {
             Verb::Serve(serve) => return serve.run(),
             Verb::List(request) => {
-                let tables = request.endpoint.call(Method::GET, &[])?;
+                let tables = request.endpoint.call(Method::GET, &[], None)?;
                 show_list(&tables, &mut report);
                 report.set("tables", tables);
                 return Ok(report.print(request.json)?);
             }
             Verb::Describe(named) => (named, Method::GET, None, show_table),
             Verb::Resume(named) => (named, Method::POST, Some("resume"), show_resumed),
-            Verb::Drop(named) => (named, Method::DELETE, None, show_dropped),
+            Verb::Drop { named, .. } => (named, Method::DELETE, None, show_dropped),
         };
         let path: Vec<&str> = [named.topic.as_str()].into_iter().chain(suffix).collect();
-        let response = named.request.endpoint.call(method, &path)?;
+        let response = named.request.endpoint.call(method, &path, query)?;
         show(&response, &mut report);
         response.as_object().into_iter().flatten().for_each(|(key, value)| report.set(key, value.clone()));
         Ok(report.print(named.request.json)?)
@@ -117,6 +124,12 @@ fn show_table(table: &Value, report: &mut Report) {
         ("Location", cell(&table["location"])),
     ] {
         report.line(format_args!("{label:<11}{text}"));
+    }
+    if let Some(count) = table["error_rows"].as_i64().filter(|count| *count > 0) {
+        report.line(format_args!("Errors     {count} of the stored rows; `_kafka.error` has the reasons"));
+    }
+    for key in items(&table["ignored_keys"]) {
+        report.line(format_args!("Ignored    {}, which applies only when the table is created", cell(key)));
     }
     let mut columns = Table::new(&["COLUMN", "TYPE"]);
     items(&table["columns"]).for_each(|column| columns.row([cell(&column["name"]), cell(&column["type"])]));

@@ -210,6 +210,6 @@ async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Ou
 async fn drop_table(shared: State, caller: Login, Path((namespace, name)): TablePath) -> Outcome {
     require(&caller?, Operation::Delete, &name)?;
     check_namespace(&shared, &namespace)?;
-    let existed = manage::drop_table(&shared, &name).await.map_err(HttpError::from)?;
+    let existed = manage::drop_table(&shared, &name, false).await.map_err(HttpError::from)?;
     existed.then(|| StatusCode::NO_CONTENT.into_response()).ok_or_else(|| no_table(&name))
 }

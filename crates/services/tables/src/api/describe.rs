@@ -12,6 +12,7 @@ use crate::Shared;
 use crate::error::Result;
 use crate::options::Mode;
 use crate::progress::Progress;
+use crate::rows::{KafkaColumn, check_schema, kafka_field};
 use crate::topics::Topic;
 
 const MAX_CONCURRENT_LOADS: usize = 8;
@@ -23,14 +24,22 @@ struct Stored {
     fields: Option<Value>,
     progress: Option<Progress>,
     columns: Vec<Value>,
+    mode: Option<Mode>,
+    /// The name of the partition transform.
+    transform: Option<String>,
+    error_rows: Option<i64>,
     /// Why it cannot be loaded.
     failure: Option<String>,
 }
 
 impl Stored {
-    async fn load(shared: &Shared, name: &str, with_columns: bool) -> Stored {
-        let load =
-            async { shared.lake.catalog.load(name).await?.map(|table| Stored::of(&table, with_columns)).transpose() };
+    /// Only with `counts_errors` does it read the manifests.
+    async fn load(shared: &Shared, name: &str, with_columns: bool, counts_errors: bool) -> Stored {
+        let load = async {
+            let Some(table) = shared.lake.catalog.load(name).await? else { return Ok(None) };
+            let error_rows = if counts_errors { count_error_rows(&table).await } else { None };
+            Stored::of(&table, with_columns).map(|stored| Some(Stored { error_rows, ..stored }))
+        };
         match load.await {
             Ok(stored) => stored.unwrap_or_default(),
             Err(error) => Stored { failure: Some(error.to_string()), ..Stored::default() },
@@ -54,7 +63,19 @@ impl Stored {
         let schema = with_columns.then(|| table.metadata.schema()).transpose()?;
         let columns = schema.iter().flat_map(|schema| &schema.root().children);
         let columns = columns.map(|field| json!({"name": field.name, "type": field.type_name()})).collect();
-        Ok(Stored { fields: Some(fields), progress: Progress::of(table)?, columns, failure: None })
+        let transform = table.metadata.spec().ok().and_then(|spec| spec.fields.first().map(|it| it.transform.clone()));
+        let progress = Progress::of(table)?;
+        Ok(Stored { fields: Some(fields), progress, columns, mode: Mode::of(table), transform, ..Stored::default() })
+    }
+
+    /// The topic's keys that differ from what was fixed at the table's creation.
+    fn ignored_keys(&self, topic: &Topic) -> Vec<&'static str> {
+        let Some(mode) = self.mode else { return Vec::new() };
+        let keys = [
+            ("vltava.table.mode", topic.options.upserts == Some(mode == Mode::Append)),
+            ("vltava.table.partition.by", mode == Mode::Append && topic.options.partition_by != self.transform),
+        ];
+        keys.into_iter().filter(|(_, is_ignored)| *is_ignored).map(|(key, _)| key).collect()
     }
 
     /// `None` if the topic neither has a table nor should have one.
@@ -94,6 +115,13 @@ impl Stored {
     }
 }
 
+/// The rows with `_kafka.error`, from the files' statistics. A replaced row counts until its file is rewritten.
+async fn count_error_rows(table: &Table) -> Option<i64> {
+    let schema = table.metadata.schema().ok()?;
+    check_schema(&schema).ok()?;
+    table.count_values(kafka_field(&schema, KafkaColumn::Error).id).await.ok()?
+}
+
 /// Apache Kafka keeps no conditions, so there only those of this process are known.
 async fn conditions(shared: &Shared, topic: Option<&str>) -> Vec<Active> {
     let filter = Subject { topic: topic.map(str::to_owned), ..Subject::default() };
@@ -114,7 +142,7 @@ pub(super) async fn list(shared: &Shared, is_visible: impl Fn(&str) -> bool) -> 
         // Each load from a catalog that is down could take its whole timeout.
         let stored = match &failure {
             Some(failure) => Stored { failure: Some(failure.clone()), ..Stored::default() },
-            None => Stored::load(shared, &name, false).await,
+            None => Stored::load(shared, &name, false, false).await,
         };
         (name, stored)
     });
@@ -132,7 +160,7 @@ pub(super) async fn list(shared: &Shared, is_visible: impl Fn(&str) -> bool) -> 
 
 pub(super) async fn one(shared: &Shared, name: &str, own_url: &str, shows_columns: bool) -> Result<Option<Value>> {
     // The logs are described after the load, so that they are not behind the table.
-    let stored = Stored::load(shared, name, shows_columns).await;
+    let stored = Stored::load(shared, name, shows_columns, true).await;
     let topic = shared.describe(vec![name.to_owned()]).await?.pop();
     let conditions = conditions(shared, Some(name)).await;
     let Some(mut fields) = stored.describe(shared, name, topic.as_ref(), &conditions) else { return Ok(None) };
@@ -143,6 +171,11 @@ pub(super) async fn one(shared: &Shared, name: &str, own_url: &str, shows_column
         json!({"partition": index, "offset": offset, "end": log.map(|log| log.end)})
     };
     fields["partitions"] = (0..positions.len().max(logs.len())).map(partition).collect();
+    if topic.is_none() && fields["cause"].is_null() {
+        fields["cause"] = "the topic has been deleted".into();
+    }
+    fields["error_rows"] = stored.error_rows.into();
+    fields["ignored_keys"] = topic.as_ref().map(|topic| stored.ignored_keys(topic)).unwrap_or_default().into();
     fields["columns"] = stored.columns.into();
     fields["connect"] = connection_lines(shared, name, own_url);
     Ok(Some(fields))

@@ -21,6 +21,7 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
         // The logs are described after the load, so that they are not behind the table.
         let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
         let topic = shared.describe_whole(name).await?.ok_or_else(gone)?;
+        progress.check_not_moved(&topic)?;
         let accepted: Vec<String> = progress.obstacle(&topic).into_iter().chain(progress.difference.clone()).collect();
         if !accepted.is_empty() {
             let resumed = progress.resumed(&topic, shared.lake.clock.now_ms());
@@ -37,8 +38,8 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
     Ok(accepted)
 }
 
-/// Returns whether there was a table.
-pub(super) async fn drop_table(shared: &Shared, name: &str) -> Result<bool> {
+/// Returns whether there was a table. Without `discards_rows`, it drops only a table that the topic can rebuild.
+pub(super) async fn drop_table(shared: &Shared, name: &str, discards_rows: bool) -> Result<bool> {
     check_not_standby(shared, name).await?;
     // The service's credentials may reach tables that no topic's ACLs cover.
     if shared.config.catalog.is_some()
@@ -48,12 +49,41 @@ pub(super) async fn drop_table(shared: &Shared, name: &str) -> Result<bool> {
             "the table {name} was not created from this topic; drop it in its catalog"
         )));
     }
+    check_drop(shared, name, discards_rows).await?;
     let existed = retried(&shared.lake, || async { Ok(shared.lake.catalog.drop_table(name).await?) }).await?;
     if existed {
         tracing::info!(topic = name, "dropped a table");
         shared.changed.lock().insert(name.to_owned());
     }
     Ok(existed)
+}
+
+async fn check_drop(shared: &Shared, name: &str, discards_rows: bool) -> Result<()> {
+    let hint = format!("to delete the rows, run `vltava tables drop {name} --discard-rows`");
+    let load = async {
+        let Some(table) = shared.lake.catalog.load(name).await? else { return Ok(None) };
+        Ok::<_, Error>(Mode::of(&table).zip(Progress::of(&table)?))
+    };
+    let (mode, progress) = match load.await {
+        Ok(Some(stored)) => stored,
+        Ok(None) => return Ok(()),
+        // A corrupt table can be dropped too.
+        Err(_) if discards_rows => return Ok(()),
+        Err(error) => return Err(Error::Unavailable(format!("cannot check the table {name}: {error}; {hint}"))),
+    };
+    let loss = match shared.describe_whole(name).await? {
+        Some(topic) => {
+            progress.check_not_moved(&topic)?;
+            progress.loss(&topic, mode)
+        }
+        None => Some("the topic has been deleted".to_owned()),
+    };
+    match loss.filter(|_| !discards_rows) {
+        Some(cause) => {
+            Err(Error::Stopped(format!("the table {name} may have the only copy of some rows ({cause}); {hint}")))
+        }
+        None => Ok(()),
+    }
 }
 
 async fn check_not_standby(shared: &Shared, name: &str) -> Result<()> {

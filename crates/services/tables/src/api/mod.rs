@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Path;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::{get, post};
 use serde_json::Value;
@@ -98,9 +98,10 @@ async fn resume(shared: State, caller: Caller, Path(topic): Path<String>) -> Res
     Ok(ok(&serde_json::json!({"topic": topic, "accepted": accepted})))
 }
 
-async fn drop_table(shared: State, caller: Caller, Path(topic): Path<String>) -> Result<Response, HttpError> {
+async fn drop_table(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {
     require(&caller, Operation::Delete, &topic)?;
-    if !manage::drop_table(&shared, &topic).await? {
+    let discards_rows = uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "discard-rows=true"));
+    if !manage::drop_table(&shared, &topic, discards_rows).await? {
         return Err(no_table(&topic));
     }
     let is_rebuilt = shared.topics.borrow().contains_key(&topic);

@@ -305,6 +305,39 @@ async fn gap_after_a_long_absence_is_reported_as_possibly_lost_tombstones() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn short_absence_beyond_the_tombstone_retention_and_added_partitions_are_reported() {
+    for (absence_ms, partitions, cause) in [(50, 3, None), (8000, 3, Some("tombstones")), (50, 4, Some("were added"))] {
+        let mut world = World::new(1, &[], None);
+        world.topic.tombstone_retention_ms = Some(100);
+        for (offset, key) in [(0, "a"), (5, "b")] {
+            let mut writer = world.open(&world.process()).await.unwrap();
+            append(&mut writer, &record(0, offset, Some(key.into()), Some("{}".into()))).await.unwrap();
+            writer.commit().await.unwrap();
+            world.lake.clock.advance(Duration::from_millis(absence_ms));
+            world.topic.described_ms = world.lake.clock.now_ms();
+            world.topic.logs.resize(partitions, Some(Log { start: 0, end: 0, leader_epoch: None }));
+        }
+        let difference = Progress::of(&world.table().await.unwrap()).unwrap().unwrap().difference;
+        assert_eq!(difference.is_some(), cause.is_some(), "{difference:?}");
+        assert!(difference.unwrap_or_default().contains(cause.unwrap_or_default()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn former_primary_is_recognized_and_a_resumed_table_cannot_be_rebuilt() {
+    let mut world = World::new(1, &[], None);
+    world.commit_values(["{}"]).await;
+    let former = world.topic.clone();
+    world.topic.id = Uuid::from_bytes([8; 16]);
+    world.topic.former_ids = vec![former.id.to_string()];
+    world.commit_values(["{}"]).await;
+    let progress = Progress::of(&world.table().await.unwrap()).unwrap().unwrap();
+    assert!(progress.check_not_moved(&former).is_err() && progress.check_not_moved(&world.topic).is_ok());
+    assert_eq!(progress.loss(&world.topic, Mode::Append), None);
+    assert!(progress.resumed(&world.topic, START_MS).loss(&world.topic, Mode::Append).is_some());
+}
+
 fn change(partition: i32, offset: i64, key: Option<&str>, time_ms: i64) -> ConsumerRecord {
     let event = json!({"op": "u", "source": {}, "after": {"at": time_ms}}).to_string();
     ConsumerRecord { timestamp_ms: time_ms, ..record(partition, offset, key.map(str::to_owned), Some(event.into())) }

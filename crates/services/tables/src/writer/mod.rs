@@ -42,7 +42,7 @@ const MAX_PENDING_FILES: usize = 256;
 /// The memory of a pending file's statistics, for each column.
 const PENDING_COLUMN_BYTES: usize = 200;
 const MAX_UNDECIDED_BYTES: usize = 64 << 10;
-/// A shorter absence is no reason to suspect lost tombstones, whatever `delete.retention.ms` is.
+/// An open writer learns this late that it has caught up, so a shorter delay is no sign of lost tombstones.
 const MIN_TOMBSTONE_MS: i64 = 30_000;
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
 const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
@@ -73,6 +73,8 @@ pub(crate) struct Writer {
     pub(crate) committed: Progress,
     /// The ends of the partitions at some time. When the writer has passed them, it has caught up to that time.
     milestone: Option<Arc<Topic>>,
+    /// The table had no writer until this time.
+    opened_ms: i64,
 }
 
 /// An existing table, and what is on its way into it.
@@ -110,7 +112,8 @@ impl Writer {
         let hasher = state.index.lock().await.hasher();
         let upserts = Upserts::new(hasher, committed.newest_event_ms.unwrap_or(0));
         let target = table.as_ref().map(|table| Target::new(table, upserts)).transpose()?;
-        let progress = Progress { topic_id: topic.id.to_string(), ..committed.clone() };
+        let progress =
+            Progress { topic_id: topic.id.to_string(), former_ids: topic.former_ids.clone(), ..committed.clone() };
         let decoder = Decoder::new(lake.registry.clone());
         let mut writer = Writer {
             lake,
@@ -123,6 +126,7 @@ impl Writer {
             progress,
             committed,
             milestone: None,
+            opened_ms: topic.described_ms,
         };
         writer.observe(topic);
         Ok(writer)
@@ -131,6 +135,13 @@ impl Writer {
     /// Takes a newer description of the same topic.
     pub(crate) fn observe(&mut self, topic: Arc<Topic>) {
         let partitions = self.progress.positions.len().max(topic.logs.len());
+        let before = self.progress.positions.len();
+        let is_by_partition = self.target.as_ref().is_some_and(|target| target.mode == Mode::Upsert);
+        if is_by_partition && partitions > before && self.progress.offset_sum() > 0 {
+            self.differ(format!(
+                "partitions were added ({before} to {partitions}), so a key that has moved keeps its old row, even after a tombstone"
+            ));
+        }
         self.progress.positions.resize(partitions, Position::default());
         for candidate in [self.milestone.take(), Some(topic.clone())].into_iter().flatten() {
             if candidate.lag(&self.progress) == Some(0) {
@@ -257,7 +268,8 @@ impl Writer {
         *position = next;
         let has_keys = self.target.as_ref().is_some_and(|target| target.mode != Mode::Append);
         if let Some(retention_ms) = self.topic.tombstone_retention_ms.filter(|_| has_keys)
-            && self.lake.clock.now_ms() - self.progress.caught_up_ms > retention_ms.max(MIN_TOMBSTONE_MS)
+            && (self.opened_ms - self.progress.caught_up_ms > retention_ms
+                || self.lake.clock.now_ms() - self.progress.caught_up_ms > retention_ms.max(MIN_TOMBSTONE_MS))
             && self.progress.difference.is_none()
         {
             self.differ(
