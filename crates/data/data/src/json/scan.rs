@@ -58,6 +58,15 @@ impl<'a> Scanner<'a> {
     /// Skips white space and returns the next byte.
     #[inline]
     pub fn peek(&mut self) -> Option<u8> {
+        match self.byte() {
+            Some(byte) if byte > b' ' && byte != b'/' => Some(byte),
+            _ => self.peek_after_space(),
+        }
+    }
+
+    /// It is separate so that `peek` is small enough to be inlined.
+    #[inline(never)]
+    fn peek_after_space(&mut self) -> Option<u8> {
         loop {
             self.position += match self.byte() {
                 Some(b' ' | b'\n' | b'\r' | b'\t') => 1,
@@ -119,7 +128,12 @@ impl<'a> Scanner<'a> {
     /// Consumes the name of a member and its colon.
     pub fn name(&mut self) -> Result<Cow<'a, str>> {
         let name = self.string()?;
-        if self.take(b':') { Ok(name) } else { Err(self.expected("a colon")) }
+        self.colon().map(|()| name)
+    }
+
+    #[inline]
+    fn colon(&mut self) -> Result<()> {
+        if self.take(b':') { Ok(()) } else { Err(self.expected("a colon")) }
     }
 
     /// Consumes a string.
@@ -144,26 +158,49 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Consumes text up to a quote, a backslash or a control character. It checks eight bytes at a time.
+    /// Checks and consumes a string without building its content.
+    #[inline(always)]
+    fn skip_string(&mut self) -> Result<()> {
+        if !self.take(b'"') {
+            return Err(self.expected("a string"));
+        }
+        loop {
+            self.skip_plain_run();
+            match self.byte() {
+                Some(b'"') => break,
+                Some(b'\\') => self.escape()?,
+                _ => return Err(self.expected("the end of a string")),
+            };
+        }
+        self.position += 1;
+        Ok(())
+    }
+
     #[inline]
     fn plain_run(&mut self) -> &'a str {
+        let start = self.position;
+        self.skip_plain_run();
+        &self.text[start..self.position]
+    }
+
+    /// Consumes text up to a quote, a backslash or a control character. It checks eight bytes at a time.
+    #[inline(always)]
+    fn skip_plain_run(&mut self) {
         const ONES: u64 = u64::MAX / 255;
         let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word & (ONES * 0x80);
         let equal = |word: u64, byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
-        let start = self.position;
         while let Some(chunk) = self.text.as_bytes()[self.position..].first_chunk() {
             let word = u64::from_le_bytes(*chunk);
             let stops = below(word, 0x20) | equal(word, b'"') | equal(word, b'\\');
             if stops != 0 {
                 self.position += stops.trailing_zeros() as usize / 8;
-                return &self.text[start..self.position];
+                return;
             }
             self.position += 8;
         }
         while self.byte().is_some_and(|byte| byte >= 0x20 && byte != b'"' && byte != b'\\') {
             self.position += 1;
         }
-        &self.text[start..self.position]
     }
 
     /// Consumes an escape. A surrogate without its partner becomes U+FFFD, because UTF-8 cannot hold it.
@@ -232,7 +269,7 @@ impl<'a> Scanner<'a> {
         let first = self.peek();
         let start = self.position;
         match first {
-            Some(b'"') => drop(self.string()?),
+            Some(b'"') => self.skip_string()?,
             Some(b't') => self.word("true")?,
             Some(b'f') => self.word("false")?,
             Some(b'n') => self.word("null")?,
@@ -241,9 +278,14 @@ impl<'a> Scanner<'a> {
                 let mut more = self.open(close)?;
                 while more {
                     if open == b'{' {
-                        self.name()?;
+                        self.skip_string()?;
+                        self.colon()?;
                     }
-                    self.skip()?;
+                    // Most values are strings, which need no recursion.
+                    match self.peek() {
+                        Some(b'"') => self.skip_string()?,
+                        _ => drop(self.skip()?),
+                    }
                     more = self.more(close)?;
                 }
             }
