@@ -12,6 +12,7 @@ use formats::client::ClientOptions;
 use iceberg::Expiry;
 use iceberg::catalog::RestOptions;
 use regex::Regex;
+use runtime::heap::Ceiling;
 use store::StoreConfig;
 use vltava_client::{ConsumerConfig, IsolationLevel, KeyWarning, OffsetReset};
 use vltava_http::{ConfigError, Properties};
@@ -24,6 +25,8 @@ const CONSUMER_DEFAULTS: [(&str, &str); 3] =
     [("client.id", "vltava-tables"), ("fetch.max.bytes", "4194304"), ("fetch.max.wait.ms", "250")];
 /// A registry that hangs holds one of few jobs, and the table retries by itself.
 const REGISTRY_DEFAULTS: [(&str, &str); 2] = [("http.read.timeout.ms", "5000"), ("max.retries", "0")];
+/// The engine compares the process's memory with its ceiling after allocating this much.
+const CEILING_STRIDE_BYTES: usize = 256 << 10;
 /// The directories in a cluster's store.
 const TABLES_DIRECTORY: &str = "tables";
 pub(crate) const BACKUP_DIRECTORY: &str = "vltava";
@@ -90,11 +93,21 @@ pub struct TablesConfig {
     pub(crate) registry: Option<ClientOptions>,
     pub(crate) placeholder: String,
     pub(crate) buffer_bytes: usize,
+    /// `None` in a node, whose broker controls the allocator.
+    pub(crate) ceiling: Option<Ceiling>,
     pub(crate) state_dir: PathBuf,
     pub(crate) maintenance: Maintenance,
 }
 
 impl TablesConfig {
+    /// For a process that runs nothing else. The allocator would keep the buffers of each written file for a second,
+    /// which doubles the memory of a busy table.
+    #[must_use]
+    pub fn in_own_process(mut self) -> TablesConfig {
+        self.ceiling = Some(Ceiling { resident: self.buffer_bytes as u64 / 4 * 3, stride: CEILING_STRIDE_BYTES });
+        self
+    }
+
     /// Whether callers of the REST API must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
@@ -142,6 +155,7 @@ impl TablesConfig {
             registry,
             placeholder,
             buffer_bytes,
+            ceiling: None,
             state_dir,
             maintenance,
         };

@@ -46,7 +46,7 @@ impl Serve {
         let config = read_config(config::units::all_plain(pairs), Vec::new())?;
         let _loggers = Loggers::start(&self.log)?;
         let runtime = runtime::serving_threads("tables", MAX_THREADS, Duration::ZERO)?;
-        let result = runtime.block_on(serve_alone(config));
+        let result = runtime.block_on(serve_alone(config.in_own_process()));
         runtime.shutdown_background();
         result.map(|()| ExitCode::SUCCESS)
     }

@@ -92,6 +92,9 @@ impl Engine {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            if let Some(ceiling) = &engine.shared.config.ceiling {
+                ceiling.keep();
+            }
             let may_read = engine.jobs.len() < MAX_JOBS && engine.memory <= engine.shared.config.buffer_bytes;
             let consumer = engine.consumer.as_mut().filter(|_| may_read);
             let record = async { Some(consumer?.stream().next().await) };
