@@ -266,8 +266,8 @@ const COMMANDS: Layers = &[
 ];
 
 const NODE: Layers = &[
-    &["format", "service", "silent_owner"],
-    &["proxy", "registry", "worker"],
+    &["format", "http_login", "service", "silent_owner"],
+    &["proxy", "registry", "tables", "worker"],
     &["serve"],
     &["dev", "restore", "store_check"],
 ];
