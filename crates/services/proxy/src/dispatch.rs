@@ -36,7 +36,7 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
     if response.status() == StatusCode::METHOD_NOT_ALLOWED {
         response.headers_mut().entry(header::ALLOW).or_insert(HeaderValue::from_static(""));
     }
-    if !response.status().is_success() && !body.is_end_stream() {
+    if !body.is_end_stream() {
         let max_bytes = 2 * shared.config.http.server.limits.max_body_bytes as u64;
         if awaits_continue || body.size_hint().upper().is_none_or(|bytes| bytes > max_bytes) {
             response = last_of_connection(response);
@@ -49,8 +49,8 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
     response
 }
 
-/// Reads the body of a rejected request. Otherwise the server closes the connection, and a client that is still sending
-/// sees a reset instead of the error. The connection's idle timeout ends a slow body.
+/// Reads a body that no handler has read. Otherwise the server closes the connection, and a client that is still sending
+/// sees a reset instead of the response. The connection's idle timeout ends a slow body.
 async fn discard(mut body: Body, max_bytes: u64) {
     let mut bytes = 0;
     while bytes <= max_bytes
@@ -129,6 +129,8 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
         let read = tokio::time::timeout(timeout, read_body(body, max_bytes, &mut call.charge)).await;
         call.body =
             read.map_err(|_| Code::TooSlow.with("the request body did not arrive within http.idle.timeout.ms"))??;
+        // A chunked body does not report its end, even when it has been read.
+        *body = Body::empty();
     }
     handler(call).await
 }
