@@ -128,6 +128,8 @@ class GroupMember(Application):
                 self.call("POST", f"{self.instance}/offsets")
         except StatusError as error:
             if error.response.status == 404:
+                # The missing thing may be a topic. An abandoned instance would keep its partitions until it expires.
+                next(self.callers).request("DELETE", self.instance)
                 self.instance = ""
             raise
 
