@@ -41,8 +41,15 @@ def position(topic: str, partition: int, offset: int = confluent_kafka.OFFSET_IN
 def await_leaders(nodes: Cluster, topic: str, partitions: int = 1) -> None:
     """Waits until the partitions serve ListOffsets. A broker listens, and lists a new topic, before that."""
     ends = {position(topic, number): OffsetSpec.latest() for number in range(partitions)}
-    wait_for(f"the leaders of {topic}",
-             lambda: all(it.exception() is None for it in nodes.admin.list_offsets(ends, request_timeout=5).values()))
+
+    def is_served() -> bool:
+        # librdkafka caches that a topic is unknown or has no leader, and ListOffsets does not refresh that entry.
+        # A request for all topics does, and cannot create the topic.
+        if topic not in nodes.admin.list_topics(timeout=5).topics:
+            return False
+        return all(it.exception() is None for it in nodes.admin.list_offsets(ends, request_timeout=5).values())
+
+    wait_for(f"the leaders of {topic}", is_served, transient=(confluent_kafka.KafkaException,))
 
 
 class Record(NamedTuple):
