@@ -712,7 +712,7 @@ groups:
         labels: {condition: table-stopped, severity: error}
         annotations:
           summary: 'A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written.'
-          description: 'Keep its rows and continue with `vltava tables resume TOPIC --url URL`, or rebuild it from the topic with `vltava tables drop TOPIC --url URL`.'
+          description: 'Keep its rows and continue with `vltava tables resume TOPIC --url URL`, or discard them and rebuild it from the topic with `vltava tables drop TOPIC --discard-rows --url URL`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableStalled
         expr: 'vltava_condition{job!="",name="table-stalled"} > 0'
@@ -728,7 +728,7 @@ groups:
         labels: {condition: table-differs, severity: warning}
         annotations:
           summary: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.'
-          description: 'Accept the difference with `vltava tables resume TOPIC --url URL`, or rebuild the table from the topic with `vltava tables drop TOPIC --url URL`.'
+          description: 'Accept the difference with `vltava tables resume TOPIC --url URL`, or discard the rows and rebuild the table from the topic with `vltava tables drop TOPIC --discard-rows --url URL`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableUnmaintained
         expr: 'vltava_condition{job!="",name="table-unmaintained"} > 0'

@@ -103,7 +103,8 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
          is cheaper or the store is slow."
     "vltava.table.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether the topic is written to an Iceberg table. It needs `vltava.tables.listener` or `vltava tables serve`."
-    "vltava.table.mode" Str = Is("auto"), OneOf(&["auto", "append", "upsert"]), Medium, PerResource, Yes;
+    "vltava.table.mode" Str = Is("auto"), OneOf(&["auto", "append", "upsert", "upsert-by-partition"]), Medium,
+        PerResource, Yes;
         "Whether a new table has every record or the last of each key. `auto` upserts compacted topics and Debezium's \
          events."
     "vltava.table.format" Str = Is("auto"), OneOf(&["auto", "registry", "json", "bytes"]), Medium, PerResource, Yes;

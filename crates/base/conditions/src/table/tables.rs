@@ -9,8 +9,8 @@ kinds! {
         .source(Service)
         .problem("the table of topic {topic} has stopped")
         .remedy(
-            "keep its rows and continue with `vltava tables resume {topic} --url {url}`, or rebuild it from the topic \
-             with `vltava tables drop {topic} --url {url}`",
+            "keep its rows and continue with `vltava tables resume {topic} --url {url}`, or discard them and rebuild it \
+             from the topic with `vltava tables drop {topic} --discard-rows --url {url}`",
         );
 
     /// A table's writer keeps retrying the catalog, the store, the Schema Registry or the topic.
@@ -25,8 +25,8 @@ kinds! {
         .source(Service)
         .problem("the table of topic {topic} may differ from the topic")
         .remedy(
-            "accept the difference with `vltava tables resume {topic} --url {url}`, or rebuild the table from the topic \
-             with `vltava tables drop {topic} --url {url}`",
+            "accept the difference with `vltava tables resume {topic} --url {url}`, or discard the rows and rebuild \
+             the table from the topic with `vltava tables drop {topic} --discard-rows --url {url}`",
         );
 
     /// Merging a table's files or deleting its old ones fails.
