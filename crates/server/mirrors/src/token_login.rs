@@ -16,17 +16,18 @@ use super::{Result, invalid};
 /// Checks the locations of assertions and of Strimzi's login class, whenever a mirror's settings are read.
 pub(super) fn check(client: &ClientConfig, stored: &Configs, allowed: &[String]) -> Result<()> {
     let options = login_options(stored);
+    let login = client.login_config();
     let named = [
-        ("sasl.oauthbearer.assertion.file", client.sasl_assertion_file.as_ref()),
-        ("sasl.oauthbearer.assertion.private.key.file", client.sasl_assertion_key_file.as_ref()),
-        ("sasl.oauthbearer.assertion.template.file", client.sasl_assertion_template_file.as_ref()),
+        ("sasl.oauthbearer.assertion.file", login.assertion_file.as_ref()),
+        ("sasl.oauthbearer.assertion.private.key.file", login.assertion_key_file.as_ref()),
+        ("sasl.oauthbearer.assertion.template.file", login.assertion_template_file.as_ref()),
         (strimzi::TOKEN_ENDPOINT, options.get(strimzi::TOKEN_ENDPOINT)),
     ];
     if let Some((key, _)) = named.iter().find(|(_, value)| value.is_some_and(|value| !allowed.contains(value))) {
         return Err(invalid(format!("{key} is not allowed: add its value to {ALLOWED_LOCATIONS} on every broker")));
     }
-    let uses_file = client.sasl_assertion_file.is_some()
-        || client.sasl_assertion_key_file.is_some()
+    let uses_file = login.assertion_file.is_some()
+        || login.assertion_key_file.is_some()
         || options.keys().any(|name| name.starts_with("oauth.") && is_identity_file(name));
     if uses_file { check_hosts(client, &options, allowed) } else { Ok(()) }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use oauth::{Assertion, AssertionAlgorithm, Field, TokenRequest};
 use runtime::Disk;
 
-use super::ClientConfig;
+use super::LoginConfig;
 
 pub(super) const DEFAULT_RETRIEVER: &str = "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever";
 const JWT_BEARER_RETRIEVER: &str = "org.apache.kafka.common.security.oauthbearer.JwtBearerJwtRetriever";
@@ -14,33 +14,30 @@ const PREFIX: &str = "sasl.oauthbearer.assertion";
 
 /// The request with an assertion, or `None` if the client uses a secret. Kafka chooses by the same keys.
 pub(super) fn request(
-    config: &ClientConfig,
+    config: &LoginConfig,
     client_id: Option<&str>,
     scope: Option<&str>,
 ) -> Result<Option<TokenRequest>, String> {
-    let retriever = config.sasl_jwt_retriever_class.as_str();
+    let retriever = config.jwt_retriever_class.as_str();
     if retriever == JWT_BEARER_RETRIEVER {
         return Ok(Some(TokenRequest::jwt_bearer(assertion(config)?, scope)));
     }
     if !retriever.is_empty() && !retriever.starts_with("org.apache.kafka.") {
         tracing::warn!(retriever, "Java classes cannot be loaded; tokens are requested as by {DEFAULT_RETRIEVER}");
     }
-    if config.sasl_assertion_file.is_none() && config.sasl_assertion_issuer.is_none() {
+    if config.assertion_file.is_none() && config.assertion_issuer.is_none() {
         return Ok(None);
     }
     Ok(Some(TokenRequest::with_client_assertion(assertion(config)?, client_id, scope)))
 }
 
-fn assertion(config: &ClientConfig) -> Result<Field, String> {
-    if let Some(path) = file("file", &config.sasl_assertion_file)? {
+fn assertion(config: &LoginConfig) -> Result<Field, String> {
+    if let Some(path) = file("file", &config.assertion_file)? {
         return Ok(Field::JwtFile(Disk::os(), path));
     }
-    let algorithm = &config.sasl_assertion_algorithm;
-    let claims = [
-        ("iss", &config.sasl_assertion_issuer),
-        ("sub", &config.sasl_assertion_subject),
-        ("aud", &config.sasl_assertion_audience),
-    ];
+    let algorithm = &config.assertion_algorithm;
+    let claims =
+        [("iss", &config.assertion_issuer), ("sub", &config.assertion_subject), ("aud", &config.assertion_audience)];
     let seconds = |claim: &str, value: usize, most: i64| {
         let seconds = i64::try_from(value).ok().filter(|seconds| *seconds <= most);
         seconds.ok_or_else(|| format!("`{PREFIX}.claim.{claim}.seconds` is {value}: it must be at most {most}"))
@@ -49,14 +46,14 @@ fn assertion(config: &ClientConfig) -> Result<Field, String> {
         disk: Disk::os(),
         algorithm: AssertionAlgorithm::parse(algorithm)
             .ok_or_else(|| format!("`{PREFIX}.algorithm` is {algorithm}: RS256 and ES256 are supported"))?,
-        key_file: file("private.key.file", &config.sasl_assertion_key_file)?
+        key_file: file("private.key.file", &config.assertion_key_file)?
             .ok_or_else(|| format!("an assertion needs `{PREFIX}.private.key.file` or `{PREFIX}.file`"))?,
-        passphrase: config.sasl_assertion_key_passphrase.as_ref().map(|secret| secret.reveal().to_owned()),
-        template_file: file("template.file", &config.sasl_assertion_template_file)?,
+        passphrase: config.assertion_key_passphrase.as_ref().map(|secret| secret.reveal().to_owned()),
+        template_file: file("template.file", &config.assertion_template_file)?,
         claims: claims.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))).collect(),
-        lifetime_seconds: seconds("exp", config.sasl_assertion_lifetime_seconds, 86_400)?,
-        not_before_seconds: seconds("nbf", config.sasl_assertion_not_before_seconds, 3_600)?,
-        has_id: config.sasl_assertion_has_id,
+        lifetime_seconds: seconds("exp", config.assertion_lifetime_seconds, 86_400)?,
+        not_before_seconds: seconds("nbf", config.assertion_not_before_seconds, 3_600)?,
+        has_id: config.assertion_has_id,
     })))
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::setting::{Secret, Setting};
-use super::{ConfigError, Security, settings};
+use super::{ConfigError, LoginConfig, Security, settings};
 
 /// What to do when no known broker can be reached any more (KIP-899).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -66,6 +66,7 @@ impl Setting for SecurityProtocol {
 settings! {
     /// What all clients share. Times are durations; their keys count milliseconds.
     pub struct ClientConfig {
+        further LoginConfig;
         /// Addresses `host:port` of some brokers; the others are learnt from them.
         "bootstrap.servers" bootstrap_servers: Vec<String> = Vec::new();
         /// A name for this client in the broker's logs, metrics and quotas.
@@ -109,12 +110,6 @@ settings! {
         "sasl.username" sasl_username: Option<String> = None;
         /// The password of that user. The key is librdkafka's.
         "sasl.password" sasl_password: Option<Secret> = None;
-        /// The first part of the brokers' Kerberos principals, such as `kafka`.
-        "sasl.kerberos.service.name" sasl_kerberos_service_name: Option<String> = None;
-        /// The keytab for GSSAPI, unless `sasl.jaas.config` is set. The key is librdkafka's.
-        "sasl.kerberos.keytab" sasl_kerberos_keytab: Option<String> = None;
-        /// The client's principal in that keytab. The key is librdkafka's.
-        "sasl.kerberos.principal" sasl_kerberos_principal: Option<String> = None;
         /// The class that OAUTHBEARER follows, such as Kafka's for identity providers or for unsigned tokens, or Strimzi's.
         "sasl.login.callback.handler.class" sasl_login_callback_handler_class: Option<String> = None;
         /// Where tokens are fetched: `https://…`, or a file that somebody keeps up to date, `file:///…`.
@@ -123,36 +118,12 @@ settings! {
         "sasl.oauthbearer.token" sasl_token: Option<Secret> = None;
         /// The client's id at the identity provider.
         "sasl.oauthbearer.client.credentials.client.id" sasl_client_id: Option<String> = None;
-        /// The client's secret at the identity provider.
+        /// The client's secret at the identity provider. The field also stores the keys of [`ClientConfig::login`].
         "sasl.oauthbearer.client.credentials.client.secret" sasl_client_secret: Option<Secret> = None;
         /// What the tokens shall be good for.
         "sasl.oauthbearer.scope" sasl_scope: Option<String> = None;
         /// Id and secret are encoded as in a form before they are sent (RFC 6749 §2.3.1).
         "sasl.oauthbearer.header.urlencode" sasl_header_urlencode: bool = false;
-        /// Kafka's `JwtBearerJwtRetriever` posts the assertion as the grant. The default posts it in place of a secret.
-        "sasl.oauthbearer.jwt.retriever.class" sasl_jwt_retriever_class: String = super::assertion::DEFAULT_RETRIEVER.to_owned();
-        /// A file with a signed assertion. It is read for each request.
-        "sasl.oauthbearer.assertion.file" sasl_assertion_file: Option<String> = None;
-        /// A PEM file with the private key that signs assertions.
-        "sasl.oauthbearer.assertion.private.key.file" sasl_assertion_key_file: Option<String> = None;
-        /// The passphrase of that key.
-        "sasl.oauthbearer.assertion.private.key.passphrase" sasl_assertion_key_passphrase: Option<Secret> = None;
-        /// The algorithm that signs assertions: RS256 or ES256.
-        "sasl.oauthbearer.assertion.algorithm" sasl_assertion_algorithm: String = "RS256".to_owned();
-        /// A JSON file with further members for an assertion's `header` and `payload`.
-        "sasl.oauthbearer.assertion.template.file" sasl_assertion_template_file: Option<String> = None;
-        /// An assertion's issuer. If it is set, the default retriever uses assertions.
-        "sasl.oauthbearer.assertion.claim.iss" sasl_assertion_issuer: Option<String> = None;
-        /// An assertion's subject.
-        "sasl.oauthbearer.assertion.claim.sub" sasl_assertion_subject: Option<String> = None;
-        /// An assertion's audience.
-        "sasl.oauthbearer.assertion.claim.aud" sasl_assertion_audience: Option<String> = None;
-        /// For how many seconds an assertion is valid.
-        "sasl.oauthbearer.assertion.claim.exp.seconds" sasl_assertion_lifetime_seconds: usize = 300;
-        /// How many seconds before its creation an assertion becomes valid.
-        "sasl.oauthbearer.assertion.claim.nbf.seconds" sasl_assertion_not_before_seconds: usize = 60;
-        /// Whether each assertion has a unique `jti`.
-        "sasl.oauthbearer.assertion.claim.jti.include" sasl_assertion_has_id: bool = false;
         /// How long a connection to the identity provider may take.
         "sasl.login.connect.timeout.ms" sasl_login_connect_timeout: Duration = Duration::from_secs(10);
         /// How long its answer may take.

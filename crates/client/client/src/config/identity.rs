@@ -53,10 +53,15 @@ impl ProcessLogin {
 
     /// The first bootstrap address that `allowed` has neither as `host:port` nor as `host`.
     pub fn unlisted_server(&self, allowed: &[String]) -> Option<&str> {
-        let is_listed = |name: &str| allowed.iter().any(|it| it.eq_ignore_ascii_case(name));
-        let is_allowed = |server: &str| is_listed(server) || server.rsplit_once(':').is_some_and(|it| is_listed(it.0));
-        self.servers.iter().map(String::as_str).find(|server| !is_allowed(server))
+        self.servers.iter().map(String::as_str).find(|server| !is_listed_server(server, allowed))
     }
+}
+
+/// Whether `allowed` has the address `host:port` as such or as `host`.
+#[doc(hidden)]
+pub fn is_listed_server(server: &str, allowed: &[String]) -> bool {
+    let is_listed = |name: &str| allowed.iter().any(|it| it.eq_ignore_ascii_case(name));
+    is_listed(server) || server.rsplit_once(':').is_some_and(|(host, _)| is_listed(host))
 }
 
 /// The keytab or the ticket cache that a client's key, or an option of its login module, names.
@@ -114,10 +119,11 @@ fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), St
         return Err(unless("a user name or a password is set"));
     }
     let modules = modules(config)?;
-    let service = config.sasl_kerberos_service_name.as_ref();
+    let keys = config.login_config();
+    let service = keys.kerberos_service_name.as_ref();
     let Some(module) = modules.iter().find(|module| module.class == KERBEROS_LOGIN_MODULE) else {
-        let principal = config.sasl_kerberos_principal.clone();
-        let keytab = config.sasl_kerberos_keytab.as_deref().and_then(|path| kerberos::option_file("keyTab", path));
+        let principal = keys.kerberos_principal.clone();
+        let keytab = keys.kerberos_keytab.as_deref().and_then(|path| kerberos::option_file("keyTab", path));
         let login = match (keytab, principal) {
             _ if !modules.is_empty() => return Err(unless("`sasl.jaas.config` has another login module")),
             (Some(path), Some(principal)) => kerberos::Login::Keytab { principal, path: Some(path.to_owned()) },

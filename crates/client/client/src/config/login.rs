@@ -167,18 +167,19 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     let endpoint = || Endpoint::new(uri, options, &Disk::os(), times).map_err(of_module);
     let client_id = config.sasl_client_id.clone().or_else(|| option("clientId"));
     let scope = config.sasl_scope.clone().or_else(|| option("scope"));
-    if let Some(request) = super::assertion::request(config, client_id.as_deref(), scope.as_deref())? {
+    let login = config.login_config();
+    if let Some(request) = super::assertion::request(&login, client_id.as_deref(), scope.as_deref())? {
         return Ok(Grant::Request(endpoint()?, request));
     }
     let needed = |set: Option<String>, key: &str, name: &str| {
         set.or_else(|| option(name)).ok_or_else(|| {
-            if config.sasl_assertion_key_file.is_some() {
+            if login.assertion_key_file.is_some() {
                 return "an assertion needs `sasl.oauthbearer.assertion.claim.iss`".to_owned();
             }
             format!("neither `sasl.oauthbearer.client.credentials.{key}` nor the login module option {name} is set")
         })
     };
-    let secret = config.sasl_client_secret.as_ref().map(|secret| Secret::reveal(secret).to_owned());
+    let secret = config.sasl_client_secret.as_ref().and_then(Secret::own_text).map(str::to_owned);
     let credentials = ClientCredentials {
         id: needed(client_id, "client.id", "clientId")?,
         secret: needed(secret, "client.secret", "clientSecret")?,

@@ -2,7 +2,7 @@
 //!
 //! Each struct is a table, declared once by `settings!`: a row gives the key, the field, its type and Kafka's default. The
 //! fields are public, and each has a setter of the same name. [`ClientConfig`] is what all clients share; the others carry it
-//! in their field `client`.
+//! in their field `client`. A struct that is not `non_exhaustive` cannot gain a field, so further keys are in [`LoginConfig`].
 
 mod admin;
 mod assertion;
@@ -11,6 +11,7 @@ mod consumer;
 mod identity;
 mod librdkafka;
 mod login;
+mod login_keys;
 mod producer;
 mod security;
 mod setting;
@@ -20,9 +21,10 @@ pub use admin::AdminConfig;
 pub(crate) use client::without_scheme;
 pub use client::{ClientConfig, RecoveryStrategy, SecurityProtocol};
 pub use consumer::{AssignmentStrategy, ConsumerConfig, GroupProtocol, OffsetReset};
-pub use identity::{ProcessLogin, kerberos_file};
+pub use identity::{ProcessLogin, is_listed_server, kerberos_file};
 pub use librdkafka::with_java_names;
 pub(crate) use login::{Credential, Login};
+pub use login_keys::LoginConfig;
 pub use producer::{Acks, CompressionType, Partitioner, ProducerConfig};
 pub(crate) use security::Security;
 pub use setting::Secret;
@@ -167,6 +169,7 @@ macro_rules! settings {
         $(#[$doc:meta])*
         pub struct $name:ident {
             $(nested $nested:ident: $nested_type:ty = $nested_default:expr;)?
+            $(further $further:ident;)?
             $($(#[$field_doc:meta])* $key:literal $field:ident: $type:ty = $default:expr;)*
         }
     ) => {
@@ -192,7 +195,7 @@ macro_rules! settings {
                 #[doc = concat!("\n\nSets `", $key, "`.")]
                 #[must_use]
                 pub fn $field(mut self, value: impl Into<$type>) -> $name {
-                    self.$field = value.into();
+                    $crate::config::Setting::assign(&mut self.$field, value.into());
                     self
                 }
             )*
@@ -203,14 +206,16 @@ macro_rules! settings {
                 #[allow(unused_mut, reason = "only tables that contain another one add to it")]
                 let mut keys = vec![$($key),*];
                 $(keys.extend($crate::config::Table::keys(&self.$nested));)?
+                $(keys.extend($crate::config::Table::keys(&$further::default()));)?
                 keys
             }
 
             fn set(&mut self, key: &str, value: &str) -> Result<bool, $crate::config::ConfigError> {
                 match key {
-                    $($key => self.$field = $crate::config::read(key, value)?,)*
+                    $($key => $crate::config::Setting::assign(&mut self.$field, $crate::config::read(key, value)?),)*
                     _ => {
                         $(return $crate::config::Table::set(&mut self.$nested, key, value);)?
+                        $(return $further::set_in(self, key, value);)?
                         #[allow(unreachable_code, reason = "reached in tables that contain no other")]
                         return Ok(false);
                     }

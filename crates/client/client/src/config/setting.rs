@@ -1,7 +1,10 @@
 //! How the text of a setting is read, type by type.
 
 use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use super::LoginConfig;
 
 /// A type that a setting can have.
 pub(super) trait Setting: Sized {
@@ -9,6 +12,10 @@ pub(super) trait Setting: Sized {
     const EXPECTED: &str;
     /// The value of a text.
     fn parse(text: &str) -> Option<Self>;
+    /// Replaces the value of a field.
+    fn assign(&mut self, value: Self) {
+        *self = value;
+    }
 }
 
 impl Setting for String {
@@ -20,11 +27,16 @@ impl Setting for String {
 
 /// A text that is not shown: a password, a private key.
 #[derive(Clone)]
-pub struct Secret(String, std::sync::Arc<std::sync::Mutex<Option<String>>>);
+pub struct Secret {
+    /// `None` if this exists only to store `login`.
+    text: Option<String>,
+    renewed: Arc<Mutex<Option<String>>>,
+    login: Option<Box<LoginConfig>>,
+}
 
 impl PartialEq for Secret {
     fn eq(&self, other: &Secret) -> bool {
-        self.0 == other.0
+        self.text == other.text && self.login == other.login
     }
 }
 
@@ -35,18 +47,32 @@ impl Secret {
     /// they authenticate. It has no effect on other keys.
     pub fn renew_token(&self, token: &Secret) {
         let token = token.token();
-        if let Ok(mut renewed) = self.1.lock() {
+        if let Ok(mut renewed) = self.renewed.lock() {
             *renewed = Some(token);
         }
     }
 
     pub(crate) fn token(&self) -> String {
-        self.1.lock().ok().and_then(|renewed| renewed.clone()).unwrap_or_else(|| self.0.clone())
+        self.renewed.lock().ok().and_then(|renewed| renewed.clone()).unwrap_or_else(|| self.reveal().to_owned())
     }
 
     /// The text.
     pub(crate) fn reveal(&self) -> &str {
-        &self.0
+        self.own_text().unwrap_or_default()
+    }
+
+    pub(super) fn own_text(&self) -> Option<&str> {
+        self.text.as_deref()
+    }
+
+    pub(super) fn login(&self) -> Option<&LoginConfig> {
+        self.login.as_deref()
+    }
+
+    /// The same secret, storing these keys. `None` if there is neither a text nor keys.
+    pub(super) fn with_login(secret: Option<Secret>, login: Option<LoginConfig>) -> Option<Secret> {
+        let (text, renewed) = secret.map(|secret| (secret.text, secret.renewed)).unwrap_or_default();
+        (text.is_some() || login.is_some()).then(|| Secret { text, renewed, login: login.map(Box::new) })
     }
 }
 
@@ -58,7 +84,7 @@ impl fmt::Debug for Secret {
 
 impl From<String> for Secret {
     fn from(text: String) -> Secret {
-        Secret(text, Default::default())
+        Secret { text: Some(text), renewed: Arc::default(), login: None }
     }
 }
 
@@ -73,6 +99,11 @@ impl Setting for Option<Secret> {
     const EXPECTED: &str = "a string";
     fn parse(text: &str) -> Option<Option<Secret>> {
         Some(Some(text).filter(|text| !text.is_empty()).map(Secret::from))
+    }
+
+    fn assign(&mut self, value: Option<Secret>) {
+        let login = [&value, &*self].into_iter().flatten().find_map(Secret::login).cloned();
+        *self = Secret::with_login(value, login);
     }
 }
 

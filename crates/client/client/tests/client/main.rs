@@ -11,6 +11,7 @@ mod groups;
 mod idempotence;
 mod producer;
 mod reading;
+mod released;
 mod rights;
 mod scripted;
 mod scripted_log;
