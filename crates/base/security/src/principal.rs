@@ -69,6 +69,11 @@ impl Principal {
         &*self.kind == GROUP
     }
 
+    /// Whether this is `Group:*`, which in an ACL stands for each principal that has a group.
+    pub fn is_every_group(&self) -> bool {
+        self.is_group() && &*self.name == "*"
+    }
+
     /// The same principal as a member of exactly these groups. ACLs for `Group:NAME` then apply to it.
     #[must_use]
     pub fn with_groups<S: AsRef<str>>(self, names: &[S]) -> Principal {

@@ -137,6 +137,23 @@ fn allowed_operations_are_bits_by_number() {
     assert_eq!(all, (1 << 5) | (1 << 7) | (1 << 8) | (1 << 9) | (1 << 10) | (1 << 11) | (1 << 12));
 }
 
+#[test]
+fn group_wildcard_applies_to_each_principal_with_a_group() {
+    let entry = |principal, permission| acl(PatternType::Literal, "*", principal, "*", Granted::All, permission);
+    let member = Principal::user("alice").with_groups(&["staff"]);
+    let other = Principal::user("alice");
+    let decisions = |acls: &[Acl]| {
+        let authorizer = authorizer(acls.to_vec());
+        [&member, &other].map(|it| authorizer.allows(it, HOST, Operation::Read, Resource::topic("orders")))
+    };
+    assert_eq!(decisions(&[entry("Group:*", Permission::Allow)]), [true, false]);
+    let denial = [entry("User:*", Permission::Allow), entry("Group:*", Permission::Deny)];
+    assert_eq!(decisions(&denial), [false, true]);
+    // A controller that ignores groups must not get this member's forwarded requests.
+    let index = AclIndex::new(denial);
+    assert_eq!([&member, &other].map(|it| index.denied_group_of(it).is_some()), [true, false]);
+}
+
 /// Every entry is looked at, and Kafka's rules are spelled out.
 mod model {
     use super::*;

@@ -270,9 +270,6 @@ impl Add {
 fn principal_warning(principal: &str) -> Option<String> {
     let (kind, name) = principal.split_once(':')?;
     let known = ["User", "Group"].into_iter().find(|known| known.eq_ignore_ascii_case(kind))?;
-    if known == "Group" && name == "*" {
-        return Some(format!("{principal} is not a wildcard. Name each group, or use User:* for all principals."));
-    }
     (known != kind).then(|| format!("{principal} does not match {known}:{name}, because the type is case-sensitive."))
 }
 

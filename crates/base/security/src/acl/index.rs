@@ -3,7 +3,8 @@
 //! ```text
 //!  kind ─▶ literal name ─┐
 //!      ─▶ "*"            ├─▶ bucket ─▶ principal ─▶ rules
-//!      ─▶ prefixes       ┘         └─▶ everyone  ─▶ rules
+//!      ─▶ prefixes       ┘         ├─▶ Group:*   ─▶ rules
+//!                                  └─▶ everyone  ─▶ rules
 //! ```
 //!
 //! The prefixes that may fit a name are found by trying the lengths that prefixes of this kind have, each one look-up. An index is
@@ -34,6 +35,8 @@ pub struct AclIndex {
     count: usize,
     /// The groups that an ACL denies something.
     denied_groups: HashSet<Principal>,
+    /// `Group:*` is one of them.
+    denies_every_group: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -49,6 +52,7 @@ struct Kind {
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     by_principal: HashMap<Principal, Vec<Rule>>,
+    every_group: Vec<Rule>,
     everyone: Vec<Rule>,
 }
 
@@ -67,6 +71,7 @@ impl AclIndex {
             index.denied_groups.extend(acl.denied_group());
             index.kinds.entry(acl.kind).or_default().enter(acl);
         }
+        index.denies_every_group = index.denied_groups.iter().any(Principal::is_every_group);
         index
     }
 
@@ -87,7 +92,7 @@ impl AclIndex {
 
     /// A group of this principal that an ACL denies something. A node that ignores groups could allow it too much.
     pub fn denied_group_of<'a>(&self, principal: &'a Principal) -> Option<&'a Principal> {
-        principal.groups().iter().find(|group| self.denied_groups.contains(*group))
+        principal.groups().iter().find(|group| self.denies_every_group || self.denied_groups.contains(*group))
     }
 
     /// What the entries say: one that denies comes before all that allow.
@@ -174,6 +179,7 @@ impl Bucket {
         let rule = Rule { host: AclHost::parse(&acl.host).unwrap_or(AclHost::Nowhere), acl };
         match rule.acl.principal() {
             Some(principal) if principal.is_everyone() => self.everyone.push(rule),
+            Some(principal) if principal.is_every_group() => self.every_group.push(rule),
             // No session has a principal without a kind: such an entry is there and fits nobody.
             principal => {
                 let principal = principal.unwrap_or_else(|| Principal::user(""));
@@ -185,13 +191,14 @@ impl Bucket {
     }
 
     fn is_empty(&self) -> bool {
-        self.everyone.is_empty() && self.by_principal.is_empty()
+        self.everyone.is_empty() && self.every_group.is_empty() && self.by_principal.is_empty()
     }
 
     fn rules_of(&self, principal: &Principal) -> impl Iterator<Item = &Rule> {
         let own = if self.by_principal.is_empty() { None } else { self.by_principal.get(principal) };
         let of_groups = principal.groups().iter().filter_map(|group| self.by_principal.get(group));
-        own.into_iter().chain(of_groups).flatten().chain(&self.everyone)
+        let of_every_group = (!principal.groups().is_empty()).then_some(&self.every_group);
+        own.into_iter().chain(of_groups).chain(of_every_group).flatten().chain(&self.everyone)
     }
 }
 

@@ -16,11 +16,12 @@ async fn group_denials_that_cannot_apply_are_reported() {
     let deny = |principal: &str| {
         operator.run(&format!("vltava acls add --principal '{principal}' --operation write --topic t --deny"))
     };
-    assert!(deny("Group:*").contains("Warning: Group:* is not a wildcard"));
     assert!(deny("group:guests").contains("Warning: group:guests does not match Group:guests"));
     assert!(!deny("Group:guests").contains("Warning"));
     let explain = "vltava acls explain --principal User:a --member-of Group:guests --operation write --topic t";
     assert!(operator.run(explain).contains("denied by Group:guests"));
+    assert!(!deny("Group:*").contains("Warning"));
+    assert!(operator.run(&explain.replace("guests", "staff")).contains("denied by Group:*"));
 
     let authenticate = async |realm: Value| {
         let claims = json!({
