@@ -184,6 +184,15 @@ impl MskLogin {
         message.contains("too many connects")
     }
 
+    /// Whose IAM policy decides about a login.
+    pub fn identity(&self) -> String {
+        match (&self.role, &self.profile) {
+            (Some(role), _) => format!("the role {}", role.arn),
+            (None, Some(profile)) => format!("the profile {profile}"),
+            (None, None) => "the identity that `aws sts get-caller-identity` shows".to_owned(),
+        }
+    }
+
     async fn fetch(&self) -> Result<Credentials, Error> {
         let credentials = match &self.own_keys {
             Some(keys) => keys.clone(),

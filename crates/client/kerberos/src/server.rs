@@ -36,9 +36,13 @@ impl Rejection {
             Some(code::TICKET_EXPIRED) => "the ticket has expired",
             Some(code::TICKET_NOT_YET_VALID) => "the ticket is not valid yet; synchronize the clocks",
             Some(code::REPLAY) => "the token is a replay",
-            Some(code::NOT_FOR_US) => "the ticket is for another service principal",
+            Some(code::NOT_FOR_US) => {
+                "the ticket is for another service principal; the principal in the listener's sasl.jaas.config must have \
+                 the host name that clients connect to"
+            }
             Some(code::BAD_KEY_VERSION | code::NO_KEY) => {
-                "the broker's keytab lacks the key version of the ticket; get a new ticket, or update the keytab"
+                "the keytab of the node at this address lacks the key version of the ticket; get a new ticket, or update \
+                 that keytab"
             }
             Some(code::BAD_INTEGRITY) => "the ticket is altered, or encrypted with another key",
             _ => "the token cannot be verified",

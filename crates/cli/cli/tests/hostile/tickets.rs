@@ -85,7 +85,8 @@ async fn shaken(it: &Stage) -> Client {
 async fn cause(it: &Stage, token: &[u8]) -> String {
     let request = SaslAuthenticateRequest { auth_bytes: Bytes::copy_from_slice(token), ..Default::default() };
     let message = shaken(it).await.ask(2, &request).await.error_message;
-    message.as_deref().unwrap_or("accepted").trim_start_matches("Authentication failed: ").to_owned()
+    let text = message.as_deref().unwrap_or("accepted").trim_start_matches("Authentication failed: ");
+    text.split_once("; ").map_or(text, |(cause, _remedy)| cause).to_owned()
 }
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {

@@ -99,6 +99,11 @@ impl Exchange {
     /// The failure for the server's error message. MSK also rejects logins that a retry corrects.
     pub(super) fn rejected(&self, message: String) -> ConnectFailure {
         let is_retriable = self.msk.as_ref().is_some_and(|login| login.note_rejection(&message));
+        if let Some(login) = self.msk.as_ref().filter(|_| message.contains("Access denied")) {
+            let remedy =
+                format!("check the credentials of {}, and that it has kafka-cluster:Connect", login.identity());
+            return failure(format!("{message}; {remedy}"), is_retriable);
+        }
         if message.contains(r#""invalid_token""#) {
             return failure(format!("{message}; the broker's log has the reason"), is_retriable);
         }
