@@ -53,6 +53,22 @@ pub fn fail_when_half_open(stream: &TcpStream, limit: Duration) -> io::Result<()
     Ok(())
 }
 
+/// The number of written bytes that the peer's kernel has not acknowledged (`SIOCOUTQ`). A FIN counts as one byte.
+/// `None` where the system does not report it.
+#[allow(unsafe_code, reason = "neither the standard library nor rustix has SIOCOUTQ")]
+pub fn unacknowledged_bytes(stream: &std::net::TcpStream) -> Option<usize> {
+    #[cfg(target_os = "linux")]
+    {
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the descriptor is open, and this request writes one `c_int`, which outlives the call.
+        if unsafe { libc::ioctl(std::os::fd::AsRawFd::as_raw_fd(stream), libc::TIOCOUTQ, &raw mut bytes) } == 0 {
+            return usize::try_from(bytes).ok();
+        }
+    }
+    let _ = stream;
+    None
+}
+
 /// Is the slice in memory, so that sending it will not wait for the disk? `true` also where nobody can tell.
 pub fn is_cached(slice: &FileSlice) -> bool {
     #[cfg(target_os = "linux")]

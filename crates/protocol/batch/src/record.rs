@@ -326,6 +326,11 @@ impl Records {
         Records { max_headers, ..self }
     }
 
+    /// The decompressed size of the records that have not been read.
+    pub fn unread_bytes(&self) -> usize {
+        self.rest.len()
+    }
+
     /// The header of the batch.
     pub fn header(&self) -> &Header {
         &self.header

@@ -1,6 +1,8 @@
 //! Bytes from the socket, cut into frames that share the buffer they were read into.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -29,6 +31,8 @@ pub(super) struct Inbox {
     /// The buffer before it: it is used again when nobody has its frames any more. Two that take turns spare a reader the pages of a
     /// new one for every answer.
     previous: BytesMut,
+    /// Once set, a buffer above [`READ_BYTES`] is freed with its frames instead of being used again.
+    pub(super) frees_buffers: Arc<AtomicBool>,
 }
 
 impl Inbox {
@@ -46,7 +50,7 @@ impl Inbox {
 
     /// Makes room for the rest of the frame that has begun, as far as what has come justifies it.
     fn make_room(&mut self) {
-        if self.buffer.is_empty() && self.room > KEPT_BYTES {
+        if self.buffer.is_empty() && self.room > self.kept_bytes() {
             // One long answer must not cost a quiet connection its size for good.
             (self.buffer, self.room) = (BytesMut::new(), 0);
         }
@@ -66,6 +70,10 @@ impl Inbox {
         self.room = self.buffer.capacity();
     }
 
+    fn kept_bytes(&self) -> usize {
+        if self.frees_buffers.load(Ordering::Relaxed) { READ_BYTES } else { KEPT_BYTES }
+    }
+
     /// Goes on in the buffer before this one, or in a new one where that is still in use.
     fn change_buffers(&mut self, more: usize) {
         let needed = self.buffer.len() + more;
@@ -75,7 +83,7 @@ impl Inbox {
         }
         next.extend_from_slice(&self.buffer);
         let mut full = std::mem::replace(&mut self.buffer, next);
-        if self.room <= KEPT_BYTES {
+        if self.room <= self.kept_bytes() {
             full.clear();
             self.previous = full;
         }
@@ -138,6 +146,17 @@ mod tests {
             assert_eq!(next.as_ptr(), place);
             assert!(last.iter().chain(&next).all(|byte| *byte == 7));
             before = std::mem::replace(&mut last, next);
+        }
+    }
+
+    #[tokio::test]
+    async fn inbox_that_frees_buffers_has_no_part_in_a_large_frame() {
+        let mut inbox = Inbox::default();
+        inbox.frees_buffers.store(true, Ordering::Relaxed);
+        for _ in 0..3 {
+            let frame = receive(&mut inbox, LENGTH).await;
+            inbox.make_room();
+            assert!(frame.is_unique());
         }
     }
 

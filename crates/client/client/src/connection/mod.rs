@@ -19,7 +19,7 @@ mod versions;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -100,6 +100,7 @@ struct Shared {
     next_correlation: AtomicI32,
     in_flight: Arc<AtomicUsize>,
     patience: Arc<Patience>,
+    frees_buffers: Arc<AtomicBool>,
 }
 
 impl Connection {
@@ -121,6 +122,7 @@ impl Connection {
             silence: failover.map(Silence::new),
         };
         let task = Task::new(stream, peer.clone(), received, in_flight.clone(), patience.clone(), limits);
+        let frees_buffers = task.frees_buffers();
         tokio::spawn(task.run());
         Connection(Arc::new(Shared {
             peer,
@@ -132,7 +134,13 @@ impl Connection {
             next_correlation: AtomicI32::new(2),
             in_flight,
             patience,
+            frees_buffers,
         }))
+    }
+
+    /// Makes the connection free the buffer of each large response, instead of keeping it for the next.
+    pub(crate) fn free_receive_buffers(&self) {
+        self.0.frees_buffers.store(true, Ordering::Relaxed);
     }
 
     /// Who is at the other end.

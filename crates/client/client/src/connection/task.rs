@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -128,6 +128,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             is_unheard: !limits.has_login,
             silence: limits.silence,
         }
+    }
+
+    /// The switch of [`Connection::free_receive_buffers`](super::Connection::free_receive_buffers).
+    pub(super) fn frees_buffers(&self) -> Arc<AtomicBool> {
+        self.inbox.frees_buffers.clone()
     }
 
     pub(super) async fn run(mut self) {

@@ -37,6 +37,10 @@ pub(crate) struct Fetched {
     pub(crate) max_headers: i32,
     /// The offset after a batch whose records could not be read although its header is intact.
     pub(crate) failed_batch_end: Option<Offset>,
+    /// The tag and the size of the response. Its partitions share one buffer.
+    pub(super) response: (u64, usize),
+    /// The size of the current batch, if it has been decompressed into a buffer of its own.
+    pub(super) decompressed_bytes: usize,
 }
 
 impl Fetched {
@@ -64,6 +68,8 @@ impl Fetched {
             decompression_limit: None,
             max_headers: i32::MAX,
             failed_batch_end: None,
+            response: (0, 0),
+            decompressed_bytes: 0,
         }
     }
 
@@ -156,6 +162,7 @@ impl Fetched {
                 self.failed_batch_end = Some(header.next_offset());
                 self.give_up(&error)
             })?;
+            self.decompressed_bytes = if records.unread_bytes() > size { records.unread_bytes() } else { 0 };
             self.current = Some((records.limit_headers(self.max_headers), epoch));
             return Ok(true);
         }

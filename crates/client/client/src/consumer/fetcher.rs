@@ -46,6 +46,8 @@ pub(super) struct Fetcher {
     pub(super) ready: VecDeque<Fetched>,
     /// Has something changed since brokers were asked last?
     pub(super) due: bool,
+    /// Whether new connections free their large receive buffers.
+    pub(super) frees_buffers: bool,
 }
 
 #[derive(Debug, Default)]
@@ -97,6 +99,7 @@ impl Fetcher {
             events,
             ready: VecDeque::new(),
             due: true,
+            frees_buffers: false,
         }
     }
 
@@ -255,6 +258,9 @@ impl Fetcher {
         broker.connecting = false;
         match outcome {
             Ok(connection) => {
+                if self.frees_buffers {
+                    connection.free_receive_buffers();
+                }
                 broker.connection = Some(connection);
                 broker.wait.succeeded();
             }
@@ -275,6 +281,7 @@ impl Fetcher {
         let Some(under_way) = self.requests.remove(&tag) else { return Vec::new() };
         let Some(broker) = self.brokers.get_mut(&under_way.node) else { return Vec::new() };
         broker.busy = false;
+        let response_bytes = outcome.as_ref().map_or(0, |frame| frame.len());
         let read = outcome.and_then(|frame| under_way.connection.read::<FetchRequest>(under_way.version, frame));
         let response = match read {
             Ok(response) => response,
@@ -299,7 +306,21 @@ impl Fetcher {
             }
             return Vec::new();
         }
-        self.take_apart(&under_way, response, readings)
+        let earlier = self.ready.len();
+        let errors = self.take_apart(&under_way, response, readings);
+        self.ready.range_mut(earlier..).for_each(|fetched| fetched.response = (tag, response_bytes));
+        errors
+    }
+
+    /// Whether a fetch is in flight.
+    pub(super) fn is_fetching(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// The memory that `ready` keeps allocated.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        let responses = BTreeMap::from_iter(self.ready.iter().map(|fetched| fetched.response));
+        responses.values().sum::<usize>() + self.ready.iter().map(|fetched| fetched.decompressed_bytes).sum::<usize>()
     }
 
     fn take_apart(

@@ -35,6 +35,7 @@ mod join;
 mod listener;
 mod lookup;
 mod membership;
+mod memory;
 mod offsets;
 mod polling;
 mod position;

@@ -115,6 +115,15 @@ pub(super) enum Appended {
     NeedsRoom(usize),
 }
 
+/// What [`Accumulator::append_run`] has appended.
+pub(super) struct AppendedRun {
+    pub(super) records: usize,
+    pub(super) bytes: usize,
+    pub(super) between_batches: bool,
+    /// False if a record was left.
+    pub(super) is_complete: bool,
+}
+
 /// Is there a batch to send?
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
@@ -254,6 +263,30 @@ impl Accumulator {
             }
         }
         more.len()
+    }
+
+    /// Appends records to the partition's open batch under one lock. Stops at a record that does not fit or has no
+    /// valid timestamp.
+    pub(super) fn append_run<'a>(
+        &self,
+        queue: &PartitionQueue,
+        records: impl Iterator<Item = ProducerRecord<'a>>,
+        accept: &mut impl FnMut(Delivery),
+    ) -> AppendedRun {
+        let ratio = self.ratio(queue);
+        let mut state = queue.state.lock();
+        let mut run =
+            AppendedRun { records: 0, bytes: 0, between_batches: state.batches.len() > 1, is_complete: false };
+        let Some(open) = state.batches.back_mut().filter(|batch| !batch.full) else { return run };
+        for record in records {
+            let timestamp_ms = record.timestamp_ms.filter(|time| *time >= types::NO_TIMESTAMP);
+            let appended = timestamp_ms.and_then(|time| self.append_to(open, &record, time, ratio));
+            let Some((delivery, bytes)) = appended else { return run };
+            accept(delivery);
+            run.records += 1;
+            run.bytes += bytes;
+        }
+        AppendedRun { is_complete: true, ..run }
     }
 
     /// How large a byte will be when its batch is packed.

@@ -171,6 +171,46 @@ impl Producer {
         Ok(Deliveries(deliveries))
     }
 
+    /// Like [`send`](Producer::send) for the leading records that fit into open batches, with one lock for each run of
+    /// records that go to one partition. It never waits. Passes each record's delivery to `accept`, which must not use
+    /// the producer, and returns their number. Pass the next record to `send`, which opens a batch or reports the error.
+    ///
+    /// It takes no record without a timestamp, and none in a transactional or round-robin producer.
+    pub fn try_send_each<'a>(
+        &self,
+        records: impl IntoIterator<Item = ProducerRecord<'a>>,
+        mut accept: impl FnMut(Delivery),
+    ) -> usize {
+        let shared = self.shared();
+        let mut records = records.into_iter().peekable();
+        let is_supported = shared.transactions.is_none() && matches!(shared.config.partitioner, Partitioner::ByKey);
+        let Some(name) = records.peek().map(|first| first.topic).filter(|_| is_supported) else { return 0 };
+        let Some(topic) = shared.accumulator.topic(name) else { return 0 };
+        let mut count = 0;
+        while let Some(first) = records.peek().copied().filter(|first| first.topic == name) {
+            let Ok((queue, sticky)) = self.place(&topic, &first) else { break };
+            let is_in_run = |next: &ProducerRecord<'_>| {
+                next.partition == first.partition
+                    && (next.partition.is_some() || next.key == first.key)
+                    && (std::ptr::eq(next.topic, name) || next.topic == name)
+            };
+            let run = std::iter::from_fn(|| records.next_if(is_in_run));
+            let appended = shared.accumulator.append_run(&queue, run, &mut accept);
+            count += appended.records;
+            if sticky && appended.records > 0 {
+                let number = queue.partition.partition;
+                let batch_size = shared.config.batch_size.max(1);
+                topic
+                    .sticky
+                    .wrote(number, appended.bytes, batch_size, appended.between_batches, || self.choose(&topic));
+            }
+            if !appended.is_complete {
+                break;
+            }
+        }
+        count
+    }
+
     /// The number of the transaction that takes records; none for a producer without transactions.
     fn open_transaction(&self) -> Result<Option<u64>, TransactionError> {
         self.shared().transactions.as_ref().map(|transactions| transactions.check_send()).transpose()

@@ -16,7 +16,7 @@ mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -69,6 +69,8 @@ struct Member {
     last_poll: Mutex<Instant>,
     /// Acknowledgement errors since the last commit.
     failures: Mutex<BTreeMap<TopicPartition, ErrorCode>>,
+    /// Whether new connections free their large receive buffers.
+    frees_buffers: AtomicBool,
 }
 
 impl Member {
@@ -151,6 +153,7 @@ impl ShareConsumer {
             id: Uuid::from_random(cluster.random().next_16()).to_string().into(),
             last_poll: Mutex::new(Instant::now()),
             failures: Mutex::default(),
+            frees_buffers: AtomicBool::new(false),
             config,
             cluster,
         });
@@ -257,6 +260,20 @@ impl ShareConsumer {
         self.rotation.empty = if result.records.is_empty() { self.rotation.empty.saturating_add(1) } else { 0 };
         self.error = result.error;
         self.error.take_if(|_| result.records.is_empty()).map_or(Ok(result.records), Err)
+    }
+
+    /// Like [`Consumer::free_receive_buffers`](crate::Consumer::free_receive_buffers).
+    pub fn free_receive_buffers(&mut self) {
+        self.member.frees_buffers.store(true, Ordering::Relaxed);
+    }
+
+    /// Releases the records that have arrived since the last poll. This counts as a delivery attempt.
+    pub fn release_buffered(&mut self) {
+        while let Ok(result) = self.results.try_recv() {
+            self.sessions.entry(result.node).and_modify(|session| session.is_fetching = false);
+            self.rotation.deadline = None;
+            self.error = self.error.take().or(result.error);
+        }
     }
 
     /// Waits until the brokers have stored all acknowledgements so far. Returns the failures since the last commit.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -237,6 +237,9 @@ impl Session {
             return Err(RequestError::Metadata(ErrorCode::LeaderNotAvailable));
         }
         let connection = cluster.connect(&broker, Instant::now() + cluster.config().request_timeout).await?;
+        if self.member.frees_buffers.load(Ordering::Relaxed) {
+            connection.free_receive_buffers();
+        }
         Ok(self.state.connection.insert(connection).clone())
     }
 

@@ -334,3 +334,36 @@ async fn send_all_keeps_the_order_across_batches_and_partitions() {
     assert_eq!(values(&subject.servers, &topic, 0).await, texts[..200]);
     assert_eq!(values(&subject.servers, &topic, 1).await, texts[200..]);
 }
+
+#[tokio::test]
+async fn try_send_each_fills_open_batches_and_gives_each_record_its_position() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(2).await;
+    let texts: Vec<String> = (0..300).map(|number| format!("value {number}")).collect();
+    let records = Vec::from_iter(texts.iter().enumerate().map(|(number, text)| {
+        let record = ProducerRecord::to(&topic).value(text).timestamp_ms(1_700_000_000_000);
+        match number / 100 {
+            0 => record,
+            1 => record.key(text),
+            _ => record.partition(number as i32 / 7 % 2),
+        }
+    }));
+    let producer = producer(config(&subject).batch_size(500usize));
+    let mut deliveries = Vec::new();
+    let mut taken = 0;
+    while let Some(next) = records.get(deliveries.len()) {
+        deliveries.push(producer.send(*next).await.expect("taken"));
+        taken += producer.try_send_each(records[deliveries.len()..].iter().copied(), |it| deliveries.push(it));
+    }
+    assert!(taken > 0);
+    producer.flush().await;
+    let stored = [values(&subject.servers, &topic, 0).await, values(&subject.servers, &topic, 1).await];
+    assert_eq!(stored[0].len() + stored[1].len(), texts.len());
+    for ((record, text), delivery) in records.iter().zip(&texts).zip(deliveries) {
+        let written = delivery.await.expect("written");
+        let partition = written.partition.partition;
+        let expected = record.partition.or(record.key.map(|key| vltava_client::partition_for_key(key, 2)));
+        assert_eq!(partition, expected.unwrap_or(partition));
+        assert_eq!(&stored[partition as usize][written.offset.expect("acknowledged") as usize], text);
+    }
+}
