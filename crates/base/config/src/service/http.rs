@@ -35,7 +35,7 @@ const ROWS: &[Row] = rows! {
     "sasl.oauthbearer.sub.claim.name" = Derived("the broker's");
         "The claim that names a token's principal."
     "http.allowed.hosts" = Unset;
-        "Names besides `localhost` that an unauthenticated loopback listener accepts in `Host`."
+        "Names besides `localhost` that an unauthenticated listener accepts in `Host`, where it checks that header."
     "access.control.allow.origin" = Unset;
         "The origins of web pages that may call the service. Requests from others get 403."
     "http.max.connections" = Is("1024");

@@ -25,8 +25,10 @@ const ROWS: &[Row] = rows! {
         "The most bytes of one read."
     "consumer.instance.timeout.ms" = Is("300000");
         "An unused instance ends after this time."
-    "consumer.*" = Derived("`fetch.max.bytes=1048576`");
+    "consumer.*" = Derived("`fetch.max.bytes`: 1 MiB, or 1/64 of `memory.bytes` if that is less");
         "Consumer keys."
+    "read.cursor.required" = Is("false");
+        "Rejects reads, and commits without offsets, that have no `cursor`."
     "redeliver.after.reset" = Is("true");
         "Whether a reset connection means that its response was not received."
     "schema.registry.url" = Is("http://localhost:8081");
@@ -48,7 +50,7 @@ const ROWS: &[Row] = rows! {
     "access.control.allow.headers" = Is("Authorization,Content-Type,Last-Event-ID");
         "What they may send."
     "memory.bytes" = Is("67108864");
-        "The budget for requests and responses."
+        "The budget for requests, responses and fetched records."
     "instances.max" = Is("1000");
         "The most consumer instances."
     "event.streams.max" = Is("256");
