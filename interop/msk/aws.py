@@ -1,5 +1,6 @@
 """A mock of the AWS services that issue credentials: STS, a container's endpoint and the instance metadata service."""
 
+import itertools
 import json
 import secrets
 import threading
@@ -39,6 +40,8 @@ class Aws(ThreadingHTTPServer):
         self.lifetime_seconds = lifetime_seconds
         self.user = Key("AKIDSTATIC", "static-secret", "", "user", float("inf"))
         self.keys = {self.user.id: self.user}
+        # Requests are concurrent, so the size of `keys` would give two of them the same id.
+        self.key_numbers = itertools.count(1)
         self.sts_requests: list[StsRequest] = []
         self.is_down = False
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
@@ -54,7 +57,7 @@ class Aws(ThreadingHTTPServer):
                 "AWS_EC2_METADATA_SERVICE_ENDPOINT": self.url}
 
     def issue(self, identity: str) -> dict[str, str]:
-        key = Key(f"ASIA{len(self.keys)}", secrets.token_hex(), f"{secrets.token_hex()}+/=", identity,
+        key = Key(f"ASIA{next(self.key_numbers)}", secrets.token_hex(), f"{secrets.token_hex()}+/=", identity,
                   time.time() + self.lifetime_seconds)
         self.keys[key.id] = key
         return {"AccessKeyId": key.id, "SecretAccessKey": key.secret, "Token": key.token, "SessionToken": key.token,

@@ -74,6 +74,9 @@ def aws_library():
             print(*fields, sep="\t", file=java.stdin, flush=True)
             return java.stdout.readline().strip()
 
+        # A client would not wait for its response while the JVM starts.
+        for form in FORMS:
+            sign(form, "id", "secret", "", REGIONS[0], "localhost")
         yield sign
 
 
@@ -141,7 +144,7 @@ def test_sources_of_credentials(aws, msk, command, folder):
 
 
 def test_errors_name_the_cause_and_no_secret(msk, command):
-    assert "Access denied" in command(env={"AWS_SECRET_ACCESS_KEY": "wrong"}, fails=True)
+    assert "Access denied; check the credentials of" in command(env={"AWS_SECRET_ACCESS_KEY": "wrong"}, fails=True)
     denied = command(FORMS[0], "awsRoleArn=other", env={"AWS_SESSION_TOKEN": "never-shown"}, fails=True)
     assert "AccessDenied" in denied and "never-shown" not in denied
     for response, cause in [(b"", "not AWS_MSK_IAM"), (b"[" * 10_000, "not AWS_MSK_IAM"),
@@ -203,7 +206,9 @@ def test_mirrors_survive_ten_renewals(aws, msk, command, folder):
             aws.is_down = False
             write_and_read()
         assert set(msk.rejections) <= {"Session too short"}
-        assert not any(key.secret in target.log.read_text() for key in aws.keys.values())
+        log = target.log.read_text()
+        # The mirrors still get new keys.
+        assert not any(key.secret in log for key in aws.keys.copy().values())
 
 
 def test_connect_reauthenticates_and_keeps_its_role_from_other_servers(aws, msk, command, folder):
