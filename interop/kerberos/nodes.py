@@ -1,6 +1,7 @@
 """A node with GSSAPI for clients, and the command line as its client."""
 
 import os
+import socket
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -30,6 +31,11 @@ class KerberosNode(Node):
 
     def listeners(self) -> list[str]:
         return [*super().listeners(), f"SASL_PLAINTEXT://127.0.0.1:{self.secured}"]
+
+    def is_ready(self) -> bool:
+        """A node opens its listeners one after the other."""
+        with socket.create_connection(("127.0.0.1", self.secured), 1):
+            return super().is_ready()
 
 
 def vltava(*words: object, stdin: str = "", fails: bool = False, env: Mapping[str, str] | None = None,
