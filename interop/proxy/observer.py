@@ -112,4 +112,4 @@ class Observer:
             response.text = json.dumps(sorted(records, key=lambda it: (it["topic"], it["partition"], it["offset"])))
             return response if len(records) >= count else None
 
-        self.note(name, wait_for(name, read_more, 30))
+        self.note(name, wait_for(name, read_more))

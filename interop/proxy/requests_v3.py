@@ -92,7 +92,7 @@ def changes(observer: Observer) -> None:
 
     def await_text(path: str, part: str, is_present: bool = True) -> None:
         """A broker applies a change after the controller has acknowledged it."""
-        wait_for(path, lambda: (part in observer.caller.request("GET", BASE + path).text) == is_present, 30)
+        wait_for(path, lambda: (part in observer.caller.request("GET", BASE + path).text) == is_present)
 
     fields: Any
     for name, fields in {

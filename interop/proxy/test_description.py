@@ -17,7 +17,7 @@ from harness.environment import IS_LONG
 from harness.node import SingleNode
 from harness.topics import command
 from proxy import journeys
-from proxy.comparison import SETTINGS
+from proxy.comparison import PROXY_SETTINGS, SETTINGS
 from proxy.servers import Proxy
 from queues import workers
 from registry.registries import Registry
@@ -40,8 +40,8 @@ def limit(fields):
 def proxy(folder):
     with (SingleNode(folder, SETTINGS | workers.settings(1), "described-node") as node,
           Registry(folder, node.address) as registry,
-          Proxy("described-proxy", folder, node.address, {
-              "schema.registry.url": registry.url, "producer.max.block.ms": 100, "consumer.request.timeout.ms": 10,
+          Proxy("described-proxy", folder, node.address, PROXY_SETTINGS | {
+              "schema.registry.url": registry.url, "consumer.request.timeout.ms": 10,
           }) as started):
         command(node, "topics", "create", "orders", "doomed")
         yield started
