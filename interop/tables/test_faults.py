@@ -3,6 +3,7 @@
 A relay in front of the store or the catalog stops a chosen request, so that each fault hits a commit in progress.
 """
 
+import random
 import re
 import time
 from contextlib import ExitStack
@@ -20,7 +21,7 @@ from tables.catalogs import JavaCatalog
 from tables.engines import Engines
 from tables.expected import Slack, differences
 from tables.formats import Source
-from tables.lake import Lake
+from tables.lake import SEED, Lake
 from tables.relay import Fate, Relay
 from tables.writers import BROKER_SETTINGS, Writer
 
@@ -99,11 +100,11 @@ def lose_the_response_to_the_commit_of_another_engine(run):
     """An engine deletes its new files after a conflict, so a commit that has taken effect must never get one."""
     topic = run.topics[0]
     url = f"{run.lake.engines.catalog.uri}/v1/namespaces/kafka/tables/{topic.name}"
+    number = run.chance.getrandbits(62)
 
     def commit():
         metadata = call(url)[1]["metadata"]
         [parent] = [it for it in metadata["snapshots"] if it["snapshot-id"] == metadata["current-snapshot-id"]]
-        number = run.chance.getrandbits(62)
         snapshot = parent | {"snapshot-id": number, "parent-snapshot-id": parent["snapshot-id"],
                              "sequence-number": metadata["last-sequence-number"] + 1}
         run.relay.once(Fate.LOSE_RESPONSE, lambda method, path: method == "PUT" and f"{topic.name}/metadata/" in path)
@@ -119,7 +120,9 @@ def lose_the_response_to_the_commit_of_another_engine(run):
 
 def fail_a_third_of_the_requests(run):
     count = len(run.relay.outcomes)
-    run.relay.decide = lambda *_: run.chance.choice([Fate.REJECT, Fate.LOSE_RESPONSE, *[Fate.PASS] * 4])
+    # The number of requests varies, and must not change the generated values.
+    chance = random.Random(SEED)
+    run.relay.decide = lambda *_: chance.choice([Fate.REJECT, Fate.LOSE_RESPONSE, *[Fate.PASS] * 4])
     run.write()
     wait_for("failed requests", lambda: run.lake.describe("states") and len(run.relay.outcomes) > count + 12)
     run.write()
