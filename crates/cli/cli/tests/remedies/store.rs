@@ -187,7 +187,8 @@ async fn restore_finds_an_owner_by_its_listener_and_a_node_without_the_url_says_
     drop(without_url);
     let _with_url = operator.spawn(condition["command"].as_str().unwrap());
     operator.wait_until_cleared("store-wrong-url").await;
-    assert!(operator.run("vltava groups list").contains("readers"));
+    // The list is empty until `__consumer_offsets` has a leader.
+    eventually("the group is restored", async || operator.run("vltava groups list").contains("readers")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
