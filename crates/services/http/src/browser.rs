@@ -27,6 +27,21 @@ pub fn check_host(headers: &HeaderMap, config: &ServerConfig) -> Result<(), Http
     }
 }
 
+/// Like [`check_host`], but only for a request that a page could have sent after DNS rebinding. This suits an
+/// unauthenticated listener that other programs reach under names which the server does not know.
+pub fn check_host_of_page(headers: &HeaderMap, config: &ServerConfig) -> Result<(), HttpError> {
+    let origin = headers.get(header::ORIGIN);
+    // A page cannot add `Sec-Fetch-Mode`. Browsers send it only to localhost and over HTTPS, where a certificate
+    // vouches for the name. Node.js sends it always.
+    let is_safe = headers.contains_key("sec-fetch-mode")
+        || config.allows_origin(origin.and_then(|origin| origin.to_str().ok()).unwrap_or_default());
+    // A GET of the page's own origin has no `Origin`, and some browsers let a page replace `User-Agent`. No browser lets
+    // it remove `Accept-Language`. Browsers without a window lack that header.
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    let is_browser = origin.is_some() || headers.contains_key(header::ACCEPT_LANGUAGE) || agent.contains("Gecko");
+    if is_browser && !is_safe { check_host(headers, config) } else { Ok(()) }
+}
+
 fn without_port(host: &str) -> &str {
     match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or(rest),
@@ -39,7 +54,7 @@ fn without_port(host: &str) -> &str {
 pub(crate) fn check_origin(headers: &HeaderMap, config: &ServerConfig) -> Result<Option<HeaderValue>, HttpError> {
     let Some(value) = headers.get(header::ORIGIN) else { return Ok(None) };
     let origin = value.to_str().unwrap_or_default();
-    if config.allowed_origins.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(origin)) {
+    if config.allows_origin(origin) {
         return Ok(Some(value.clone()));
     }
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -79,8 +94,10 @@ impl Cors {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, self.methods.clone());
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, self.headers.clone());
-        if headers.contains_key(header::RETRY_AFTER) {
-            headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
+        for name in ["Retry-After", "Vltava-Cursor"] {
+            if headers.contains_key(name) {
+                headers.append(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(name));
+            }
         }
         headers.append(header::VARY, HeaderValue::from_static("Origin"));
     }

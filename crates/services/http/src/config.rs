@@ -126,6 +126,10 @@ impl ServerConfig {
             allowed_origins: list(properties, "access.control.allow.origin"),
         })
     }
+
+    pub(crate) fn allows_origin(&self, origin: &str) -> bool {
+        self.allowed_origins.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(origin))
+    }
 }
 
 pub(crate) fn split_list(text: &str) -> Vec<String> {

@@ -23,7 +23,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::delivery::{TrackedSocket, lock};
 use crate::server::Shared;
-use crate::{HttpError, Principal, Tracker, browser};
+use crate::{Delivery, HttpError, Outcome, Principal, Tracker, browser};
 
 /// The value of `idle_since_ms` while a handler runs.
 const BUSY: u64 = u64::MAX;
@@ -41,6 +41,8 @@ pub(crate) struct Connection {
     pub(crate) certificate: OnceLock<Principal>,
     /// The tracker of the response that is being written.
     pub(crate) sending: Mutex<Option<Tracker>>,
+    /// The last tracked response, from its last byte until the next request.
+    pub(crate) sent: Mutex<Option<Delivery>>,
     checks_host: bool,
     idle_since_ms: AtomicU64,
 }
@@ -53,6 +55,7 @@ impl Connection {
             address,
             certificate: OnceLock::new(),
             sending: Mutex::default(),
+            sent: Mutex::default(),
             checks_host,
             idle_since_ms,
         }
@@ -127,6 +130,8 @@ async fn handshake(connection: &Connection, socket: TrackedSocket) -> Option<Box
 
 async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response, Infallible> {
     connection.idle_since_ms.store(BUSY, Ordering::Relaxed);
+    // A pipelined request can arrive before the previous response is acknowledged. That response stays tracked.
+    drop(lock(&connection.sent).take_if(|sent| sent.try_settle() != Outcome::Written));
     let outcome = AssertUnwindSafe(route(&connection, request)).catch_unwind().await;
     let outcome = outcome.unwrap_or_else(|_| Err(HttpError::new(500, "internal error; see the server's log")));
     let mut response = outcome.into_response();

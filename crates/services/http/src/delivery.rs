@@ -1,13 +1,16 @@
 //! Reports what became of a response, for a service that must not count a lost response as received.
 //!
-//! TCP cannot prove that a client has read a response. It does show two kinds of loss: the connection ends before the
-//! response is written, or the client closes its socket with unread data, which resets the connection.
+//! TCP cannot prove that a client has read a response. It does show three kinds of loss: the connection ends before the
+//! response is written, the client's kernel never acknowledges it, or the client closes its socket with unread data,
+//! which resets the connection.
 
 use std::io::{self, IoSlice};
+use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -15,18 +18,21 @@ use tokio::sync::watch;
 
 use crate::connection::Connection;
 
+/// How often `settle` looks for the acknowledgement, which a kernel may delay by 40 ms or more.
+const PROBE_PAUSE: Duration = Duration::from_millis(2);
+
 /// The state of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It is not completely written yet.
     Sending,
-    /// It is written, and the client has not reacted yet.
+    /// It is written, and nothing more is known yet.
     Written,
-    /// It is written, and the client has sent more, or the connection has ended without an error.
+    /// The client's kernel has acknowledged it, and has not reset the connection.
     Received,
     /// It is written, and the client has reset the connection. Some clients end every connection in this way.
     Reset,
-    /// It was not completely written.
+    /// It was not completely written, or not acknowledged in time.
     Lost,
 }
 
@@ -37,14 +43,43 @@ pub struct Delivery(Arc<Progress>);
 #[derive(Debug)]
 struct Progress {
     outcome: watch::Sender<Outcome>,
-    /// A second handle of the socket while the outcome is `Written`. It shows a reset that the connection's task has
-    /// not seen yet.
-    socket: Mutex<Option<std::net::TcpStream>>,
+    /// Present while the outcome is `Written`.
+    probe: Mutex<Option<Probe>>,
+}
+
+/// A second handle of the socket. It shows what the connection's task has not seen yet, and outlives that task.
+#[derive(Debug)]
+struct Probe {
+    socket: std::net::TcpStream,
+    /// The bytes that were written after the response, such as TLS's `close_notify`.
+    later_bytes: usize,
+    is_shut_down: bool,
+    /// The client has sent data or closed its side since the response was written.
+    has_reacted: bool,
+    /// A client that has read the whole response also resets the connection if it leaves later bytes unread.
+    ignores_reset: bool,
+}
+
+impl Probe {
+    fn outcome(&self) -> Outcome {
+        // After a shutdown, an orderly close also leaves the socket without a peer.
+        let is_reset = match self.is_shut_down {
+            true => !matches!(self.socket.take_error(), Ok(None)),
+            false => self.socket.peer_addr().is_err(),
+        };
+        let unacknowledged = runtime::socket::unacknowledged_bytes(&self.socket).unwrap_or(0);
+        match is_reset {
+            true if self.ignores_reset => Outcome::Received,
+            true => Outcome::Reset,
+            false if unacknowledged > self.later_bytes + usize::from(self.is_shut_down) => Outcome::Written,
+            false => Outcome::Received,
+        }
+    }
 }
 
 impl Default for Delivery {
     fn default() -> Delivery {
-        Delivery(Arc::new(Progress { outcome: watch::Sender::new(Outcome::Sending), socket: Mutex::default() }))
+        Delivery(Arc::new(Progress { outcome: watch::Sender::new(Outcome::Sending), probe: Mutex::default() }))
     }
 }
 
@@ -56,28 +91,56 @@ impl Delivery {
 
     /// Sets the outcome, unless it is final.
     pub fn report(&self, outcome: Outcome) {
-        let mut socket = lock(&self.0.socket);
-        if matches!(*self.0.outcome.borrow(), Outcome::Received | Outcome::Reset | Outcome::Lost) {
-            return;
+        self.set(&mut lock(&self.0.probe), outcome);
+    }
+
+    fn set(&self, probe: &mut Option<Probe>, outcome: Outcome) {
+        if matches!(*self.0.outcome.borrow(), Outcome::Sending | Outcome::Written) {
+            self.0.outcome.send_replace(outcome);
         }
-        self.0.outcome.send_replace(outcome);
         if outcome != Outcome::Written {
-            *socket = None;
+            *probe = None;
         }
     }
 
-    /// The current outcome.
-    pub fn outcome(&self) -> Outcome {
-        let socket = lock(&self.0.socket);
-        let is_reset = socket.as_ref().is_some_and(|socket| socket.peer_addr().is_err());
-        if is_reset { Outcome::Reset } else { *self.0.outcome.borrow() }
+    /// Decides the outcome. Call this when the client is known to have finished with the response, because an earlier
+    /// call cannot see a reset. A response that is not written and acknowledged within `timeout` is lost.
+    pub async fn settle(&self, timeout: Duration) -> Outcome {
+        let settled = async {
+            // `self` holds the sender, so the wait cannot fail.
+            let _ = self.0.outcome.subscribe().wait_for(|outcome| *outcome != Outcome::Sending).await;
+            while self.try_settle() == Outcome::Written {
+                tokio::time::sleep(PROBE_PAUSE).await;
+            }
+        };
+        if tokio::time::timeout(timeout, settled).await.is_err() {
+            self.report(Outcome::Lost);
+        }
+        *self.0.outcome.borrow()
     }
 
-    /// Waits until the outcome differs from `known`, and returns it.
-    pub async fn after(&self, known: Outcome) -> Outcome {
-        // `self` holds the sender, so the wait cannot fail.
-        let _ = self.0.outcome.subscribe().wait_for(|outcome| *outcome != known).await;
-        self.outcome()
+    /// Like [`settle`](Self::settle), but an unacknowledged response stays `Written`.
+    pub(crate) fn try_settle(&self) -> Outcome {
+        let mut probe = lock(&self.0.probe);
+        if let Some(outcome) = probe.as_ref().map(Probe::outcome) {
+            self.set(&mut probe, outcome);
+        }
+        *self.0.outcome.borrow()
+    }
+
+    /// Records a reset, or else passes the probe and its current outcome to `change`.
+    fn update(&self, change: impl FnOnce(&mut Probe, Outcome)) {
+        let mut probe = lock(&self.0.probe);
+        match probe.as_mut().filter(|probe| !probe.is_shut_down).map(|probe| (probe.outcome(), probe)) {
+            Some((Outcome::Reset, _)) => self.set(&mut probe, Outcome::Reset),
+            Some((outcome, probe)) => change(probe, outcome),
+            None => {}
+        }
+    }
+
+    /// Ends the sending side. Closing the connection's handle would not, because the probe keeps the socket open.
+    fn shut_down(&self) {
+        self.update(|probe, _| probe.is_shut_down = probe.socket.shutdown(Shutdown::Write).is_ok());
     }
 }
 
@@ -90,11 +153,10 @@ struct Tracked(Delivery);
 
 impl Drop for Tracked {
     fn drop(&mut self) {
-        self.0.report(match self.0.outcome() {
-            Outcome::Sending => Outcome::Lost,
-            Outcome::Written => Outcome::Received,
-            outcome => outcome,
-        });
+        let is_unsent = *self.0.0.outcome.borrow() == Outcome::Sending;
+        if is_unsent {
+            self.0.report(Outcome::Lost);
+        }
     }
 }
 
@@ -107,26 +169,35 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct TrackedSocket {
     socket: TcpStream,
     connection: Arc<Connection>,
-    written: Option<Tracker>,
 }
 
 impl TrackedSocket {
     pub(crate) fn new(socket: TcpStream, connection: Arc<Connection>) -> TrackedSocket {
-        TrackedSocket { socket, connection, written: None }
+        TrackedSocket { socket, connection }
+    }
+
+    fn write(&mut self, write: impl FnOnce(Pin<&mut TcpStream>) -> Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        let Some(sent) = lock(&self.connection.sent).clone() else { return write(Pin::new(&mut self.socket)) };
+        // A client that has reacted without acknowledging the response had given up before it arrived.
+        sent.update(|probe, outcome| probe.ignores_reset |= !probe.has_reacted || outcome == Outcome::Received);
+        let written = ready!(write(Pin::new(&mut self.socket)))?;
+        sent.update(|probe, _| probe.later_bytes += written);
+        Poll::Ready(Ok(written))
     }
 }
 
 impl Drop for TrackedSocket {
     fn drop(&mut self) {
         drop(lock(&self.connection.sending).take());
+        lock(&self.connection.sent).take().inspect(Delivery::shut_down);
     }
 }
 
 impl AsyncRead for TrackedSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
-        if let Some(Tracker(tracked)) = self.written.take() {
-            tracked.0.report(if result.is_ok() { tracked.0.outcome() } else { Outcome::Reset });
+        if let Some(sent) = &*lock(&self.connection.sent) {
+            sent.update(|probe, _| probe.has_reacted = true);
         }
         Poll::Ready(result)
     }
@@ -134,7 +205,7 @@ impl AsyncRead for TrackedSocket {
 
 impl AsyncWrite for TrackedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
+        self.write(|socket| socket.poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -142,7 +213,7 @@ impl AsyncWrite for TrackedSocket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(cx, slices)
+        self.write(|socket| socket.poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -152,19 +223,32 @@ impl AsyncWrite for TrackedSocket {
     /// hyper buffers a response of known length as a whole, and flushes the socket when its buffer is empty.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
-        let sent = lock(&self.connection.sending).take();
-        if let Some(tracker) = sent {
-            let delivery = &tracker.0.0;
-            *lock(&delivery.0.socket) = self.socket.as_fd().try_clone_to_owned().ok().map(Into::into);
-            delivery.report(Outcome::Written);
-            self.written = Some(tracker);
+        let sending = lock(&self.connection.sending).take();
+        // Without a second handle, dropping the tracker reports the response as lost.
+        if let Some(Tracker(tracked)) = sending
+            && let Ok(socket) = self.socket.as_fd().try_clone_to_owned()
+        {
+            let delivery = &tracked.0;
+            let socket = socket.into();
+            let mut probe = lock(&delivery.0.probe);
+            if *delivery.0.outcome.borrow() == Outcome::Sending {
+                *probe = Some(Probe {
+                    socket,
+                    later_bytes: 0,
+                    is_shut_down: false,
+                    has_reacted: false,
+                    ignores_reset: false,
+                });
+            }
+            delivery.set(&mut probe, Outcome::Written);
+            drop(probe);
+            *lock(&self.connection.sent) = Some(delivery.clone());
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // After a shutdown, an orderly close looks like a reset.
-        self.written = None;
+        lock(&self.connection.sent).take().inspect(Delivery::shut_down);
         Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }

@@ -23,7 +23,7 @@ mod error;
 mod extract;
 mod server;
 
-pub use browser::{Cors, check_host};
+pub use browser::{Cors, check_host, check_host_of_page};
 pub use caller::{Access, Caller, Credentials, Grant, OpenAccess};
 pub use config::{ConfigError, Limits, Listener, Properties, ServerConfig};
 pub use connection::client_address;

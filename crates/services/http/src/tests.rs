@@ -6,10 +6,10 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::{get, post};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Notify;
 
-use crate::{Body, HttpError, OpenAccess, Properties, Server, ServerConfig};
+use crate::{Body, Delivery, HttpError, OpenAccess, Outcome, Properties, Server, ServerConfig};
 
 async fn serve(router: Router, set: &[(&str, &str)]) -> Server {
     let properties: Properties = set.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
@@ -75,6 +75,40 @@ async fn pages_of_other_sites_are_rejected() {
         let response = call(&server, "GET /", headers, "").await;
         assert!(response.contains(expected), "{headers}: {response}");
     }
+}
+
+/// Requests a tracked response of this size, and waits for its first byte. The client's kernel takes only a few KiB.
+async fn tracked(bytes: usize, headers: &str) -> (Server, TcpStream, Delivery) {
+    let delivery = Delivery::default();
+    let tracked = delivery.clone();
+    let handler = async move || (axum::Extension(tracked.tracker()), "x".repeat(bytes));
+    let server = serve(Router::new().route("/tracked", get(handler)), &[]).await;
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(2048).unwrap();
+    let mut stream = socket.connect(server.address()).await.unwrap();
+    stream.write_all(format!("GET /tracked HTTP/1.1\r\n{headers}\r\n").as_bytes()).await.unwrap();
+    stream.peek(&mut [0]).await.unwrap();
+    (server, stream, delivery)
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn written_response_that_the_client_never_acknowledges_is_lost() {
+    for headers in ["", "Connection: close\r\n"] {
+        let (_server, _stream, delivery) = tracked(10_000, headers).await;
+        assert_eq!(delivery.settle(Duration::from_millis(50)).await, Outcome::Lost, "{headers}");
+    }
+}
+
+#[tokio::test]
+async fn reset_is_seen_after_the_server_has_closed_the_connection() {
+    let timeout = Duration::from_secs(60);
+    let (_server, stream, delivery) = tracked(10_000, "Connection: close\r\n").await;
+    drop(stream);
+    assert!(matches!(delivery.settle(timeout).await, Outcome::Reset | Outcome::Lost));
+    let (_server, stream, delivery) = tracked(10_000, "Connection: close\r\n").await;
+    assert!(rest(stream).await.len() > 10_000);
+    assert_eq!(delivery.settle(timeout).await, Outcome::Received);
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The memory budget for request bodies, records on their way to the brokers, and unsent responses.
+//! The memory budget for request bodies, records on their way to the brokers, fetched records and unsent responses.
 //!
 //! Large requests can fill three quarters of it. The rest is kept for small ones, so slow uploads and slow readers do
 //! not stop other clients.
@@ -20,12 +20,14 @@ pub(crate) const BUDGET_RETRY_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct Budget {
     limit: usize,
     used: AtomicUsize,
+    /// The part of `used` that holds prefetched records.
+    prefetched: AtomicUsize,
     monitor: Arc<Monitor>,
 }
 
 impl Budget {
     pub(crate) fn new(limit: usize, monitor: Arc<Monitor>) -> Budget {
-        Budget { limit, used: AtomicUsize::new(0), monitor }
+        Budget { limit, used: AtomicUsize::new(0), prefetched: AtomicUsize::new(0), monitor }
     }
 
     /// An empty charge.
@@ -45,6 +47,20 @@ impl Budget {
     /// Fails with 429 unless a large request could start now.
     pub(crate) fn check(&self) -> Result<()> {
         if self.used() < self.large_limit() { Ok(()) } else { Err(self.monitor.at_limit("memory.bytes")) }
+    }
+
+    /// Changes one reader's charge for prefetched records from `old` to `new`, and returns what it has then: `new`, or
+    /// else 0. One reader may have an eighth of the budget, and all together a quarter.
+    pub(crate) fn charge_prefetched(&self, old: usize, new: usize) -> usize {
+        let added = new.saturating_sub(old);
+        let add = |all| Some(all + added).filter(|all| *all <= self.limit / 4);
+        let may_grow = new <= self.limit / 8 && self.used() + added <= self.large_limit();
+        let fits =
+            added == 0 || (may_grow && self.prefetched.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok());
+        let charged = if fits { new } else { 0 };
+        self.prefetched.fetch_sub(old.saturating_sub(charged), Ordering::Relaxed);
+        self.used.fetch_add(charged.wrapping_sub(old), Ordering::Relaxed);
+        charged
     }
 
     fn large_limit(&self) -> usize {

@@ -43,6 +43,7 @@ pub struct ProxyConfig {
     pub(crate) read_timeout: Duration,
     pub(crate) max_read_bytes: usize,
     pub(crate) instance_timeout: Duration,
+    pub(crate) requires_cursor: bool,
     pub(crate) redelivers_after_reset: bool,
     pub(crate) endpoints: Endpoints,
     pub(crate) max_batch_entries: usize,
@@ -173,12 +174,15 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     let buffer = memory_bytes.min(i32::MAX as usize).to_string();
     let defaults = [("linger.ms", "1"), ("batch.size", "65536"), ("max.block.ms", "5000"), ("buffer.memory", &buffer)];
     let producer = keys.client("producer.", &common, &defaults, ProducerConfig::from_properties)?;
+    // A few responses must fit into one reader's part of the budget.
+    let fetch_bytes = (memory_bytes / 64).min(1 << 20).to_string();
     // A mistyped name in a subscription must not create a topic.
-    let defaults = [("fetch.max.bytes", "1048576"), ("group.id", "unused"), ("allow.auto.create.topics", "false")];
+    let defaults =
+        [("fetch.max.bytes", fetch_bytes.as_str()), ("group.id", "unused"), ("allow.auto.create.topics", "false")];
     let mut consumer = keys.client("consumer.", &common, &defaults, ConsumerConfig::from_properties)?;
     // Instances with one static id would fence each other.
     consumer.group_instance_id = None;
-    let config = ProxyConfig {
+    let mut config = ProxyConfig {
         http: HttpSettings::from_properties(properties, KEYS.row("listeners").default_text().unwrap_or(""), &client)?,
         cors: Cors {
             methods: keys.value::<HeaderValue>("access.control.allow.methods", "a list of methods")?,
@@ -194,6 +198,7 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         read_timeout,
         max_read_bytes,
         instance_timeout,
+        requires_cursor: keys.flag("read.cursor.required")?,
         redelivers_after_reset: keys.flag("redeliver.after.reset")?,
         endpoints: Endpoints {
             has_v2: keys.flag("api.v2.enable")?,
@@ -214,6 +219,9 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         peer_secret: keys.text("peer.secret").map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
         peer_url: keys.peer_url()?,
     };
+    let advertised_host = config.advertised_url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
+    let advertised_host = advertised_host.and_then(|url| url.host_str().map(str::to_owned));
+    config.http.server.allowed_hosts.extend(advertised_host.into_iter().chain(config.host_name.clone()));
     let unknown = keys.unread.keys().map(|key| format!("the key `{key}` is unknown or not supported, and is ignored"));
     Ok((config, keys.warnings.iter().cloned().chain(unknown).collect()))
 }

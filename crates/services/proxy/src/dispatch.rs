@@ -90,6 +90,11 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
         return Ok(response(StatusCode::OK, JSON, text()));
     }
     check_fetch_site(route, &parts)?;
+    // With HTTPS, the certificate does not match a name that a page has pointed at this proxy.
+    let server = &shared.config.http.server;
+    if !shared.access.requires_authentication() && server.listeners.iter().any(|listener| !listener.is_https) {
+        vltava_http::check_host_of_page(&parts.headers, server)?;
+    }
     let forwarded = parts.headers.get(FORWARDED);
     let is_forwarded = forwarded.is_some();
     // A peer connects with its own certificate, which must never stand in for a caller.

@@ -1,5 +1,5 @@
 //! A topic as server-sent events. An event's id holds the next offset of every partition, so a client can resume at
-//! any proxy. The stream polls only when the client has taken the previous chunk.
+//! any proxy. The stream's task polls only when the server has taken the previous chunk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -9,9 +9,8 @@ use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use serde_json::{Value, json};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerRecord, OffsetReset, OffsetSpec, TopicDescription, TopicPartition};
 use vltava_http::{Operation, Resource};
@@ -22,6 +21,7 @@ use crate::error::{Code, Result};
 use crate::format::{Format, Printer};
 use crate::json::push_number;
 use crate::metadata::describe_topic;
+use crate::prefetch::{Prefetch, detached};
 
 /// With more partitions, only the last event of a chunk has an id.
 const MAX_PARTITIONS_PER_EVENT: usize = 32;
@@ -38,6 +38,7 @@ struct Stream {
     next: BTreeMap<i32, i64>,
     tag: String,
     records: VecDeque<ConsumerRecord>,
+    prefetch: Prefetch,
     next_tick: Instant,
     _slot: OwnedSemaphorePermit,
 }
@@ -76,8 +77,10 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     config.offset_reset = OffsetReset::Earliest;
     config.allow_auto_create_topics = false;
     config.auto_commit = false;
+    let mut consumer = Consumer::new(config)?;
     let mut stream = Stream {
-        consumer: Consumer::new(config)?,
+        prefetch: Prefetch::new(call.shared.budget.clone(), &mut consumer),
+        consumer,
         printer: clients.printer(format)?,
         is_whole_topic: only.is_none(),
         next,
@@ -91,17 +94,21 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     let mut first = Vec::new();
     stream.write_id(&mut first);
     first.push(b'\n');
-    let chunks = futures_util::stream::unfold(Some(Box::new(stream)), async |stream| {
-        let mut stream = stream?;
-        let stopping = stream.call.shared.stopping.clone();
-        Some(match stopping.run_until_cancelled(Box::pin(stream.next_chunk())).await? {
-            Ok(chunk) => (chunk, Some(stream)),
-            Err(error) => {
-                (event("failure", &json!({"error_code": error.code, "message": &*error.message})).into(), None)
-            }
-        })
+    let (sender, mut receiver) = mpsc::channel(1);
+    // The new channel has room.
+    let _ = sender.try_send(Bytes::from(first));
+    let shared = stream.call.shared.clone();
+    let stopping = shared.stopping.clone();
+    shared.spawn(async move {
+        tokio::select! {
+            () = stopping.cancelled() => {}
+            () = sender.closed() => {}
+            () = stream.run(&sender) => {}
+        }
     });
-    let chunks = futures_util::stream::iter([Bytes::from(first)]).chain(chunks).map(Ok::<_, Infallible>);
+    let chunks = futures_util::stream::poll_fn(move |context| {
+        receiver.poll_recv(context).map(|chunk| chunk.map(Ok::<_, Infallible>))
+    });
     let mut response = response(StatusCode::OK, "text/event-stream", Body::from_stream(chunks));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // Otherwise nginx holds events back.
@@ -155,6 +162,35 @@ impl Stream {
         Ok(positions.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
     }
 
+    /// Sends chunks until an error, which becomes the last event.
+    async fn run(&mut self, chunks: &mpsc::Sender<Bytes>) {
+        while let Ok(permit) = self.wait_for(chunks.reserve()).await {
+            self.prefetch.renew();
+            match self.next_chunk().await {
+                Ok(chunk) if chunk.is_empty() => {}
+                Ok(chunk) => permit.send(chunk),
+                Err(error) => {
+                    let failure = json!({"error_code": error.code, "message": &*error.message});
+                    return permit.send(event("failure", &failure).into());
+                }
+            }
+        }
+    }
+
+    /// Awaits `event`, and meanwhile keeps the fetched records within the budget.
+    async fn wait_for<T>(&mut self, event: impl Future<Output = T>) -> T {
+        let mut event = std::pin::pin!(event);
+        loop {
+            self.prefetch.charge_or_drop(&mut self.consumer, &mut self.records);
+            tokio::select! {
+                biased;
+                result = &mut event => return result,
+                true = self.consumer.receive_fetch() => {}
+                () = self.prefetch.expired() => {}
+            }
+        }
+    }
+
     async fn next_chunk(&mut self) -> Result<Bytes> {
         let mut out = Vec::new();
         while self.records.is_empty() && out.is_empty() {
@@ -165,8 +201,9 @@ impl Stream {
                 self.next_tick = Instant::now() + tick(&self.call);
                 out.extend_from_slice(b":\n\n");
             } else {
-                self.records
-                    .extend(self.consumer.poll(self.next_tick.saturating_duration_since(Instant::now())).await?);
+                let polled = self.consumer.poll(self.next_tick.saturating_duration_since(Instant::now())).await?;
+                self.records.extend(polled.into_iter().map(detached));
+                self.prefetch.renew();
                 if self.may_be_recreated() {
                     self.follow_topic().await?;
                 }
@@ -179,8 +216,9 @@ impl Stream {
             }
         }
         // A chunk is charged whatever the limit is, so slow clients must not all get one.
-        while !self.records.is_empty() && self.call.shared.budget.check().is_err() {
-            tokio::time::sleep(BUDGET_RETRY_PAUSE).await;
+        let has_records = !self.records.is_empty();
+        while has_records && self.call.shared.budget.check().is_err() {
+            self.wait_for(tokio::time::sleep(BUDGET_RETRY_PAUSE)).await;
         }
         self.call.who.verify_again(&self.call.shared).await?;
         self.call.who.require(Operation::Read, Resource::topic(self.call.parameter(0)))?;

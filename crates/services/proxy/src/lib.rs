@@ -12,6 +12,7 @@
 //! | Which routes are there? | `routes.rs`; their bodies in `openapi.rs` |
 //! | Whose credentials reach the brokers? | `callers.rs` |
 //! | When is a request rejected with 429? | `budget.rs` |
+//! | What does a reader hold between requests? | `prefetch.rs` |
 //! | How does JSON become a record, and back? | `format.rs`, `avro.rs`, `protobuf.rs`, `schemas.rs` |
 //! | Which offsets may be committed? | `consume/ledger.rs` |
 //! | How do proxies find and trust each other? | `peers.rs` |
@@ -31,6 +32,7 @@ mod metadata;
 mod monitor;
 mod openapi;
 mod peers;
+mod prefetch;
 mod produce;
 mod protobuf;
 mod queues;

@@ -184,6 +184,11 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
             operation["responses"][status]["content"] = content(route, kind, false, schemas);
         }
     }
+    if output.contains("[ConsumedRecord]") {
+        let description = "The value of `cursor` for the next read or commit. Only it confirms this response exactly.";
+        operation["responses"]["200"]["headers"]["Vltava-Cursor"] =
+            json!({"description": description, "required": true, "schema": schemas.of("cursor")});
+    }
     let mut error = schemas.of("Error");
     // A produce request of API v2 that lacks a permission still has a result for each record.
     if output.contains("ProduceResponse") {
@@ -229,6 +234,7 @@ impl Schemas {
             "bool" => json!({"type": "boolean"}),
             "int" => json!({"type": "integer", "format": "int32"}),
             "long" => json!({"type": "integer", "format": "int64"}),
+            "cursor" => json!({"type": "integer", "format": "int64", "minimum": 0}),
             "Format" => self.of(FORMATS),
             _ if kind.starts_with('[') => json!({"type": "array", "items": self.of(inner)}),
             _ if kind.starts_with('{') => json!({"type": "object", "additionalProperties": self.of(inner)}),

@@ -95,7 +95,8 @@ pub(crate) static ROUTES: &[Route] = routes! {
         "api.v3.batch-produce.produce-to-topic" Records(produce::v3::batch) "RecordBatch -> 207 BatchResult"
         "Writes a few records with ids.";
     GET "/consumers/{group}/instances/{instance}/records" "api.v2.consumers.consume-FORMAT" Held(consume::records)
-        "?timeout:long ?max_bytes:long -> 200 [ConsumedRecord]" "Reads records, and confirms the previous response.";
+        "?timeout:long ?max_bytes:long ?cursor:cursor -> 200 [ConsumedRecord]"
+        "Reads records. It confirms the previous response, or with a cursor only the response that had that cursor.";
     POST "/queues/{group}/receive" "api.v2.consumers.receive" Plain(queues::receive) "Receive -> 200 Jobs"
         "Locks and returns jobs of a share group.";
     POST "/queues/{group}/acknowledge" "api.v2.consumers.acknowledge" Held(queues::acknowledge)
@@ -126,7 +127,8 @@ pub(crate) static ROUTES: &[Route] = routes! {
         "api.v2.consumers.get-assignments" Held(consume::assignment) "-> 200 Partitions"
         "Lists the assigned partitions.";
     POST "/consumers/{group}/instances/{instance}/offsets" "api.v2.consumers.commit-offsets" Held(consume::commit)
-        "Offsets? -> 200 [any]" "Commits each offset plus one. Without offsets, it commits what reads have returned.";
+        "?cursor:cursor Offsets? -> 200 [any]"
+        "Commits each offset plus one. Without offsets, it confirms like a read, and commits what is confirmed.";
     GET "/consumers/{group}/instances/{instance}/offsets"
         "api.v2.consumers.get-committed-offsets" Held(consume::committed) "Partitions -> 200 Offsets"
         "Returns committed offsets.";
@@ -153,7 +155,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     GET "/metrics" "metrics" Plain(dispatch::metrics) "-> 200 text" "Returns metrics for Prometheus.";
     GET "/vltava/instances/{group}/{instance}" "peer" Held(consume::forward::internal) "-> 204" "Finds an instance.";
     POST "/vltava/instances/{group}/{instance}" "peer" Held(consume::forward::internal) "-> 204"
-        "Reports the outcome of a read.";
+        "Waits until the outcome of a read is needed, or reports it.";
     GET "/v3/clusters" "api.v3.clusters.list" Cluster(v3::clusters) "-> 200 ClusterList" "Lists the one cluster.";
     GET "/v3/clusters/{cluster_id}" "api.v3.clusters.get" Cluster(v3::cluster) "-> 200 Cluster"
         "Describes the cluster.";

@@ -1,30 +1,40 @@
 //! Requests for an instance of another proxy.
 //!
-//! Only this proxy sees whether the caller gets a forwarded read, so it reports that to the instance.
+//! Only this proxy sees whether the caller gets a forwarded read, so it reports that to the instance. It must look at
+//! the connection after the caller's next request has arrived, which may be at any proxy. So it waits for the instance:
+//!
+//! ```text
+//!  this proxy                              the instance's proxy
+//!  POST ?read=7 ─────────────────────────▶ waits for the caller's next request
+//!  looks at the connection ◀────────────── 204, or 202 to wait again
+//!  POST ?read=7&outcome=received ────────▶ confirms the response, or goes back
+//! ```
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{Method, StatusCode, header};
-use axum::response::Response;
+use axum::http::{HeaderName, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::time::timeout;
 use vltava_http::{Delivery, Outcome, encode_segment};
 
-use super::{Key, MAX_WAIT, not_found};
+use super::sent::{SETTLE_TIMEOUT, Sent};
+use super::{CURSOR, Key, MAX_WAIT, not_found};
 use crate::call::{Call, no_content};
 use crate::callers::Who;
 use crate::error::{Code, Result};
 use crate::peers::Peer;
 use crate::shared::Shared;
 
-/// The header of a forwarded read that holds the serial number of the response.
-pub(super) const SERIAL: &str = "vltava-read";
+/// The header of a forwarded read whose outcome the instance needs. It holds the response's cursor.
+pub(super) const NEEDS_REPORT: &str = "vltava-read";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest read, and time for a commit or a lookup.
 const FORWARD_TIMEOUT: Duration = MAX_WAIT.saturating_mul(2);
 const OUTCOMES: [(&str, Outcome); 3] =
-    [("written", Outcome::Written), ("reset", Outcome::Reset), ("lost", Outcome::Lost)];
+    [("received", Outcome::Received), ("reset", Outcome::Reset), ("lost", Outcome::Lost)];
 
 fn internal_path(key: &Key) -> String {
     format!("/vltava/instances/{}/{}", encode_segment(&key.group), encode_segment(&key.name))
@@ -93,45 +103,52 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
     call.shared.monitor.counters.forwarded.add(1);
     let mut response = Response::new(charge.hold(body).into());
     *response.status_mut() = received.status();
-    for name in [header::CONTENT_TYPE, header::CACHE_CONTROL, header::RETRY_AFTER] {
+    for name in [header::CONTENT_TYPE, header::CACHE_CONTROL, header::RETRY_AFTER, HeaderName::from_static(CURSOR)] {
         if let Some(value) = received.headers().get(&name) {
             response.headers_mut().insert(name, value.clone());
         }
     }
-    if let Some(serial) = received.headers().get(SERIAL).and_then(|it| it.to_str().ok()?.parse::<u64>().ok()) {
+    if let Some(cursor) = received.headers().get(NEEDS_REPORT).and_then(|it| it.to_str().ok()?.parse::<u64>().ok()) {
         let delivery = Delivery::default();
         response.extensions_mut().insert(delivery.tracker());
-        let path = format!("{}?read={serial}", internal_path(key));
-        tokio::spawn(Box::pin(report(call.shared.clone(), call.who.clone(), peer, path, delivery)));
+        let path = format!("{}?read={cursor}", internal_path(key));
+        let report = report(call.shared.clone(), call.who.clone(), peer, path, delivery);
+        tokio::spawn(call.shared.ended.clone().run_until_cancelled_owned(Box::pin(report)));
     }
     Ok(Some(response))
 }
 
 /// Without a report, the instance counts the response as lost.
-async fn report(shared: Arc<Shared>, who: Who, peer: Peer, path: String, delivery: Delivery) {
-    let mut outcome = Outcome::Sending;
-    while matches!(outcome, Outcome::Sending | Outcome::Written) {
-        let previous = std::mem::replace(&mut outcome, Outcome::Lost);
-        outcome = match delivery.after(previous).await {
-            Outcome::Received if previous == Outcome::Sending => Outcome::Written,
-            next => next,
-        };
-        let Some((name, _)) = OUTCOMES.iter().find(|(_, known)| *known == outcome) else { return };
-        let Ok(request) = shared.request_to(&peer, &who, Method::POST, &format!("{path}&outcome={name}")) else {
-            return;
-        };
-        let _ = request.timeout(PROBE_TIMEOUT).send().await;
+async fn report(shared: Arc<Shared>, who: Who, peer: Peer, path: String, delivery: Delivery) -> Option<()> {
+    let post = async |path: &str, timeout| {
+        let request = shared.request_to(&peer, &who, Method::POST, path).ok()?;
+        request.timeout(timeout).send().await.ok().map(|response| response.status())
+    };
+    loop {
+        match post(&path, FORWARD_TIMEOUT).await? {
+            StatusCode::ACCEPTED => {}
+            StatusCode::NO_CONTENT => break,
+            _ => return None,
+        }
     }
+    let outcome = delivery.settle(SETTLE_TIMEOUT).await;
+    let (name, _) = OUTCOMES.iter().find(|(_, known)| *known == outcome)?;
+    post(&format!("{path}&outcome={name}"), FORWARD_TIMEOUT).await.map(drop)
 }
 
-/// A peer asks whether this proxy has an instance, or reports the outcome of a read.
+/// A peer asks whether this proxy has an instance, waits until the outcome of a read is needed, or reports it.
 pub(crate) async fn internal(call: Call) -> Result<Response> {
     let instance = call.shared.instances.find(&Key::of(&call)).filter(|_| call.is_forwarded).ok_or_else(not_found)?;
-    let outcome = OUTCOMES.iter().find(|(name, _)| call.query.get("outcome") == Some(name));
-    if let Some(((_, outcome), (serial, delivery))) = outcome.zip(instance.last_response.lock().as_ref())
-        && call.query.number("read")? == Some(*serial)
-    {
-        delivery.report(*outcome);
+    let Some(cursor) = call.query.number::<u64>("read")? else { return no_content() };
+    let find = |sent: &Sent| (sent.cursor == cursor).then(|| (sent.delivery.clone(), sent.is_due.clone()));
+    let found = instance.last_response.lock().as_ref().and_then(find);
+    let (delivery, is_due) = found.ok_or_else(|| Code::NotFound.with("the read has been settled"))?;
+    // The wait also ends when the instance is dropped.
+    drop(instance);
+    match OUTCOMES.iter().find(|(name, _)| call.query.get("outcome") == Some(name)) {
+        Some((_, outcome)) => delivery.report(*outcome),
+        None if timeout(MAX_WAIT, is_due.cancelled()).await.is_err() => return Ok(StatusCode::ACCEPTED.into_response()),
+        None => {}
     }
     no_content()
 }

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use vltava_client::{CommittedOffset, ConsumerRecord, RebalanceListener, TopicPartition};
 
+use crate::prefetch::lowest_offsets;
+
 pub(super) type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
 
 #[derive(Default)]
@@ -32,21 +34,10 @@ impl Ledger {
         }
     }
 
-    /// The first offset of each partition in the buffer.
-    pub(super) fn buffered(&self) -> BTreeMap<TopicPartition, i64> {
-        let mut first = BTreeMap::new();
-        for record in &self.buffer {
-            if first.get(&record.partition).is_none_or(|offset| record.offset < *offset) {
-                first.insert(record.partition.clone(), record.offset);
-            }
-        }
-        first
-    }
-
     /// Lowers the consumer's positions to the commit points.
     pub(super) fn commit_points(&self, mut positions: Offsets) -> Offsets {
         positions.retain(|partition, _| !self.revoked.contains(partition));
-        for (partition, offset) in self.buffered().iter().chain(&self.unconfirmed) {
+        for (partition, offset) in lowest_offsets(&self.buffer).iter().chain(&self.unconfirmed) {
             if let Some(position) = positions.get_mut(partition).filter(|position| *offset < position.offset) {
                 *position = CommittedOffset::new(*offset);
             }

@@ -2,6 +2,7 @@
 
 pub(crate) mod forward;
 mod ledger;
+mod sent;
 mod task;
 
 use std::collections::{BTreeMap, HashMap};
@@ -16,11 +17,13 @@ use runtime::Random;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use vltava_client::{CommittedOffset, ConsumerConfig, OffsetSpec, TopicPartition};
 use vltava_http::{Operation, Resource, encode_segment};
 
-use self::task::{Action, Command, LastResponse, Mode, Read, Target, Task};
+use self::sent::{Arrival, LastResponse};
+use self::task::{Action, Command, Mode, Page, Read, Target, Task};
 use crate::call::{Call, JSON, V2, check_name, check_topic, no_content, response};
 use crate::callers::Owner;
 use crate::error::{Code, Error, Result};
@@ -33,6 +36,8 @@ use crate::produce::v3::parse_time;
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The requests that may wait for one instance.
 const MAX_WAITING: usize = 16;
+/// The header of a read's response that the caller returns as the query parameter `cursor`.
+const CURSOR: &str = "vltava-cursor";
 
 /// Each principal has its own names, so that nobody can find or take the names of others.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -54,6 +59,8 @@ struct Instance {
     min_bytes: usize,
     commands: mpsc::Sender<Command>,
     last_response: LastResponse,
+    /// Cancels the newest read.
+    newest_read: Mutex<CancellationToken>,
     closing: CancellationToken,
     closed: CancellationToken,
 }
@@ -150,6 +157,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
         min_bytes: positive(creation.min_bytes).unwrap_or(0) as usize,
         commands,
         last_response: LastResponse::default(),
+        newest_read: Mutex::default(),
         closing: shared.stopping.child_token(),
         closed: CancellationToken::new(),
     });
@@ -225,23 +233,40 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
     call.require_endpoint(instance.format)?;
     let media_type = accepted_type(&call, instance.format)?;
     let positive = |name| Ok::<_, Error>(call.query.number::<i64>(name)?.filter(|it| *it > 0).map(|it| it as u64));
+    let arrival = arrival(&call)?;
     let read = Read {
         who: call.who.clone(),
         timeout: positive("timeout")?.map_or(instance.read_timeout, Duration::from_millis).min(MAX_WAIT),
         min_bytes: instance.min_bytes,
         max_bytes: positive("max_bytes")?.map_or(usize::MAX, |it| it as usize).min(call.shared.config.max_read_bytes),
         is_forwarded: call.is_forwarded,
+        arrival,
+        superseded: CancellationToken::new(),
     };
-    let page = instance.request(|reply| Command::Read(read, reply)).await?;
+    let deadline = arrival.at + read.timeout;
+    std::mem::replace(&mut *instance.newest_read.lock(), read.superseded.clone()).cancel();
+    let page = match instance.request(|reply| Command::Read(read, reply)).await? {
+        Some(page) => page,
+        None => {
+            // Otherwise two threads that read one instance would end each other's reads in a busy loop.
+            instance.closing.run_until_cancelled(sleep_until(deadline)).await;
+            Page { body: "[]".into(), cursor: None, tracker: None }
+        }
+    };
     let mut response = response(StatusCode::OK, media_type, page.body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(CURSOR, page.cursor.or(arrival.cursor).unwrap_or(0).into());
     if let Some(tracker) = page.tracker {
         response.extensions_mut().insert(tracker);
     }
-    if let Some(serial) = page.serial {
-        response.headers_mut().insert(forward::SERIAL, serial.into());
+    if let Some(cursor) = page.cursor.filter(|_| call.is_forwarded && arrival.cursor.is_none()) {
+        response.headers_mut().insert(forward::NEEDS_REPORT, cursor.into());
     }
     Ok(response)
+}
+
+fn arrival(call: &Call) -> Result<Arrival> {
+    Ok(Arrival { at: Instant::now(), cursor: call.query.number("cursor")? })
 }
 
 /// The first type in `Accept` that fits the instance. As in Confluent's proxy, the formats with a schema fit each other.
@@ -358,14 +383,14 @@ pub(crate) async fn assignment(call: Call) -> Result<Response> {
 pub(crate) async fn commit(call: Call) -> Result<Response> {
     act(call, |call| {
         let Some(entries) = call.optional_json::<Positions>()?.and_then(|it| it.offsets) else {
-            return Ok(Action::Commit(None));
+            return arrival(call).map(Action::CommitReceived);
         };
         let offsets = entries.into_iter().map(|entry| {
             // The caller names the last record that it has processed, and Kafka stores the next.
             let offset = CommittedOffset::new(entry.offset(1)?);
             Ok((entry.partition(call)?, CommittedOffset { metadata: entry.metadata.unwrap_or_default(), ..offset }))
         });
-        Ok(Action::Commit(Some(offsets.collect::<Result<_>>()?)))
+        Ok(Action::Commit(offsets.collect::<Result<_>>()?))
     })
     .await
 }

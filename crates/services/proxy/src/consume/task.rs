@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use runtime::Random;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -13,27 +14,30 @@ use tokio_util::sync::CancellationToken;
 use vltava_client::{
     Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, GroupProtocol, OffsetSpec, TopicPartition,
 };
-use vltava_http::{Delivery, Operation, Outcome, Resource, Tracker};
+use vltava_http::{Operation, Outcome, Resource, Tracker};
 
 use super::ledger::{Ledger, Listener, Offsets};
+use super::sent::{Arrival, LastResponse, Sent};
 use crate::callers::Who;
 use crate::error::{Code, Error, Result};
 use crate::format::Printer;
+use crate::prefetch::{Prefetch, detached, memory, payload, unread};
 use crate::shared::Shared;
 
 /// How long a read that has records waits for those of other partitions.
 const LINGER: Duration = Duration::from_millis(20);
-/// How long a request waits until the previous response is written. After that, the response counts as lost.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Some load balancers reset every connection. Their callers would never advance, so this many in a row are an error.
 const MAX_RESETS: u32 = 3;
 /// How long an automatic commit may delay requests. It continues in the background.
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an idle instance waits for a fetch in flight before it looks at its group.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(100);
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) enum Command {
-    Read(Read, oneshot::Sender<Result<Page>>),
+    /// The result is `None` if a newer read has taken this one's place.
+    Read(Read, oneshot::Sender<Result<Option<Page>>>),
     /// The result is the body of the response, if it has one.
     Change(Action, oneshot::Sender<Result<Option<Value>>>),
 }
@@ -44,6 +48,9 @@ pub(super) struct Read {
     pub(super) min_bytes: usize,
     pub(super) max_bytes: usize,
     pub(super) is_forwarded: bool,
+    pub(super) arrival: Arrival,
+    /// Cancelled by the next read. The caller has probably given up on this one, behind a load balancer that still waits.
+    pub(super) superseded: CancellationToken,
 }
 
 pub(super) enum Action {
@@ -51,8 +58,8 @@ pub(super) enum Action {
     Subscribe(Mode),
     Subscription,
     Assignment,
-    /// `None` commits what the caller has received.
-    Commit(Option<Offsets>),
+    Commit(Offsets),
+    CommitReceived(Arrival),
     Committed(Vec<TopicPartition>),
     Seek(BTreeMap<TopicPartition, Target>),
     /// An empty set stands for all assigned partitions.
@@ -76,14 +83,11 @@ pub(super) enum Mode {
 /// The response to a read.
 pub(super) struct Page {
     pub(super) body: Bytes,
-    /// For a response with records that this proxy writes to the caller.
+    /// The cursor of a response with records.
+    pub(super) cursor: Option<u64>,
+    /// Present if this proxy writes the records to a caller that uses no cursors.
     pub(super) tracker: Option<Tracker>,
-    /// For a response with records that a peer writes. The peer reports the outcome with this number.
-    pub(super) serial: Option<u64>,
 }
-
-/// The last response with records, with its serial number.
-pub(super) type LastResponse = Arc<Mutex<Option<(u64, Delivery)>>>;
 
 pub(super) struct Task {
     shared: Arc<Shared>,
@@ -92,7 +96,10 @@ pub(super) struct Task {
     mode: Mode,
     ledger: Arc<Mutex<Ledger>>,
     last_response: LastResponse,
-    responses: u64,
+    /// Of the last response with records. It starts at a random number, so that another instance's cursor confirms nothing.
+    cursor: u64,
+    requires_cursor: bool,
+    prefetch: Prefetch,
     resets: u32,
     /// An error of a poll that no read has returned yet.
     failure: Option<ConsumerError>,
@@ -116,13 +123,16 @@ impl Task {
         let ledger = Arc::<Mutex<Ledger>>::default();
         consumer.on_rebalance(Listener { ledger: ledger.clone(), commits });
         Ok(Task {
+            prefetch: Prefetch::new(shared.budget.clone(), &mut consumer),
+            requires_cursor: shared.config.requires_cursor,
             shared,
             consumer,
             printer,
             mode: Mode::Nothing,
             ledger,
             last_response,
-            responses: 0,
+            // JavaScript's numbers have 53 bits.
+            cursor: Random::system().next_u64() >> 12,
             resets: 0,
             failure: None,
             commit_interval,
@@ -137,6 +147,8 @@ impl Task {
         let mut expiry = Instant::now() + self.shared.config.instance_timeout;
         let mut next_commit = Instant::now();
         loop {
+            self.prefetch.charge_or_drop(&mut self.consumer, &mut self.ledger.lock().buffer);
+            let prefetch_expired = self.prefetch.expired();
             let commits = self.commit_interval.is_some();
             tokio::select! {
                 biased;
@@ -150,6 +162,7 @@ impl Task {
                     expiry = Instant::now() + self.shared.config.instance_timeout;
                 }
                 () = sleep_until(expiry) => break,
+                () = prefetch_expired => {}
                 () = self.follow_group() => {}
             }
         }
@@ -166,8 +179,9 @@ impl Task {
             Command::Read(_, reply) if reply.is_closed() => {}
             Command::Read(read, mut reply) => {
                 let page = self.read(&read, &mut reply).await.map_err(|error| self.end_if_expired(error));
-                if let Err(Ok(Page { serial: Some(_), .. })) = reply.send(page) {
-                    self.last_response.lock().iter().for_each(|(_, delivery)| delivery.report(Outcome::Lost));
+                self.prefetch.renew();
+                if let Err(Ok(Some(Page { cursor: Some(_), .. }))) = reply.send(page) {
+                    self.last_response.lock().iter().for_each(|sent| sent.delivery.report(Outcome::Lost));
                 }
             }
             Command::Change(action, reply) => {
@@ -190,13 +204,19 @@ impl Task {
 
     /// Polls with all partitions paused. A new partition is not paused yet, so it can add one poll to the buffer.
     async fn follow_group(&mut self) {
+        // A poll would buffer the response without returning, and so without a charge.
+        let poll_timeout = match timeout(FETCH_TIMEOUT, self.consumer.receive_fetch()).await {
+            Ok(true) => return,
+            Ok(false) => Duration::from_hours(1),
+            Err(_) => Duration::ZERO,
+        };
         if let Mode::Nothing = self.mode {
-            return std::future::pending().await;
+            return sleep(poll_timeout).await;
         }
         let assignment = Vec::from_iter(self.consumer.assignment());
         // The partitions are assigned.
         let _ = self.consumer.pause(&assignment);
-        if self.poll(Duration::from_hours(1)).await.is_none() {
+        if self.poll(poll_timeout).await.is_none() {
             sleep(ERROR_PAUSE).await;
         }
     }
@@ -206,7 +226,7 @@ impl Task {
         match self.consumer.poll(timeout).await {
             Ok(records) => {
                 let bytes = records.iter().map(memory).sum();
-                self.ledger.lock().buffer.extend(records);
+                self.ledger.lock().buffer.extend(records.into_iter().map(detached));
                 Some(bytes)
             }
             Err(error) => {
@@ -230,11 +250,22 @@ impl Task {
         }
     }
 
-    /// The caller is back, so it has the last response, unless the connection says otherwise.
-    async fn confirm(&mut self) -> Result<()> {
-        let last = self.last_response.lock().clone();
-        let Some((_, delivery)) = last else { return Ok(()) };
-        let outcome = timeout(WRITE_TIMEOUT, delivery.after(Outcome::Sending)).await.unwrap_or(Outcome::Lost);
+    /// Once a caller has sent a cursor, it relies on them.
+    fn check_cursor(&mut self, arrival: Arrival) -> Result<()> {
+        self.requires_cursor |= arrival.cursor.is_some();
+        match self.requires_cursor && arrival.cursor.is_none() {
+            true => Err(Code::Invalid.with(
+                "this instance needs the query parameter `cursor`, because it has been given one or because of \
+                 read.cursor.required. Send the header Vltava-Cursor of the last read that arrived, or cursor=0 at first",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Confirms the last response, or goes back to its first records.
+    async fn confirm(&mut self, arrival: Arrival) -> Result<()> {
+        let Some(outcome) = self.last_response.lock().as_ref().map(|sent| sent.outcome(arrival)) else { return Ok(()) };
+        let outcome = outcome.await;
         *self.last_response.lock() = None;
         let is_reset = outcome == Outcome::Reset && self.shared.config.redelivers_after_reset;
         self.resets = if is_reset { self.resets + 1 } else { 0 };
@@ -261,8 +292,12 @@ impl Task {
         Ok(offsets.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
     }
 
-    async fn read(&mut self, read: &Read, reply: &mut oneshot::Sender<Result<Page>>) -> Result<Page> {
-        self.confirm().await?;
+    async fn read(&mut self, read: &Read, reply: &mut oneshot::Sender<Result<Option<Page>>>) -> Result<Option<Page>> {
+        self.check_cursor(read.arrival)?;
+        if read.superseded.is_cancelled() {
+            return Ok(None);
+        }
+        self.confirm(read.arrival).await?;
         if let Mode::Nothing = self.mode {
             return Err(Code::IllegalState.with("the instance has no subscription and no assignment"));
         }
@@ -272,6 +307,7 @@ impl Task {
             biased;
             () = reply.closed() => return Err(Code::TooSlow.with("the caller has left")),
             () = closing.cancelled() => return Err(super::not_found()),
+            () = read.superseded.cancelled() => return Ok(None),
             () = self.fill_buffer(read) => {}
         }
         if self.ledger.lock().buffer.is_empty()
@@ -286,21 +322,22 @@ impl Task {
         let mut buffer = std::mem::take(&mut self.ledger.lock().buffer);
         let printed = self.print(read, buffer.make_contiguous()).await;
         self.ledger.lock().buffer = buffer;
+        if read.superseded.is_cancelled() {
+            return Ok(None);
+        }
         let count = printed.as_ref().map_or(0, |(_, count)| *count);
         self.ledger.lock().hand_out(count);
-        self.trim_buffer()?;
-        let mut page = Page { body: printed?.0, tracker: None, serial: None };
+        self.trim_buffer();
+        let mut page = Page { body: printed?.0, cursor: None, tracker: None };
         if count > 0 {
-            let delivery = Delivery::default();
-            self.responses += 1;
-            match read.is_forwarded {
-                true => page.serial = Some(self.responses),
-                false => page.tracker = Some(delivery.tracker()),
-            }
-            *self.last_response.lock() = Some((self.responses, delivery));
+            self.cursor += 1;
+            let sent = Sent::new(self.cursor, read.is_forwarded);
+            page.cursor = Some(self.cursor);
+            page.tracker = (!read.is_forwarded && !self.requires_cursor).then(|| sent.delivery.tracker());
+            *self.last_response.lock() = Some(sent);
             self.shared.monitor.counters.read.add(count);
         }
-        Ok(page)
+        Ok(Some(page))
     }
 
     async fn fill_buffer(&mut self, read: &Read) {
@@ -351,15 +388,13 @@ impl Task {
         Ok((charge.hold(out), count))
     }
 
-    /// Between requests an instance keeps about one poll, because its buffer is not charged to the budget.
-    fn trim_buffer(&mut self) -> Result<()> {
-        let mut ledger = self.ledger.lock();
-        if ledger.buffer.len() > self.shared.config.consumer.max_poll_records {
-            ledger.buffered().iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?;
-            ledger.buffer.clear();
+    /// Between requests an instance keeps about one poll.
+    fn trim_buffer(&mut self) {
+        let buffer = &mut self.ledger.lock().buffer;
+        if buffer.len() > self.shared.config.consumer.max_poll_records {
+            unread(&mut self.consumer, buffer);
         }
-        ledger.buffer.shrink_to(self.shared.config.consumer.max_poll_records);
-        Ok(())
+        buffer.shrink_to(self.shared.config.consumer.max_poll_records);
     }
 
     async fn change(&mut self, action: Action) -> Result<Option<Value>> {
@@ -378,11 +413,14 @@ impl Task {
             Action::Assignment => {
                 Some(json!({"partitions": Vec::from_iter(self.consumer.assignment().iter().map(name))}))
             }
-            Action::Commit(offsets) => {
-                if offsets.is_none() {
-                    self.confirm().await?;
+            Action::Commit(offsets) => self.consumer.commit_offsets(offsets).await.map(|()| Some(json!([])))?,
+            Action::CommitReceived(arrival) => {
+                self.check_cursor(arrival)?;
+                // Otherwise the response may still be on its way, and the next read decides.
+                if self.last_response.lock().as_ref().is_some_and(|sent| sent.may_be_confirmed_by(arrival)) {
+                    self.confirm(arrival).await?;
                 }
-                let offsets = offsets.unwrap_or_else(|| self.ledger.lock().commit_points(self.consumer.positions()));
+                let offsets = self.ledger.lock().commit_points(self.consumer.positions());
                 self.consumer.commit_offsets(offsets).await?;
                 Some(json!([]))
             }
@@ -492,14 +530,4 @@ fn with_remedy(record: &ConsumerRecord, error: &Error) -> Error {
         error.message,
         json!({"offsets": [next]})
     ))
-}
-
-fn payload(record: &ConsumerRecord) -> usize {
-    [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum()
-}
-
-fn memory(record: &ConsumerRecord) -> usize {
-    let headers =
-        record.headers.iter().map(|it| size_of_val(it) + it.key.len() + it.value.as_ref().map_or(0, Bytes::len));
-    size_of_val(record) + payload(record) + headers.sum::<usize>()
 }

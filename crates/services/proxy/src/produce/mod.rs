@@ -61,10 +61,25 @@ impl Draft {
         Ok(())
     }
 
+    fn without_headers<'a>(&self, topic: &'a str, timestamp_ms: i64, buffer: &'a [u8]) -> ProducerRecord<'a> {
+        ProducerRecord {
+            topic,
+            partition: self.partition,
+            timestamp_ms: Some(timestamp_ms),
+            key: slice(buffer, &self.key),
+            value: slice(buffer, &self.value),
+            headers: &[],
+        }
+    }
+
     /// The memory that the headers take outside the buffer.
     fn header_bytes(&self) -> usize {
         self.headers.iter().map(|header| size_of_val(header) + header.0.len()).sum()
     }
+}
+
+fn slice<'a>(buffer: &'a [u8], range: &Option<Range<usize>>) -> Option<&'a [u8]> {
+    range.clone().map(|range| &buffer[range])
 }
 
 /// Returns the range that `write` has appended.
@@ -92,6 +107,23 @@ impl InFlight {
         InFlight { clients, monitor, results, charge, failure: None, partitions: None, written: 0 }
     }
 
+    /// Sends the drafts in order, and queues their results. It fails only if the producer has no room for the first.
+    async fn send_all(&mut self, topic: &str, mut drafts: &[Draft], timestamp_ms: i64, buffer: &[u8]) -> Result<()> {
+        loop {
+            // Most records fit into an open batch, which takes many under one lock.
+            let plain = drafts.iter().take_while(|draft| draft.headers.is_empty() && self.failure.is_none());
+            let records = plain.map(|draft| draft.without_headers(topic, timestamp_ms, buffer));
+            let sent = self.clients.producer.try_send_each(records, |delivery| self.results.push_back(Ok(delivery)));
+            let Some((draft, rest)) = drafts[sent..].split_first() else { return Ok(()) };
+            // The future is large, and a waiting request should not have its size.
+            match Box::pin(self.send(topic, draft, timestamp_ms, buffer)).await {
+                Err(error) if error.is(Code::AtLimit) && self.results.is_empty() => return Err(error),
+                result => self.results.push_back(result),
+            }
+            drafts = rest;
+        }
+    }
+
     async fn send(&mut self, topic: &str, draft: &Draft, timestamp_ms: i64, buffer: &[u8]) -> Result<Delivery> {
         if let Some(error) = &self.failure {
             return Err(error.clone());
@@ -101,16 +133,8 @@ impl InFlight {
         {
             return Err(Code::NoPartition.with(format_args!("{topic}-{partition} does not exist")));
         }
-        let bytes = |range: &Option<Range<usize>>| range.clone().map(|range| &buffer[range]);
-        let headers: Vec<_> = draft.headers.iter().map(|(name, value)| (name.as_str(), bytes(value))).collect();
-        let record = ProducerRecord {
-            topic,
-            partition: draft.partition,
-            timestamp_ms: Some(timestamp_ms),
-            key: bytes(&draft.key),
-            value: bytes(&draft.value),
-            headers: &headers,
-        };
+        let headers: Vec<_> = draft.headers.iter().map(|(name, value)| (name.as_str(), slice(buffer, value))).collect();
+        let record = ProducerRecord { headers: &headers, ..draft.without_headers(topic, timestamp_ms, buffer) };
         match self.clients.producer.send(record).await {
             Ok(delivery) => Ok(delivery),
             Err(error) => Err(Box::pin(self.not_sent(topic, error)).await),

@@ -65,17 +65,16 @@ pub(crate) async fn produce(mut call: Call) -> Result<Response> {
     drop(body);
 
     let mut in_flight = InFlight::new(clients, call.shared.monitor.clone(), charge, drafts.len());
-    let now_ms = Clock::system().now_ms();
-    for draft in &drafts {
-        match in_flight.send(topic, draft, now_ms, &buffer).await {
-            Err(error) if error.is(Code::AtLimit) && in_flight.results.is_empty() => return Err(error),
-            result => in_flight.results.push_back(result),
-        }
-    }
+    let media_type = call.media_type();
+    let topic = call.parameters.swap_remove(0);
+    // Its headers keep the connection's first read buffer allocated.
+    drop(call);
+    in_flight.send_all(&topic, &drafts, Clock::system().now_ms(), &buffer).await?;
+    drop(drafts);
     // The producer has copied the records, so their buffer can hold the response.
     buffer.clear();
     let status = write_results(&mut in_flight, &schemas, &mut buffer).await;
-    Ok(response(status, call.media_type(), in_flight.charge.take().hold(shrunk(buffer))))
+    Ok(response(status, media_type, in_flight.charge.take().hold(shrunk(buffer))))
 }
 
 /// A response is charged by its length.

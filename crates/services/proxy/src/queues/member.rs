@@ -67,7 +67,8 @@ pub(super) fn lock_ended() -> Error {
 }
 
 impl Member {
-    pub(super) fn new(shared: Arc<Shared>, consumer: ShareConsumer, topic: String) -> Member {
+    pub(super) fn new(shared: Arc<Shared>, mut consumer: ShareConsumer, topic: String) -> Member {
+        consumer.free_receive_buffers();
         let now = Instant::now();
         Member {
             shared,
@@ -147,6 +148,12 @@ impl Member {
         }
         if self.joined_at.is_some_and(|at| now < at + JOIN_TIMEOUT) && self.consumer.assignment().is_empty() {
             self.ready_at = now + FIRST_FETCH_TIMEOUT;
+        }
+        // Acquired jobs must be handed out, so a full budget ends the wait before the next fetch.
+        if !self.waiters.is_empty()
+            && let Err(error) = self.shared.budget.check()
+        {
+            self.waiters.drain(..).for_each(|waiter| drop(waiter.reply.send(Err(error.clone()))));
         }
         let is_full = self.held.len() >= self.shared.config.max_jobs;
         for waiter in std::mem::take(&mut self.waiters) {
@@ -237,6 +244,10 @@ impl Member {
         if self.held.len() < count {
             // The broker rejects these releases. That must not fail the acknowledgements of other jobs.
             let _ = self.consumer.commit().await;
+        }
+        if self.waiters.is_empty() {
+            // A slow leader has responded after the last request ended.
+            self.consumer.release_buffered();
         }
         let is_unused = self.waiters.is_empty() && now >= self.last_receive + self.shared.config.queue_timeout;
         // A member may be the only one of a partition, so it leaves even while its last jobs are still in progress.

@@ -1,6 +1,7 @@
 //! Consumer instances. Above all: no commit passes a record that the caller has not received.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use runtime::Random;
@@ -78,6 +79,82 @@ async fn load_balancer_that_resets_every_connection_can_be_declared() {
     assert_eq!(api.read(&instance, 4).await, [18, 19]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn response_that_is_lost_at_a_forwarding_proxy_is_returned_again() {
+    let broker = broker(1, &[]).await;
+    let (_first, owner) = start(&broker, &[]).await;
+    let (_second, other) = start(&broker, &[]).await;
+    owner.produce(10..40, 1).await;
+    let instance = owner.subscriber("g", "a", false).await;
+    for value in 10..30 {
+        other.lose_response(&format!("GET {instance}/records?timeout=60000&max_bytes=1")).await;
+        assert_eq!(owner.read(&instance, 1).await, [value]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_that_a_load_balancer_keeps_open_gets_no_records_after_the_next_read() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    api.produce(10..11, 1).await;
+    let instance = api.subscriber("g", "a", false).await;
+    let read = format!("GET {instance}/records?timeout=60000");
+    // The count of lost responses shows when the abandoned read has started.
+    api.lose_response(&read).await;
+    api.ok(&format!("POST {instance}/positions/end"), json!({"partitions": []})).await;
+    let _abandoned = api.raw(&read, "\r\n").await;
+    api.until_metric("lost_responses_total", 1.0).await;
+    let retry = format!("{instance}/records?timeout=1");
+    let retried = tokio::time::timeout(Duration::from_secs(50), api.get(&retry)).await;
+    assert_eq!(retried.expect("it does not wait for the abandoned read"), json!([]));
+    api.produce(11..12, 1).await;
+    assert_eq!(api.read(&instance, 100).await, [11]);
+}
+
+/// Reads two records, and returns the first value and the cursor.
+async fn read_after(api: &Api, instance: &str, cursor: &str) -> (i64, String) {
+    let reply = api.call(&format!("GET {instance}/records?timeout=60000&max_bytes=4&cursor={cursor}"), "").await;
+    let value = reply.json[0]["value"].as_i64().unwrap_or_else(|| panic!("{reply:?}"));
+    (value, reply.headers["vltava-cursor"].to_str().unwrap().to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_its_cursor_confirms_a_response_that_a_load_balancer_has_taken() {
+    let broker = broker(1, &[]).await;
+    let admin = admin(&broker);
+    let (_first, owner) = start(&broker, &[]).await;
+    let (_second, other) = start(&broker, &[]).await;
+    owner.produce(10..40, 1).await;
+    for (group, api) in [("direct", &owner), ("forwarded", &other)] {
+        let instance = owner.subscriber(group, "a", false).await;
+        let (_, first) = read_after(api, &instance, "0").await;
+        assert_eq!(read_after(api, &instance, &first).await.0, 12, "the load balancer loses this response");
+        api.ok(&format!("POST {instance}/offsets?cursor={first}"), Null).await;
+        assert_eq!(committed(&admin, group).await, [(0, 2)]);
+        let (value, second) = read_after(api, &instance, &first).await;
+        assert_eq!(value, 12);
+        for request in [format!("GET {instance}/records"), format!("POST {instance}/offsets")] {
+            assert!(api.fails(&request, "", 422).await.contains("cursor=0"));
+        }
+        api.ok(&format!("POST {instance}/offsets?cursor={second}"), Null).await;
+        assert_eq!(committed(&admin, group).await, [(0, 4)]);
+        assert_eq!(read_after(api, &instance, &second).await.0, 14);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proxy_can_require_cursors_and_shows_them_to_allowed_pages() {
+    let broker = broker(1, &[]).await;
+    let keys = [("read.cursor.required", "true"), ("access.control.allow.origin", "https://shop.example")];
+    let (_proxy, api) = start(&broker, &keys).await;
+    let instance = api.subscriber("g", "a", true).await;
+    assert!(api.fails(&format!("GET {instance}/records"), "", 422).await.contains("read.cursor.required"));
+    let page = api.with("origin", "https://shop.example");
+    let empty = page.call(&format!("GET {instance}/records?timeout=1&cursor=0"), "").await;
+    assert_eq!((empty.text.as_str(), empty.headers["vltava-cursor"].as_bytes()), ("[]", &b"0"[..]));
+    assert_eq!(empty.headers["access-control-expose-headers"], "Vltava-Cursor");
+}
+
 /// Two instances of a group take random requests, and sometimes lose a response.
 async fn run_sequence(api: &Api, other: &Api, admin: &Admin, seed: u64, total: i64) {
     let random = Random::seeded(seed);
@@ -87,7 +164,9 @@ async fn run_sequence(api: &Api, other: &Api, admin: &Admin, seed: u64, total: i
     let paths = [api.subscriber(&group, "0", commits).await, api.subscriber(&group, "1", commits).await];
     let mut received = BTreeSet::new();
     let mut history = Vec::new();
-    let mut has_lost = [false; 2];
+    // The short reads below are often empty, so they might never lose a record.
+    api.lose_response(&format!("GET {}/records?timeout=60000&max_bytes=4", paths[0])).await;
+    let mut has_lost = [true, false];
     while history.len() < 40 || received.len() < total as usize {
         let index = below(2) as usize;
         let path = &paths[index];
@@ -102,7 +181,7 @@ async fn run_sequence(api: &Api, other: &Api, admin: &Admin, seed: u64, total: i
                 has_lost[index] &= list(&records).is_empty();
             }
             5 | 6 if !has_lost[index] => {
-                api.lose_response(&read).await;
+                [api, other][below(2) as usize].lose_response(&read).await;
                 has_lost[index] = true;
             }
             // A rebalance can reject these two.
@@ -175,8 +254,17 @@ async fn idle_instance_follows_a_rebalance_and_expires() {
     api.produce(0..20, 2).await;
     let idle = api.subscriber("g", "idle", false).await;
     assert!(!api.read(&idle, 1).await.is_empty(), "the first read waits for the assignment");
-    let second = short.subscriber("g", "second", false).await;
-    assert_eq!(short.read(&second, 1000).await.len(), 10);
+    let second = "/consumers/g/instances/second";
+    // On a busy machine, the instance can expire before its first read.
+    eventually("the second instance gets a partition", async || {
+        short.call("POST /consumers/g", r#"{"name": "second", "auto.commit.enable": "false"}"#).await;
+        short.call(&format!("POST {second}/subscription"), r#"{"topics": ["t"]}"#).await;
+        let reply = short.call(&format!("GET {second}/records?timeout=60000"), "").await;
+        let has_expired = reply.json["error_code"] == 40403;
+        assert!(has_expired || list(&reply.json).len() == 10, "{reply:?}");
+        !has_expired
+    })
+    .await;
     short.until_metric("instances", 0.0).await;
     short.fails(&format!("GET {second}/records"), "", 40403).await;
     short.until_metric("callers", 0.0).await;

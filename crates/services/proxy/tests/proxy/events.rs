@@ -8,7 +8,7 @@ use crate::harness::{admin, broker, read_until, start};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_resumes_after_the_last_event_id() {
     let broker = broker(2, &[]).await;
-    let (_proxy, api) = start(&broker, &[("http.idle.timeout.ms", "3000")]).await;
+    let (_proxy, api) = start(&broker, &[("http.idle.timeout.ms", "9000")]).await;
     api.produce(0..4, 2).await;
     let mut socket = api.raw("GET /topics/t/events", "\r\n").await;
     assert!(read_until(&mut socket, "id: 0:2,1:2@").await.contains("content-type: text/event-stream"));

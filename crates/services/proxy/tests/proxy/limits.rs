@@ -4,7 +4,7 @@ use serde_json::json;
 use testkit::eventually;
 use tokio::io::AsyncWriteExt;
 
-use crate::harness::{broker, read_until, start};
+use crate::harness::{Api, broker, list, read_until, start};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_requests_are_rejected_and_store_nothing() {
@@ -91,6 +91,94 @@ async fn slow_uploads_fill_the_budget_only_for_large_requests() {
     let (streamed, ()) = tokio::join!(api.call("POST /v3/clusters/c/topics/t/records", &record), release);
     assert_eq!(streamed.json["offset"], 1, "a stream waits for the budget: {streamed:?}");
     assert_eq!(api.call("POST /topics/t", &large).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fetched_records_are_charged_or_fetched_again() {
+    let broker = broker(1, &[]).await;
+    let keys = [("producer.batch.size", "400000"), ("producer.linger.ms", "200"), ("consumer.max.poll.records", "5")];
+    let (_proxy, api) = start(&broker, &keys).await;
+    // One reader may keep 125 KB there, and the batch has 200 KB.
+    let (_small, small) = start(&broker, &[&keys[..], &[("memory.bytes", "1000000")]].concat()).await;
+    let records = vec![json!({"value": "x".repeat(10_000)}); 20];
+    api.ok("POST /topics/t", json!({"records": records})).await;
+    let read = async |api: &Api, instance: &str| {
+        let records = api.get(&format!("{instance}/records?timeout=60000&max_bytes=30010")).await;
+        Vec::from_iter(list(&records).iter().map(|record| record["offset"].as_i64().unwrap()))
+    };
+    let instance = api.subscriber("kept", "a", false).await;
+    eventually("an idle instance is charged for its fetch response", async || {
+        api.call(&format!("POST {instance}/positions/beginning"), r#"{"partitions": []}"#).await;
+        read(&api, &instance).await;
+        api.metric("memory_bytes").await > 150_000.0
+    })
+    .await;
+    api.call(&format!("DELETE {instance}"), "").await;
+    api.until_metric("memory_bytes", 0.0).await;
+
+    let instance = small.subscriber("dropped", "a", false).await;
+    let mut offsets = Vec::new();
+    while offsets.len() < 20 {
+        offsets.extend(read(&small, &instance).await);
+    }
+    assert_eq!(offsets, Vec::from_iter(0..20));
+    let mut socket = small.raw("GET /topics/t/events?from=earliest", "\r\n").await;
+    assert_eq!(read_until(&mut socket, "id: 0:20@").await.matches("data: ").count(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_budget_ends_a_waiting_receive_before_it_acquires_jobs() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[("memory.bytes", "400000")]).await;
+    let body = r#"{"topic":"t","timeout":60000}"#;
+    let mut waiting = api.raw("POST /queues/q/receive", &format!("content-length: {}\r\n\r\n{body}", body.len())).await;
+    api.until_metric("queues", 1.0).await;
+    let mut uploads = Vec::new();
+    let mut charged = body.len();
+    for bytes in [290_000, 16_000] {
+        let mut upload = api.raw("POST /topics/t", "content-length: 290001\r\n\r\n").await;
+        upload.write_all(&vec![b' '; bytes]).await.unwrap();
+        uploads.push(upload);
+        charged += bytes;
+        eventually("it is charged", async || api.metric("memory_bytes").await as usize + body.len() >= charged).await;
+    }
+    read_until(&mut waiting, "memory.bytes").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn page_cannot_use_an_open_proxy_under_its_own_name() {
+    let broker = broker(1, &[]).await;
+    let keys = [
+        ("listeners", "http://0.0.0.0:0"),
+        ("advertised.listeners", "http://advertised.example"),
+        ("http.allowed.hosts", "allowed.example"),
+        ("access.control.allow.origin", "https://shop.example"),
+    ];
+    let (proxy, _) = start(&broker, &keys).await;
+    let api = Api::new(&format!("http://127.0.0.1:{}", proxy.address().port()), &[]);
+    let unknown = api.with("host", "unknown.example");
+    let produce = ("POST /topics/t", r#"{"records": [{"value": 1}]}"#);
+    for page in [
+        unknown.with("origin", "http://unknown.example"),
+        unknown.with("user-agent", "curl/8").with("accept-language", ""),
+        unknown.with("user-agent", "Mozilla/5.0 (KHTML, like Gecko) HeadlessChrome/150"),
+    ] {
+        for (request, body) in [produce, ("GET /topics/t/events", ""), ("GET /topics", "")] {
+            assert!(page.fails(request, body, 403).await.contains("http.allowed.hosts"));
+        }
+    }
+    let browser = unknown.with("accept-language", "en");
+    for caller in [
+        unknown.with("user-agent", "Mozilla/5.0 (Windows NT 10.0) PowerShell/7"),
+        browser.with("user-agent", "node").with("sec-fetch-mode", "cors"),
+        browser.with("origin", "https://shop.example"),
+        browser.with("host", "allowed.example"),
+        browser.with("host", "advertised.example"),
+        browser.with("host", "10.1.2.3:8082"),
+        unknown,
+    ] {
+        assert_eq!(caller.call(produce.0, produce.1).await.status, 200);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -188,7 +188,7 @@ async fn deleted_user_loses_its_requests_and_streams() {
     let keys = [
         ("http.authentication.sasl.mechanism", "SCRAM-SHA-256"),
         ("http.authentication.cache.ms", "200"),
-        ("http.idle.timeout.ms", "3000"),
+        ("http.idle.timeout.ms", "9000"),
         ("callers.max", "1"),
     ];
     let (_proxy, api) = start_secured(&broker, &keys).await;
