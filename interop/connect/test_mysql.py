@@ -11,11 +11,13 @@ from connect.crashes import NODE_SETTINGS
 from connect.mysql_capture import ALL, SETTINGS, SHORT
 from connect.mysql_servers import KINDS, MySql, Pipeline, manual
 from connect.servers import Worker
-from harness.environment import chosen
+from harness.environment import IS_LONG, chosen
 from harness.node import SingleNode
 
 NAMES = [scenario.__name__ for scenario in ALL]
 CHOSEN = chosen("MYSQL_SCENARIOS", NAMES, long_only=[it.__name__ for it in ALL if it not in SHORT])
+# Only long scenarios kill the worker. With a short session, a stall would restart the tasks, which repeat records.
+SESSIONS = {} if IS_LONG else {"session.timeout.ms": 45_000, "consumer.session.timeout.ms": 45_000}
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -23,7 +25,7 @@ def servers(request, module_folder):
     kind = request.param
     with (MySql(module_folder, kind) as server,
           SingleNode(module_folder, NODE_SETTINGS | {"vltava.durability": "kafka"}, f"{kind}-node") as node,
-          Worker(module_folder, node, "capture", SETTINGS, f"{kind}-worker") as worker):
+          Worker(module_folder, node, "capture", SETTINGS | SESSIONS, f"{kind}-worker") as worker):
         server.sql(manual("sql"))
         yield server, node, worker
 
