@@ -21,7 +21,7 @@ struct Rules {
     defined: Vec<Key>,
     /// Patterns of keys that are read without a definition.
     read: Vec<String>,
-    /// Patterns of keys that have no effect in this configuration, each with the message.
+    /// Patterns of keys that have no effect in this configuration or expose a secret, each with the message.
     ineffective: Vec<(String, String)>,
 }
 
@@ -43,6 +43,10 @@ impl Catalog {
         rules.ineffective.extend(own.into_iter().map(|it| (it.key, scrub(&it.message))));
         rules.defined.extend(keys);
         rules.read.extend(description.other_keys);
+        if !self.settings.restricts_secrets() {
+            let secrets = Client::ALL.map(|client| self.settings.check_inherited_secret(client, given).err());
+            rules.ineffective.extend(secrets.into_iter().flatten().map(|it| (it.key, scrub(&it.message))));
+        }
         rules.check(given)
     }
 

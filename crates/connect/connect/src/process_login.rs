@@ -3,7 +3,7 @@
 //! A broker receives a token that it can present elsewhere, so the operator must have listed it.
 
 use connect_api::{ConfigError, Properties};
-use vltava_client::config::{ProcessLogin, with_java_names};
+use vltava_client::config::{ProcessLogin, is_listed_server, with_java_names};
 
 /// The worker's key that lists further brokers.
 pub(crate) const SERVERS_KEY: &str = "vltava.allowed.login.servers";
@@ -26,9 +26,7 @@ impl AllowedLogins {
             with_java_names(worker.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value))))
         });
         let own = clients.iter().flatten().filter(|(key, _)| key == "bootstrap.servers").map(|(_, list)| list);
-        let servers = own.chain(worker.get(SERVERS_KEY)).flat_map(|list| list.split(','));
-        let servers = servers.map(|server| server.split_once("://").map_or(server, |it| it.1).trim().to_owned());
-        let servers = servers.collect();
+        let servers = own.chain(worker.get(SERVERS_KEY)).flat_map(|list| addresses(list)).map(str::to_owned).collect();
         let logins = clients.into_iter().filter_map(|client| {
             let login = client.iter().find(|(key, _)| key == JAAS).map(|(_, text)| text.trim().to_owned());
             (login.is_some() || ProcessLogin::of(client).is_some_and(|it| it.uses_default_file)).then_some(login)
@@ -39,6 +37,11 @@ impl AllowedLogins {
     /// Adds values of `sasl.jaas.config` that the operator has written.
     pub(crate) fn allow(&mut self, logins: &[String]) {
         self.logins.extend(logins.iter().map(|text| Some(text.trim().to_owned())));
+    }
+
+    /// The first address of a comma-separated list that is neither listed nor the worker's own.
+    pub(crate) fn unlisted_server<'a>(&self, list: &'a str) -> Option<&'a str> {
+        addresses(list).find(|server| !is_listed_server(server, &self.servers))
     }
 
     /// Checks all keys of a client, including those that it inherits. An error names its key with `prefix`.
@@ -58,6 +61,11 @@ impl AllowedLogins {
             ),
         ))
     }
+}
+
+/// The `host:port` of each entry.
+fn addresses(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(|server| server.split_once("://").map_or(server, |it| it.1).trim()).filter(|it| !it.is_empty())
 }
 
 #[cfg(test)]

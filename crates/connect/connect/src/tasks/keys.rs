@@ -193,6 +193,17 @@ fn check_exactly_once(settings: &TaskSettings, connector: &dyn Connector, proper
     errors
 }
 
+/// Checks where a client with overrides would use the worker's credentials.
+fn check_login(
+    settings: &TaskSettings,
+    files: &dyn FileAccess,
+    client: Client,
+    properties: &Properties,
+) -> Result<(), ConfigError> {
+    files.check_login(&format!("{}override.", client.prefix()), &settings.client_properties(client, properties))?;
+    if settings.restricts_secrets() { settings.check_inherited_secret(client, properties) } else { Ok(()) }
+}
+
 /// Checks only the files and the logins that the effective overrides would use.
 pub(crate) fn check_credentials(
     settings: &TaskSettings,
@@ -202,11 +213,10 @@ pub(crate) fn check_credentials(
     let mut errors = Vec::new();
     for client in Client::ALL {
         let prefix = format!("{}override.", client.prefix());
-        let mut overrides = with_prefix(properties, &prefix);
-        overrides.retain(|name, _| settings.check_override(name).is_ok());
+        let overrides = settings.overrides(client, properties);
         errors.extend(overrides.iter().flat_map(|(name, value)| check_files(files, &format!("{prefix}{name}"), value)));
         if !overrides.is_empty() {
-            errors.extend(files.check_login(&prefix, &settings.client_properties(client, properties)).err());
+            errors.extend(check_login(settings, files, client, properties).err());
         }
     }
     errors
@@ -231,7 +241,7 @@ pub(super) fn check_overrides(
             }
         }
         if !overrides.is_empty() {
-            errors.extend(files.check_login(&prefix, &settings.client_properties(client, properties)).err());
+            errors.extend(check_login(settings, files, client, properties).err());
         }
         // The check of a client may read its files.
         if !overrides.is_empty() && errors.len() == known_errors {

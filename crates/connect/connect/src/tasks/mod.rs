@@ -16,6 +16,7 @@ mod control;
 mod errors;
 mod exactly_once;
 mod host;
+mod inherited_secret;
 mod keys;
 mod monitor;
 mod observer;

@@ -29,7 +29,7 @@ pub(crate) enum Client {
 }
 
 impl Client {
-    pub(super) const ALL: [Client; 3] = [Client::Producer, Client::Consumer, Client::Admin];
+    pub const ALL: [Client; 3] = [Client::Producer, Client::Consumer, Client::Admin];
 
     /// The prefix of its keys in a worker's properties.
     pub fn prefix(self) -> &'static str {
@@ -100,7 +100,7 @@ impl TaskSettings {
             Key::new(
                 crate::process_login::SERVERS_KEY,
                 KeyType::List,
-                "Further brokers to which connectors may authenticate with the worker's AWS role or a keytab.",
+                "Further brokers to which connectors may authenticate with the worker's credentials.",
             ),
         ]
     }
@@ -159,11 +159,17 @@ impl TaskSettings {
         properties.retain(|key, _| is_inherited(key));
         properties.entry("bootstrap.servers".to_owned()).or_insert_with(|| "localhost:9092".to_owned());
         properties.extend(with_prefix(&self.worker, client.prefix()));
-        let mut overrides = with_prefix(connector, &format!("{}override.", client.prefix()));
-        overrides.retain(|key, _| self.check_override(key).is_ok());
+        let overrides = self.overrides(client, connector);
         super::token_login::withhold(&mut properties, &overrides);
         properties.extend(overrides);
         properties
+    }
+
+    /// A connector's overrides for this client that the policy allows, without their prefix.
+    pub(super) fn overrides(&self, client: Client, connector: &Properties) -> Properties {
+        let mut overrides = with_prefix(connector, &format!("{}override.", client.prefix()));
+        overrides.retain(|key, _| self.check_override(key).is_ok());
+        overrides
     }
 
     /// Applies `connector.client.config.override.policy` to a client's key.

@@ -47,6 +47,27 @@ async fn validation_creation_and_status_report_each_key_without_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn workers_password_for_another_server_is_a_warning_or_with_a_list_an_error() {
+    let broker = broker().await;
+    let (key, other) = ("producer.override.bootstrap.servers", format!("localhost:{}", broker.address().port()));
+    let login = [
+        ("producer.security.protocol", "SASL_PLAINTEXT"),
+        ("producer.sasl.mechanism", "PLAIN"),
+        ("producer.sasl.jaas.config", "PlainLoginModule required username=worker password=hunter2;"),
+    ];
+    for (list, is_warning, errors) in [(None, true, 0), (Some(""), false, 1), (Some("localhost"), false, 0)] {
+        let set: Vec<_> = login.into_iter().chain(list.map(|it| ("vltava.allowed.login.servers", it))).collect();
+        let api = Api::joined(broker.address(), &set).await;
+        let config = counter(json!({"name": "c", key: other}));
+        let report = api.expect(200, "PUT /connector-plugins/Counter/config/validate", config).await;
+        assert_eq!((report["warnings"][key].is_string(), &report["error_count"]), (is_warning, &json!(errors)));
+        let names_remedy = report.to_string().contains("set `producer.override.sasl.jaas.config`, or add that address");
+        assert_eq!(names_remedy, is_warning || errors > 0, "{report:#}");
+        api.worker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn validation_rejects_more_replicas_than_brokers_unless_the_topic_exists() {
     let broker = broker().await;
     let api = Api::joined(broker.address(), &[]).await;
