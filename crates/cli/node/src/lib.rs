@@ -11,8 +11,8 @@ pub mod proxy;
 pub mod registry;
 pub mod restore;
 pub mod serve;
-// Connect and the console each read fields of `Service` that no other service needs.
-#[cfg_attr(not(all(feature = "connect", feature = "console")), allow(dead_code))]
+// Each of these services uses a part that the others do not need.
+#[cfg_attr(not(all(feature = "connect", feature = "console", feature = "proxy")), allow(dead_code))]
 mod service;
 mod silent_owner;
 pub mod store_check;

@@ -1,18 +1,14 @@
 //! `vltava proxy serve`, `kafka-rest-start`, and the REST proxy inside a node.
 
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use ::proxy::ProxyConfig;
 use clap::{Args, Subcommand};
 use config::{SecurityProtocol, Settings};
-use observe::Loggers;
 use terminal::exit::Failure;
-use terminal::{config_file, pairs};
 
-use crate::service::{Listening, READY_LINE, Service, StopSignals};
+use crate::service::{Configured, HttpService, OwnProcess, Setup, read_properties};
 
 const MAX_THREADS: usize = 8;
 const VARIABLE_PREFIX: &str = "KAFKA_REST_";
@@ -67,21 +63,11 @@ impl Serve {
 
     /// Runs a proxy until it gets a signal.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let (mut pairs, mut warnings) = self.file.as_deref().map(pairs::with_warnings).transpose()?.unwrap_or_default();
         let variables = if self.from_env { keys_of_environment()? } else { Vec::new() };
-        for (key, value) in variables.into_iter().chain(config_file::arguments("--set", &self.set)?) {
-            pairs::set(&mut pairs, &key, &value);
-        }
-        warnings.extend(config::comments_behind_values(&pairs));
-        warnings.extend(pairs::look_up(&mut pairs)?);
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
-        pairs.retain(|(key, _)| !config::is_about_providers(key));
-        let config = read_config(config::units::all_plain(pairs))?;
-        let _loggers = Loggers::start(&self.log)?;
-        let runtime = runtime::serving_threads("proxy", MAX_THREADS, Duration::ZERO)?;
-        let result = runtime.block_on(serve_alone(config));
-        runtime.shutdown_background();
-        result.map(|()| ExitCode::SUCCESS)
+        let pairs = read_properties(self.file.as_deref(), variables, &self.set)?;
+        let (config, warnings) = ProxyConfig::from_properties(pairs).map_err(Failure::new)?;
+        let process = OwnProcess { thread_name: "proxy", max_threads: MAX_THREADS, log: &self.log };
+        process.run::<::proxy::Proxy>(config, &warnings)
     }
 }
 
@@ -106,44 +92,34 @@ fn key_of(variable: &str, value: &str) -> Option<String> {
     is_key.then(|| name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_"))
 }
 
-fn read_config(pairs: Vec<(String, String)>) -> Result<ProxyConfig, Failure> {
-    let (config, warnings) = ProxyConfig::from_properties(pairs).map_err(Failure::new)?;
-    warnings.iter().for_each(|warning| terminal::warn(&format!("REST proxy: {warning}")));
-    Ok(config)
+impl HttpService for ::proxy::Proxy {
+    type Config = ProxyConfig;
+    const TITLE: &str = "REST proxy";
+
+    async fn start(config: ProxyConfig) -> Result<Self, Failure> {
+        ::proxy::Proxy::start(config).await.map_err(Failure::new)
+    }
+
+    fn urls(&self) -> Vec<String> {
+        ::proxy::Proxy::urls(self)
+    }
+
+    async fn stop(self) {
+        ::proxy::Proxy::stop(self).await;
+    }
 }
 
-async fn serve_alone(config: ProxyConfig) -> Result<(), Failure> {
-    let mut signals = StopSignals::listen()?;
-    let proxy = ::proxy::Proxy::start(config).await.map_err(Failure::new)?;
-    let listeners: String = proxy.urls().iter().map(|url| format!("  listener {url}\n")).collect();
-    terminal::tell(&format!("Vltava {} REST proxy\n{listeners}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION")));
-    signals.any().await;
-    terminal::note("stopping…");
-    proxy.stop().await;
-    Ok(())
-}
-
-/// Runs the proxy inside a node. It connects to the node when it gets its first request.
-pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
-    Box::pin(async move {
-        let registry = service.started.iter().find(|(name, _)| *name == "registry");
-        let registry = registry.map(|(_, listening)| listening.urls.replace("//0.0.0.0:", "//localhost:"));
-        let registry = registry.map(|urls| ("schema.registry.url".to_owned(), urls));
-        let own = service.properties.into_iter().map(|(key, value)| match key.as_str() {
-            "security.protocol" => (format!("client.{key}"), value),
-            _ => (key, value),
-        });
-        let config = read_config(registry.into_iter().chain(own).collect())?;
-        check_exposure(&service.node, &config)?;
-        let requires_authentication = config.requires_authentication();
-        let proxy = ::proxy::Proxy::start(config).await.map_err(Failure::new)?;
-        // The node may have stopped waiting for the URL.
-        let _ = service.listening.send(Listening { urls: proxy.urls().join(", "), requires_authentication });
-        // The node drops the sender to stop the service.
-        let _ = service.stop.await;
-        proxy.stop().await;
-        Ok(())
-    })
+/// Configures the proxy inside a node. It connects to the node when it gets its first request.
+pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    let registry = setup.registry_url();
+    let own = setup.properties.into_iter().map(|(key, value)| match key.as_str() {
+        "security.protocol" => (format!("client.{key}"), value),
+        _ => (key, value),
+    });
+    let (config, warnings) = ProxyConfig::from_properties(registry.into_iter().chain(own)).map_err(Failure::new)?;
+    check_exposure(&setup.node, &config)?;
+    let requires_authentication = config.requires_authentication();
+    Ok(Configured::of::<::proxy::Proxy>(config, &warnings, requires_authentication))
 }
 
 /// A node's first listener may be an open one that only other nodes can reach, often with a super user's permissions.
@@ -185,7 +161,7 @@ mod tests {
             let listeners =
                 format!("listeners=PLAINTEXT://localhost:1,{second}://localhost:2,CONTROLLER://localhost:3");
             let keys = [listeners, "sasl.enabled.mechanisms=SCRAM-SHA-256".to_owned(), further.to_owned()];
-            let (node, _) = config_file::load(None, &keys).unwrap();
+            let (node, _) = terminal::config_file::load(None, &keys).unwrap();
             let (config, _) = ProxyConfig::from_properties([("listeners", format!("http://{host}:4"))]).unwrap();
             assert_eq!(check_exposure(&node, &config).is_ok(), starts, "{second} {host} {further}");
         }

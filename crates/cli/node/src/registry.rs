@@ -1,17 +1,13 @@
 //! `vltava registry serve`, and the Schema Registry inside a node.
 
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use ::registry::RegistryConfig;
 use clap::{Args, Subcommand};
-use observe::Loggers;
 use terminal::exit::Failure;
-use terminal::{config_file, pairs};
 
-use crate::service::{Listening, READY_LINE, Service, StopSignals};
+use crate::service::{Configured, HttpService, OwnProcess, Setup, read_properties};
 
 /// The most threads that serve requests. Schemas are parsed on others.
 const MAX_THREADS: usize = 8;
@@ -49,60 +45,41 @@ impl Registry {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Verb::Serve(serve) = self.verb;
-        let (mut pairs, mut warnings) =
-            serve.file.as_deref().map(pairs::with_warnings).transpose()?.unwrap_or_default();
-        for (key, value) in config_file::arguments("--set", &serve.set)? {
-            pairs::set(&mut pairs, &key, &value);
-        }
-        warnings.extend(config::comments_behind_values(&pairs));
-        warnings.extend(pairs::look_up(&mut pairs)?);
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
-        pairs.retain(|(key, _)| !config::is_about_providers(key));
-        let config = read_config(config::units::all_plain(pairs))?;
-        let _loggers = Loggers::start(&serve.log)?;
-        let runtime = runtime::serving_threads("registry", MAX_THREADS, Duration::ZERO)?;
-        let result = runtime.block_on(serve_alone(config));
-        runtime.shutdown_background();
-        result.map(|()| ExitCode::SUCCESS)
+        let pairs = read_properties(serve.file.as_deref(), Vec::new(), &serve.set)?;
+        let (config, warnings) = RegistryConfig::from_properties(pairs).map_err(Failure::new)?;
+        let process = OwnProcess { thread_name: "registry", max_threads: MAX_THREADS, log: &serve.log };
+        process.run::<::registry::Registry>(config, &warnings)
     }
 }
 
-fn read_config(pairs: Vec<(String, String)>) -> Result<RegistryConfig, Failure> {
+impl HttpService for ::registry::Registry {
+    type Config = RegistryConfig;
+    const TITLE: &str = "Schema Registry";
+
+    async fn start(config: RegistryConfig) -> Result<Self, Failure> {
+        ::registry::Registry::start(config).await.map_err(Failure::new)
+    }
+
+    fn urls(&self) -> Vec<String> {
+        ::registry::Registry::urls(self)
+    }
+
+    async fn load(&self) -> Result<(), Failure> {
+        ::registry::Registry::load(self).await.map_err(Failure::new)
+    }
+
+    async fn stop(self) {
+        ::registry::Registry::stop(self).await;
+    }
+}
+
+/// Configures the registry inside a node. It connects to the node when it gets its first request.
+pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    let pairs = setup.properties.into_iter().map(|(key, value)| match key.as_str() {
+        "bootstrap.servers" | "security.protocol" => (format!("kafkastore.{key}"), value),
+        _ => (key, value),
+    });
     let (config, warnings) = RegistryConfig::from_properties(pairs).map_err(Failure::new)?;
-    warnings.iter().for_each(|warning| terminal::warn(&format!("Schema Registry: {warning}")));
-    Ok(config)
-}
-
-async fn serve_alone(config: RegistryConfig) -> Result<(), Failure> {
-    let mut signals = StopSignals::listen()?;
-    let registry = ::registry::Registry::start(config).await.map_err(Failure::new)?;
-    tokio::select! {
-        loaded = registry.load() => loaded.map_err(Failure::new)?,
-        () = signals.any() => return Ok(()),
-    }
-    let listeners: String = registry.urls().iter().map(|url| format!("  listener {url}\n")).collect();
-    terminal::tell(&format!("Vltava {} Schema Registry\n{listeners}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION")));
-    signals.any().await;
-    terminal::note("stopping…");
-    registry.stop().await;
-    Ok(())
-}
-
-/// Runs the registry inside a node. It connects to the node when it gets its first request.
-pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
-    Box::pin(async move {
-        let pairs = service.properties.into_iter().map(|(key, value)| match key.as_str() {
-            "bootstrap.servers" | "security.protocol" => (format!("kafkastore.{key}"), value),
-            _ => (key, value),
-        });
-        let config = read_config(pairs.collect())?;
-        let requires_authentication = config.requires_authentication();
-        let registry = ::registry::Registry::start(config).await.map_err(Failure::new)?;
-        // The node may have stopped waiting for the URL.
-        let _ = service.listening.send(Listening { urls: registry.urls().join(", "), requires_authentication });
-        // The node drops the sender to stop the service.
-        let _ = service.stop.await;
-        registry.stop().await;
-        Ok(())
-    })
+    let requires_authentication = config.requires_authentication();
+    Ok(Configured::of::<::registry::Registry>(config, &warnings, requires_authentication))
 }

@@ -1,11 +1,21 @@
-//! What the broker, Connect, the registry and the console share when they start and stop.
+//! How a service starts and stops, in a node or as its own process.
+//!
+//! In a node, reading a service's keys is a step of its own, which `vltava serve --check` runs too.
 
+use std::fmt::Display;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::process::ExitCode;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use config::Settings;
+use observe::Loggers;
+use terminal::exit::Failure;
+use terminal::pairs::Pairs;
+use terminal::{config_file, pairs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -20,11 +30,11 @@ pub(crate) struct Listening {
     pub(crate) requires_authentication: bool,
 }
 
-/// What a service is started with.
-pub(crate) struct Service {
+/// What a service in a node is configured from.
+pub(crate) struct Setup {
     /// The node's keys that begin with `vltava.NAME.`, without that prefix. `listeners` is the service's own listener.
     /// `bootstrap.servers` and `security.protocol` default to a listener of this node.
-    pub(crate) properties: Vec<(String, String)>,
+    pub(crate) properties: Pairs,
     /// The node's settings.
     pub(crate) node: Settings,
     /// The name and the bound address of each of the node's listeners.
@@ -33,10 +43,130 @@ pub(crate) struct Service {
     pub(crate) started: Vec<(&'static str, Listening)>,
     /// The file that the node's settings were read from.
     pub(crate) file: Option<PathBuf>,
-    /// Takes the service's URL, for the start page. Send it as soon as the port is bound.
+}
+
+impl Setup {
+    /// The key that makes a service use this node's Schema Registry, if there is one.
+    pub(crate) fn registry_url(&self) -> Option<(String, String)> {
+        let (_, registry) = self.started.iter().find(|(name, _)| *name == "registry")?;
+        Some(("schema.registry.url".to_owned(), registry.urls.replace("//0.0.0.0:", "//localhost:")))
+    }
+}
+
+/// Connects a running service to its node.
+pub(crate) struct Link {
+    /// Takes the service's URLs, for the start page. Send them as soon as the port is bound.
     pub(crate) listening: mpsc::Sender<Listening>,
     /// Completes when the node stops.
     pub(crate) stop: oneshot::Receiver<()>,
+}
+
+/// Runs a service until `Link::stop` completes.
+pub(crate) type Running = Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
+
+/// A service in a node whose keys are valid. It has bound no port, and has made no connection.
+pub(crate) struct Configured {
+    pub(crate) warnings: Vec<String>,
+    pub(crate) requires_authentication: bool,
+    pub(crate) run: Box<dyn FnOnce(Link) -> Running>,
+}
+
+/// A service with an HTTP listener.
+pub(crate) trait HttpService: Sized + 'static {
+    type Config: 'static;
+    /// Its name on the start page.
+    const TITLE: &str;
+    /// What its warnings begin with.
+    const LABEL: &str = Self::TITLE;
+
+    async fn start(config: Self::Config) -> Result<Self, Failure>;
+    fn urls(&self) -> Vec<String>;
+    /// What its own process does before it prints the start page. In a node, the first request does that.
+    async fn load(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Completes if the service cannot continue.
+    async fn failed(&mut self) -> Failure {
+        std::future::pending().await
+    }
+    async fn stop(self);
+}
+
+fn labeled<S: HttpService>(warnings: &[impl Display]) -> Vec<String> {
+    warnings.iter().map(|warning| format!("{}: {warning}", S::LABEL)).collect()
+}
+
+impl Configured {
+    pub(crate) fn of<S: HttpService>(
+        config: S::Config,
+        warnings: &[impl Display],
+        requires_authentication: bool,
+    ) -> Configured {
+        let run = async move |link: Link| {
+            let mut service = S::start(config).await?;
+            // The node may have stopped waiting for the URLs.
+            let _ = link.listening.send(Listening { urls: service.urls().join(", "), requires_authentication });
+            tokio::select! {
+                failure = service.failed() => return Err(failure),
+                // The node drops the sender to stop the service.
+                _ = link.stop => {}
+            }
+            service.stop().await;
+            Ok(())
+        };
+        let run = Box::new(move |link| -> Running { Box::pin(run(link)) });
+        Configured { warnings: labeled::<S>(warnings), requires_authentication, run }
+    }
+}
+
+/// The keys of a service's own process. `variables` override the file, and the arguments of `--set` override both.
+pub(crate) fn read_properties(file: Option<&Path>, variables: Pairs, set: &[String]) -> Result<Pairs, Failure> {
+    let (mut pairs, mut warnings) = file.map(pairs::with_warnings).transpose()?.unwrap_or_default();
+    for (key, value) in variables.into_iter().chain(config_file::arguments("--set", set)?) {
+        pairs::set(&mut pairs, &key, &value);
+    }
+    warnings.extend(config::comments_behind_values(&pairs));
+    warnings.extend(pairs::look_up(&mut pairs)?);
+    warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+    pairs.retain(|(key, _)| !config::is_about_providers(key));
+    Ok(config::units::all_plain(pairs))
+}
+
+/// The threads and the log filter of a service's own process.
+pub(crate) struct OwnProcess<'a> {
+    pub(crate) thread_name: &'static str,
+    pub(crate) max_threads: usize,
+    pub(crate) log: &'a str,
+}
+
+impl OwnProcess<'_> {
+    /// Runs a service until the process gets a signal.
+    pub(crate) fn run<S: HttpService>(self, config: S::Config, warnings: &[impl Display]) -> Result<ExitCode, Failure> {
+        labeled::<S>(warnings).iter().for_each(|warning| terminal::warn(warning));
+        let _loggers = Loggers::start(self.log)?;
+        let runtime = runtime::serving_threads(self.thread_name, self.max_threads, Duration::ZERO)?;
+        let result = runtime.block_on(serve_alone::<S>(config));
+        runtime.shutdown_background();
+        result.map(|()| ExitCode::SUCCESS)
+    }
+}
+
+async fn serve_alone<S: HttpService>(config: S::Config) -> Result<(), Failure> {
+    let mut signals = StopSignals::listen()?;
+    let mut service = S::start(config).await?;
+    tokio::select! {
+        biased;
+        loaded = service.load() => loaded?,
+        () = signals.any() => return Ok(()),
+    }
+    let listeners: String = service.urls().iter().map(|url| format!("  listener {url}\n")).collect();
+    terminal::tell(&format!("Vltava {} {}\n{listeners}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION"), S::TITLE));
+    tokio::select! {
+        failure = service.failed() => return Err(failure),
+        () = signals.any() => terminal::note("stopping…"),
+    }
+    service.stop().await;
+    Ok(())
 }
 
 /// The signals that ask for a clean stop.

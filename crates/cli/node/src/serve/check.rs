@@ -1,21 +1,22 @@
 //! `vltava serve --check`: what a start would do, or why it would fail.
 
+use std::path::Path;
+
 use broker::{DirectoryPreview, Preview, ServerOptions, preview_beside};
 use config::Warning;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::Report;
 
-use super::roles;
+use super::{roles, services};
 
 const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
 
 /// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
 /// node. No other node is contacted.
-pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Report, Failure> {
+pub(super) fn run(options: &ServerOptions, file: Option<&Path>, warnings: &[Warning]) -> Result<Report, Failure> {
     let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    #[cfg(feature = "console")]
-    told.extend(super::console::check(&options.settings));
+    told.extend(services::check(&options.settings, file));
     told.iter().for_each(|warning| terminal::warn(warning));
     options.settings.store().as_ref().map(store::Store::open).transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

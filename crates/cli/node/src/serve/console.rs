@@ -1,7 +1,6 @@
 //! The web console inside a node.
 
 use std::net::SocketAddr;
-use std::pin::Pin;
 
 use ::console::{Console, ConsoleConfig};
 use config::{SecurityProtocol, Settings};
@@ -9,7 +8,7 @@ use terminal::exit::Failure;
 use terminal::pairs::set;
 use vltava_http::Listener;
 
-use crate::service::{Listening, Service};
+use crate::service::{Configured, HttpService, Setup};
 
 const TRUST_KEYS: [&str; 4] =
     ["ssl.truststore.type", "ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
@@ -27,56 +26,56 @@ const DEFAULT_CONNECT_URL: &str = "http://localhost:8083";
 
 type Pairs = Vec<(String, String)>;
 
-/// Runs the console. It connects to the node when it gets its first request.
-pub(super) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
-    Box::pin(async move {
-        let own = service.node.with_prefix("vltava.console.");
-        let mut pairs = service.properties;
-        let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
-        if is_unset("bootstrap.servers") {
-            for (key, value) in connection(&service.node, &service.addresses).iter().filter(|(key, _)| is_unset(key)) {
-                set(&mut pairs, key, value);
-            }
-        }
-        let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
-        let topics: Vec<&str> = topics.filter_map(|key| service.node.explicit(key)).collect();
-        set(&mut pairs, "internal.topics", &topics.join(","));
-        let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
-        let requires_authentication = config.requires_authentication();
-        for (name, listening) in &service.started {
-            let Some((key, url)) = url_of(name, &listening.urls).filter(|(key, _)| is_unset(key)) else { continue };
-            if requires_authentication && !listening.requires_authentication {
-                terminal::warn(&format!(
-                    "console: it does not use the {name} service, which would give every user all permissions. Connect \
-                     that service to a SASL listener, or set `vltava.console.{key}={url}` to accept this"
-                ));
-            } else {
-                set(&mut pairs, &key, &url);
-            }
-        }
-        let (mut config, warnings) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
-        if service.file.is_none() && is_unset("connect.url") {
-            config.look_for_connect_at(DEFAULT_CONNECT_URL);
-        }
-        warnings.iter().for_each(|warning| terminal::warn(&format!("console: {warning}")));
-        let console = Console::start(config).await.map_err(Failure::new)?;
-        // The node may have stopped waiting for the URL.
-        let _ = service.listening.send(Listening { urls: console.urls().join(", "), requires_authentication });
-        // The node drops the sender to stop the service.
-        let _ = service.stop.await;
-        console.stop().await;
-        Ok(())
-    })
+impl HttpService for Console {
+    type Config = ConsoleConfig;
+    const TITLE: &str = "console";
+
+    async fn start(config: ConsoleConfig) -> Result<Self, Failure> {
+        Console::start(config).await.map_err(Failure::new)
+    }
+
+    fn urls(&self) -> Vec<String> {
+        Console::urls(self)
+    }
+
+    async fn stop(self) {
+        Console::stop(self).await;
+    }
 }
 
-/// Why the node would run without its console, as far as its masking rules show it.
-pub(super) fn check(settings: &Settings) -> Option<String> {
-    settings.explicit("vltava.console.listener").filter(|it| !it.is_empty())?;
-    let mut pairs = settings.with_prefix("vltava.console.masking.");
-    pairs.iter_mut().for_each(|(key, _)| key.insert_str(0, "masking."));
-    set(&mut pairs, "bootstrap.servers", "localhost:9092");
-    let error = ConsoleConfig::from_properties(pairs).err()?;
-    Some(format!("the node would run without its console service: {error}"))
+/// Configures the console. It connects to the node when it gets its first request.
+pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    let own = setup.node.with_prefix("vltava.console.");
+    let mut pairs = setup.properties;
+    let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
+    if is_unset("bootstrap.servers") {
+        for (key, value) in connection(&setup.node, &setup.addresses).iter().filter(|(key, _)| is_unset(key)) {
+            set(&mut pairs, key, value);
+        }
+    }
+    let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
+    let topics: Vec<&str> = topics.filter_map(|key| setup.node.explicit(key)).collect();
+    set(&mut pairs, "internal.topics", &topics.join(","));
+    let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
+    let requires_authentication = config.requires_authentication();
+    let mut warnings = Vec::new();
+    for (name, listening) in &setup.started {
+        let Some((key, url)) = url_of(name, &listening.urls).filter(|(key, _)| is_unset(key)) else { continue };
+        if requires_authentication && !listening.requires_authentication {
+            warnings.push(format!(
+                "it does not use the {name} service, which would give every user all permissions. Connect \
+                 that service to a SASL listener, or set `vltava.console.{key}={url}` to accept this"
+            ));
+        } else {
+            set(&mut pairs, &key, &url);
+        }
+    }
+    let (mut config, of_keys) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
+    if setup.file.is_none() && is_unset("connect.url") {
+        config.look_for_connect_at(DEFAULT_CONNECT_URL);
+    }
+    warnings.extend(of_keys.iter().map(ToString::to_string));
+    Ok(Configured::of::<Console>(config, &warnings, requires_authentication))
 }
 
 /// The key `NAME.url` for a service of this node.
@@ -144,17 +143,6 @@ mod tests {
         let (settings, _) = terminal::config_file::load(None, &[listeners, further.to_owned()]).unwrap();
         let pairs = connection(&settings, &[(second.to_owned(), SocketAddr::from(([127, 0, 0, 1], 2)))]);
         pairs.iter().map(|(key, value)| format!("{key}={value} ")).collect()
-    }
-
-    #[test]
-    fn check_finds_a_misspelt_masking_key() {
-        let checked = |setting: &str| {
-            let keys =
-                ["listener=localhost:1", "masking.c.topics=pay", setting].map(|it| format!("vltava.console.{it}"));
-            check(&terminal::config_file::load(None, &keys).unwrap().0)
-        };
-        assert_eq!(checked("masking.c.fields=key"), None);
-        assert!(checked("masking.c.field=key").unwrap().contains("`masking.c.field` is unknown"));
     }
 
     #[test]

@@ -103,7 +103,7 @@ impl Serve {
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
         if self.check {
-            return Ok(check::run(&options, &warnings)?.print(self.json)?);
+            return Ok(check::run(&options, self.file.as_deref(), &warnings)?.print(self.json)?);
         }
         // These may explain a start that fails or never ends, so they do not wait for the start page.
         let doubts = warnings.extract_if(.., |warning| matches!(warning, Warning::Doubtful { .. }));

@@ -1,8 +1,8 @@
 //! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use conditions::Raiser;
 use conditions::table::services::SERVICE_STOPPED;
 use config::{SecurityProtocol, Settings};
 use terminal::exit::Failure;
+use terminal::pairs::Pairs;
 use tokio::sync::oneshot;
 
-use crate::service::Service;
+use crate::service::{Configured, Link, Listening, Setup};
 
 /// The key that turns on the Schema Registry.
 pub(crate) const REGISTRY_KEY: &str = "vltava.registry.listener";
@@ -31,11 +32,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most threads that run the tasks of one service.
 const MAX_THREADS: usize = 4;
 
-/// Runs a service until `Service::stop` completes.
-pub(crate) type Run = fn(Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
+/// Reads a service's keys.
+type Configure = fn(Setup) -> Result<Configured, Failure>;
 
 /// The services of this build. `vltava.NAME.listener` turns one on. The console follows those whose URLs it needs.
-const SERVICES: &[(&str, Run)] = &[
+const SERVICES: &[(&str, Configure)] = &[
     #[cfg(feature = "connect")]
     ("connect", crate::worker::serve::in_node),
     #[cfg(feature = "registry")]
@@ -79,6 +80,28 @@ pub(super) fn default_listeners(settings: &Settings) -> Vec<String> {
     unset.map(|(_, key, port)| format!("{key}=localhost:{port}")).collect()
 }
 
+/// The warnings that the services would print at a start, and why the node would run without one.
+pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Vec<String> {
+    // No port is bound, and no service connects while it reads its keys.
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
+    let addresses = settings.listeners().all.iter().map(|listener| (listener.name.clone(), address)).collect();
+    let node = Node { settings, file, addresses, advertised: None };
+    let mut warnings = Vec::new();
+    let mut started = Vec::new();
+    for (name, configure) in SERVICES {
+        let Some(setup) = node.setup(name, &started) else { continue };
+        let urls = setup.properties[0].1.clone();
+        match configure(setup) {
+            Ok(configured) => {
+                warnings.extend(configured.warnings);
+                started.push((*name, Listening { urls, requires_authentication: configured.requires_authentication }));
+            }
+            Err(failure) => warnings.push(format!("the node would run without its {name} service: {failure}")),
+        }
+    }
+    warnings
+}
+
 /// The services that run.
 pub(super) struct Services {
     /// The name and the URL of each.
@@ -101,23 +124,17 @@ impl Services {
     ) -> Services {
         let raiser = Arc::new(server.conditions().raiser());
         let mut services = Services { addresses: Vec::new(), stops: Vec::new(), ends: Vec::new(), raiser };
+        let node =
+            Node { settings, file, addresses: server.addresses().to_vec(), advertised: server.advertised_address() };
         let mut started = Vec::new();
-        for (name, run) in SERVICES {
-            let Some(properties) = properties(name, server, settings) else { continue };
+        for (name, configure) in SERVICES {
+            let Some(setup) = node.setup(name, &started) else { continue };
             let ((listening, address), (stop, stopped), (end, ended)) =
                 (mpsc::channel(), oneshot::channel(), oneshot::channel());
-            let service = Service {
-                properties,
-                node: settings.clone(),
-                addresses: server.addresses().to_vec(),
-                started: started.clone(),
-                file: file.map(Into::into),
-                listening,
-                stop: stopped,
-            };
+            let link = Link { listening, stop: stopped };
             let (raiser, is_requested) = (services.raiser.clone(), is_requested(&format!("vltava.{name}.listener")));
             let thread = runtime::spawn_thread(name, move || {
-                let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, *run, service)));
+                let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, *configure, setup, link)));
                 if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
                     report(&raiser, name, &failure.to_string(), is_requested);
                 }
@@ -156,34 +173,100 @@ fn report(raiser: &Raiser, name: &str, cause: &str, is_requested: bool) {
     }
 }
 
-fn run_on_own_threads(name: &str, run: Run, service: Service) -> Result<(), Failure> {
+fn run_on_own_threads(name: &str, configure: Configure, setup: Setup, link: Link) -> Result<(), Failure> {
+    let configured = configure(setup)?;
+    configured.warnings.iter().for_each(|warning| terminal::warn(warning));
     let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
-    let result = runtime.block_on(run(service));
+    let result = runtime.block_on((configured.run)(link));
     runtime.shutdown_background();
     result
 }
 
-/// The properties of a service, if it is turned on.
-fn properties(name: &str, server: &Server, settings: &Settings) -> Option<Vec<(String, String)>> {
-    let listener = Some(settings.get_str(&format!("vltava.{name}.listener"))).filter(|it| !it.is_empty())?;
-    let url = if listener.contains("://") { listener.to_owned() } else { format!("http://{listener}") };
-    let mut own = settings.with_prefix(&format!("vltava.{name}."));
-    own.retain(|(key, _)| key != "listener");
-    let mut pairs = vec![("listeners".to_owned(), url)];
-    if let Some((address, protocol)) = own_listener(server, settings)
-        && !own.iter().any(|(key, _)| matches!(key.as_str(), "bootstrap.servers" | "kafkastore.bootstrap.servers"))
-    {
-        pairs.push(("bootstrap.servers".to_owned(), address));
-        pairs.push(("security.protocol".to_owned(), protocol.to_string()));
-    }
-    pairs.extend(own);
-    Some(pairs)
+/// What the services are told about their node.
+struct Node<'a> {
+    settings: &'a Settings,
+    file: Option<&'a Path>,
+    addresses: Vec<(String, SocketAddr)>,
+    /// The advertised address of its first listener for clients.
+    advertised: Option<String>,
 }
 
-/// The node's first listener for clients.
-fn own_listener(server: &Server, settings: &Settings) -> Option<(String, SecurityProtocol)> {
-    let address = server.address()?;
-    let (name, _) = server.addresses().iter().find(|(_, it)| *it == address)?;
-    let protocol = settings.listeners().protocol_of(name)?;
-    Some((server.advertised_address().unwrap_or_else(|| address.to_string()), protocol))
+impl Node<'_> {
+    /// `None` if the service is turned off.
+    fn setup(&self, name: &str, started: &[(&'static str, Listening)]) -> Option<Setup> {
+        Some(Setup {
+            properties: self.properties(name)?,
+            node: self.settings.clone(),
+            addresses: self.addresses.clone(),
+            started: started.to_vec(),
+            file: self.file.map(Into::into),
+        })
+    }
+
+    /// A service's keys. The first is `listeners`.
+    fn properties(&self, name: &str) -> Option<Pairs> {
+        let listener = Some(self.settings.get_str(&format!("vltava.{name}.listener"))).filter(|it| !it.is_empty())?;
+        let url = if listener.contains("://") { listener.to_owned() } else { format!("http://{listener}") };
+        let mut own = self.settings.with_prefix(&format!("vltava.{name}."));
+        own.retain(|(key, _)| key != "listener");
+        let mut pairs = vec![("listeners".to_owned(), url)];
+        if let Some((address, protocol)) = self.own_listener()
+            && !own.iter().any(|(key, _)| matches!(key.as_str(), "bootstrap.servers" | "kafkastore.bootstrap.servers"))
+        {
+            pairs.push(("bootstrap.servers".to_owned(), address));
+            pairs.push(("security.protocol".to_owned(), protocol.to_string()));
+        }
+        pairs.extend(own);
+        Some(pairs)
+    }
+
+    /// The node's first listener for clients.
+    fn own_listener(&self) -> Option<(String, SecurityProtocol)> {
+        let listeners = self.settings.listeners();
+        let (name, address) = self.addresses.iter().find(|(name, _)| !listeners.is_controller(name))?;
+        Some((self.advertised.clone().unwrap_or_else(|| address.to_string()), listeners.protocol_of(name)?))
+    }
+}
+
+#[cfg(test)]
+#[cfg(all(feature = "connect", feature = "console", feature = "proxy", feature = "registry", feature = "tables"))]
+mod tests {
+    use super::*;
+
+    /// The result of `check` for a node with all services and these further keys, which lack `vltava.`.
+    fn checked(further: &[&str]) -> Vec<String> {
+        let mut keys: Vec<String> =
+            SERVICES.iter().map(|(name, _)| format!("vltava.{name}.listener=localhost:1")).collect();
+        keys.push("vltava.tables.store.url=file:///lake".to_owned());
+        keys.extend(further.iter().map(|key| format!("vltava.{key}")));
+        check(&terminal::config_file::load(None, &keys).unwrap().0, None)
+    }
+
+    #[test]
+    fn check_reports_a_misspelled_key_of_each_service() {
+        assert_eq!(checked(&[]), [""; 0]);
+        for (service, key) in [
+            ("connect", "goup.id"),
+            ("console", "read.onyl"),
+            ("proxy", "instance.max"),
+            ("registry.kafkastore", "topik"),
+            ("tables", "catalog.url"),
+        ] {
+            let warnings = checked(&[&format!("{service}.{key}=x")]);
+            assert!(matches!(&warnings[..], [warning] if warning.contains(key)), "{key}: {warnings:?}");
+        }
+    }
+
+    #[test]
+    fn check_names_a_service_that_would_not_start() {
+        for (service, keys) in [
+            ("connect", &["connect.session.timeout.ms=soon"][..]),
+            ("console", &["console.masking.c.topics=pay", "console.masking.c.field=key"]),
+            ("tables", &["tables.namespace=a.b"]),
+        ] {
+            let expected = format!("the node would run without its {service} service");
+            let warnings = checked(keys);
+            assert!(matches!(&warnings[..], [warning] if warning.starts_with(&expected)), "{keys:?}: {warnings:?}");
+        }
+    }
 }

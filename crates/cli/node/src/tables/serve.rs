@@ -1,21 +1,16 @@
 //! `vltava tables serve`, and the same service inside a node.
 
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use ::tables::{Tables, TablesConfig};
 use clap::Args;
-use observe::Loggers;
 use terminal::exit::Failure;
-use terminal::{config_file, pairs};
 
-use crate::service::{Listening, READY_LINE, Service, StopSignals};
+use crate::service::{Configured, HttpService, OwnProcess, Setup, read_properties};
 
 /// One thread reads records, and the others encode files.
 const MAX_THREADS: usize = 4;
-const PANICKED: &str = "a task has panicked; see the log";
 
 /// Start the table writer and its catalog as their own process, for a Vltava or Apache Kafka cluster.
 #[derive(Debug, Args)]
@@ -35,59 +30,40 @@ pub(super) struct Serve {
 
 impl Serve {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let (mut pairs, mut warnings) = self.file.as_deref().map(pairs::with_warnings).transpose()?.unwrap_or_default();
-        for (key, value) in config_file::arguments("--set", &self.set)? {
-            pairs::set(&mut pairs, &key, &value);
-        }
-        warnings.extend(config::comments_behind_values(&pairs));
-        warnings.extend(pairs::look_up(&mut pairs)?);
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
-        pairs.retain(|(key, _)| !config::is_about_providers(key));
-        let config = read_config(config::units::all_plain(pairs), Vec::new())?;
-        let _loggers = Loggers::start(&self.log)?;
-        let runtime = runtime::serving_threads("tables", MAX_THREADS, Duration::ZERO)?;
-        let result = runtime.block_on(serve_alone(config.in_own_process()));
-        runtime.shutdown_background();
-        result.map(|()| ExitCode::SUCCESS)
+        let pairs = read_properties(self.file.as_deref(), Vec::new(), &self.set)?;
+        let (config, warnings) = TablesConfig::from_properties(pairs, Vec::new()).map_err(Failure::new)?;
+        let process = OwnProcess { thread_name: "tables", max_threads: MAX_THREADS, log: &self.log };
+        process.run::<Tables>(config.in_own_process(), &warnings)
     }
 }
 
-fn read_config(pairs: Vec<(String, String)>, cluster_store: Vec<(String, String)>) -> Result<TablesConfig, Failure> {
-    let (config, warnings) = TablesConfig::from_properties(pairs, cluster_store).map_err(Failure::new)?;
-    warnings.iter().for_each(|warning| terminal::warn(&format!("tables: {warning}")));
-    Ok(config)
-}
+impl HttpService for Tables {
+    type Config = TablesConfig;
+    const TITLE: &str = "Iceberg tables";
+    const LABEL: &str = "tables";
 
-async fn serve_alone(config: TablesConfig) -> Result<(), Failure> {
-    let mut signals = StopSignals::listen()?;
-    let mut tables = Tables::start(config).await.map_err(Failure::new)?;
-    let listeners: String = tables.urls().iter().map(|url| format!("  listener {url}\n")).collect();
-    terminal::tell(&format!("Vltava {} Iceberg tables\n{listeners}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION")));
-    tokio::select! {
-        () = tables.failed() => return Err(Failure::new(PANICKED)),
-        () = signals.any() => terminal::note("stopping…"),
+    async fn start(config: TablesConfig) -> Result<Self, Failure> {
+        Tables::start(config).await.map_err(Failure::new)
     }
-    tables.stop().await;
-    Ok(())
+
+    fn urls(&self) -> Vec<String> {
+        Tables::urls(self)
+    }
+
+    async fn failed(&mut self) -> Failure {
+        Tables::failed(self).await;
+        Failure::new("a task has panicked; see the log")
+    }
+
+    async fn stop(self) {
+        Tables::stop(self).await;
+    }
 }
 
-pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
-    Box::pin(async move {
-        let registry = service.started.iter().find(|(name, _)| *name == "registry");
-        let registry = registry.map(|(_, listening)| listening.urls.replace("//0.0.0.0:", "//localhost:"));
-        let registry = registry.map(|urls| ("schema.registry.url".to_owned(), urls));
-        let pairs = registry.into_iter().chain(service.properties).collect();
-        let config = read_config(pairs, service.node.with_prefix("vltava.store."))?;
-        let requires_authentication = config.requires_authentication();
-        let mut tables = Tables::start(config).await.map_err(Failure::new)?;
-        // The node may have stopped waiting for the URL.
-        let _ = service.listening.send(Listening { urls: tables.urls().join(", "), requires_authentication });
-        tokio::select! {
-            () = tables.failed() => return Err(Failure::new(PANICKED)),
-            // The node drops the sender to stop the service.
-            _ = service.stop => {}
-        }
-        tables.stop().await;
-        Ok(())
-    })
+pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    let pairs = setup.registry_url().into_iter().chain(setup.properties).collect();
+    let (config, warnings) =
+        TablesConfig::from_properties(pairs, setup.node.with_prefix("vltava.store.")).map_err(Failure::new)?;
+    let requires_authentication = config.requires_authentication();
+    Ok(Configured::of::<Tables>(config, &warnings, requires_authentication))
 }

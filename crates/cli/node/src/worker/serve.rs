@@ -1,7 +1,6 @@
 //! Runs a worker: `vltava connect serve`, Kafka's `connect-distributed` and `connect-standalone`, and the worker in a node.
 
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use vltava_connect::{Mode, Worker, WorkerConfig};
 
 use super::connector_file;
 use super::rest::without_validation_route;
-use crate::service::{Listening, READY_LINE, Service, StopSignals};
+use crate::service::{Configured, Link, Listening, READY_LINE, Running, Setup, StopSignals};
 
 /// The most threads that run tasks.
 pub(super) const MAX_THREADS: usize = 16;
@@ -136,24 +135,30 @@ async fn create_and_watch(worker: &Worker, connectors: Vec<(&Path, Value)>) -> F
     worker.failed().await.into()
 }
 
-/// Runs the worker of a node that has `vltava.connect.listener`.
-pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
-    Box::pin(async move {
-        let denied = files_of_node(&service);
-        let mut config = parse(Mode::Distributed, with_task_security(service.properties))?;
-        config.denied_paths = denied;
-        // The terminal stops a background process that reads from it, and that would stop the broker.
-        config.allows_standard_streams = false;
-        let requires_authentication = config.requires_authentication();
-        let worker = Worker::start(config, super::plugins()).await?;
-        let _ = service.listening.send(Listening { urls: worker.url().to_owned(), requires_authentication });
-        let outcome = tokio::select! {
-            error = worker.failed() => Err(error.into()),
-            _ = service.stop => Ok(()),
-        };
-        worker.stop().await;
-        outcome
-    })
+/// Configures the worker of a node that has `vltava.connect.listener`.
+pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    let denied = files_of_node(&setup);
+    let pairs = config::units::all_plain(with_task_security(setup.properties));
+    let (mut config, warnings) = WorkerConfig::from_properties(Mode::Distributed, pairs)?;
+    config.denied_paths = denied;
+    // The terminal stops a background process that reads from it, and that would stop the broker.
+    config.allows_standard_streams = false;
+    let requires_authentication = config.requires_authentication();
+    let run = Box::new(move |link| -> Running { Box::pin(run_in_node(config, link)) });
+    let warnings = warnings.iter().map(|warning| format!("Connect: {warning}")).collect();
+    Ok(Configured { warnings, requires_authentication, run })
+}
+
+async fn run_in_node(config: WorkerConfig, link: Link) -> Result<(), Failure> {
+    let requires_authentication = config.requires_authentication();
+    let worker = Worker::start(config, super::plugins()).await?;
+    let _ = link.listening.send(Listening { urls: worker.url().to_owned(), requires_authentication });
+    let outcome = tokio::select! {
+        error = worker.failed() => Err(error.into()),
+        _ = link.stop => Ok(()),
+    };
+    worker.stop().await;
+    outcome
 }
 
 /// In a node, the tasks' clients connect as the worker does, unless they have a `security.protocol` of their own.
@@ -195,8 +200,8 @@ fn kerberos_files(node: &config::Settings) -> impl Iterator<Item = PathBuf> {
 }
 
 /// The node's log directories, its configuration, and the files that the configuration names.
-fn files_of_node(service: &Service) -> Vec<PathBuf> {
-    let node = &service.node;
+fn files_of_node(setup: &Setup) -> Vec<PathBuf> {
+    let node = &setup.node;
     let mut files: Vec<PathBuf> = node.log_dirs().iter().map(PathBuf::from).collect();
     files.push(node.metadata_log_dir().into());
     let is_file_key = |key: &str| key.ends_with(".location") || key.ends_with(".file");
@@ -206,7 +211,7 @@ fn files_of_node(service: &Service) -> Vec<PathBuf> {
     files.extend(token_files(node));
     files.extend(kerberos_files(node));
     files.extend(terminal::login_file::path());
-    if let Some(file) = &service.file {
+    if let Some(file) = &setup.file {
         files.push(file.clone());
         let written = terminal::pairs::with_warnings(file).map(|(pairs, _)| pairs).unwrap_or_default();
         let own = written.iter().filter(|(key, _)| !key.starts_with("vltava.connect."));
