@@ -25,9 +25,11 @@ def registry():
 def worker(module_folder, registry):
     settings = {"vltava.durability": "kafka", "vltava.registry.listener": registry,
                 "vltava.registry.schema.compatibility.level": "none"}
+    # Wide rows can occupy all threads of a debug build for seconds, and a restarted task has lost its warnings.
+    sessions = {"session.timeout.ms": 60_000, "consumer.session.timeout.ms": 60_000}
     with (SingleNode(module_folder, settings) as node,
           Worker(module_folder, node, "copies", {"vltava.task.restart.max.attempts": 0,
-                                                 "offset.flush.interval.ms": 200}) as started):
+                                                 "offset.flush.interval.ms": 200, **sessions}) as started):
         yield started
 
 
