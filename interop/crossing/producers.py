@@ -73,7 +73,7 @@ class Producer(threading.Thread):
             choices = [*["accept"] * 6, "reject", None if self.ledger.is_compacted else "accept"]
             actions = ["accept", "reject"] if is_last else self.chance.choices(choices, k=2)
             for key, action in zip(self.chance.sample(range(KEYS), 2), actions, strict=True):
-                yield self.ledger.add(partition, f"k{key}", action, transaction)
+                yield self.ledger.add(partition, f"k{partition}-{key}", action, transaction)
 
     def send(self, is_last: bool, transaction: int | None = None) -> list[Entry]:
         entries = list(self.new_entries(is_last, transaction))

@@ -75,7 +75,9 @@ def apply_remedy(rig: Rig, condition: Condition, mistake: Mistake) -> None:
         try:
             rig.servers.shell(command)
         except CommandError as error:
-            raise WorkStopped(f"the remedy of {condition.name} fails: {error}") from None
+            # After a change of the controller, the client repeats a CreateTopics that may have taken effect.
+            if "TOPIC_ALREADY_EXISTS" not in str(error):
+                raise WorkStopped(f"the remedy of {condition.name} fails: {error}") from None
 
 
 def await_none(rig: Rig, problems: Callable[[], list[str]], violation: type[Violation], seconds: float) -> None:
@@ -161,13 +163,8 @@ def is_deletion_under_sink(rig: Rig, condition: Condition) -> bool:
 
 
 def is_expiry_under_table(condition: Condition) -> bool:
-    """A table that was behind for longer than `delete.retention.ms` cannot tell whether it has missed a tombstone."""
+    """After a delay beyond `delete.retention.ms`, the log says nothing about rows below its start."""
     return condition.name == "table-differs" and "delete.retention.ms" in condition.text
-
-
-def is_growth_under_table(condition: Condition) -> bool:
-    """An upsert table reports added partitions, because a key that moves keeps its old row."""
-    return condition.name == "table-differs" and "partitions were added" in condition.text
 
 
 def leftovers(rig: Rig) -> Iterator[str]:
@@ -175,7 +172,7 @@ def leftovers(rig: Rig) -> Iterator[str]:
     for condition in conditions(rig):
         # Rule 2 has shown that the queue, the sink and the tables got every record that they had to.
         if (is_compaction_of_jobs(rig, condition) or is_deletion_under_sink(rig, condition)
-                or is_expiry_under_table(condition) or is_growth_under_table(condition)):
+                or is_expiry_under_table(condition)):
             servers.note(f"  {condition.name}: {condition.text}")
             servers.shell(condition.command)
         yield f"{condition.name}: {condition.text}"

@@ -66,9 +66,11 @@ class Lake:
         errors: list[object] = []
         for sample in samples:
             topic.samples[sample.value] = sample
-            key = topic.chance.choice([b"k%d" % topic.chance.randrange(KEYS), *([] if topic.is_upsert else [None])])
-            producer.produce(topic.name, sample.value, key,
-                             topic.chance.randrange(topic.partitions) if partition is None else partition,
+            target = topic.chance.randrange(topic.partitions) if partition is None else partition
+            # A key stays in its partition, because the random timestamps would not order its records.
+            name = b"k%d-%d" % (target, topic.chance.randrange(KEYS))
+            key = topic.chance.choice([name, *([] if topic.is_upsert else [None])])
+            producer.produce(topic.name, sample.value, key, target,
                              timestamp=int(time.time() * 1000) - topic.chance.randrange(MAX_AGE_MS),
                              headers=topic.chance.choice(HEADERS), on_delivery=lambda error, _: errors.append(error))
         expect(producer.flush(TIMEOUT_SECONDS) == 0 and not any(errors), f"cannot write to {topic.name}: {errors}")
@@ -152,6 +154,5 @@ class Lake:
         """Runs the command `vltava tables VERB` that a condition prints."""
         pieces = self.await_condition(topic, name)["remedy"].split("`")
         [command] = [it for it in pieces if it.startswith(f"vltava tables {verb}")]
-        flags = ["--discard-rows"] if verb == "drop" else []
-        subprocess.run([VLTAVA, *command.split()[1:], *flags], stdin=subprocess.DEVNULL, check=True)
+        subprocess.run([VLTAVA, *command.split()[1:]], stdin=subprocess.DEVNULL, check=True)
         self.await_no_condition(topic)

@@ -145,6 +145,24 @@ def test_a_table_begins_at_the_log_start_and_follows_new_partitions(lake):
     lake.verify(topic)
 
 
+def test_a_key_that_moves_to_a_new_partition_has_one_row(lake):
+    topic = lake.create("moved", 1, is_upsert=True)
+
+    def send(partition, records):
+        for key, value in records.items():
+            lake.producer.produce(topic.name, value, key, partition, timestamp=1000 + partition)
+        assert lake.producer.flush(60) == 0
+        lake.await_records(topic)
+
+    send(0, dict.fromkeys(["kept", "updated", "deleted"], '{"n": 1}'))
+    lake.vltava("topics alter moved --partitions 2")
+    topic.partitions = 2
+    eventually("the partitions", lambda: len(lake.producer.list_topics("moved").topics["moved"].partitions), 2)
+    send(1, {"updated": '{"n": 2}', "deleted": None})
+    for rows in (lake.engines.pyiceberg_rows("moved"), lake.engines.duckdb_rows("moved")):
+        assert sorted((it["_kafka"]["key"], it["n"]) for it in rows) == [(b"kept", 1), (b"updated", 2)]
+
+
 def test_deleted_records_and_a_recreated_topic_stop_a_table_until_the_remedy(lake, checks):
     topic = lake.create("gaps", 1)
     first = [json_sample(b'{"n": %d}' % it) for it in range(3)]

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use runtime::{Clock, Random};
-use store::{Store, StoreError};
+use store::{ErrorKind, Store, StoreError};
 
 use crate::{Error, Result};
 
@@ -164,6 +164,14 @@ impl Files {
 
     pub(crate) async fn put(&self, path: &str, content: Vec<u8>) -> Result<()> {
         Ok(self.store.put(&self.name(path)?, content.into()).await?)
+    }
+
+    /// The content of a file that never changes. If it does not exist, the first caller creates it with `initial`.
+    pub async fn get_or_create(&self, path: &str, initial: Vec<u8>) -> Result<Bytes> {
+        match self.store.create(&self.name(path)?, initial.into()).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
+            _ => self.get(path).await,
+        }
     }
 
     /// The URLs of all files below a directory. The empty name is the whole location.

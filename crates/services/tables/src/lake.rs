@@ -1,12 +1,13 @@
 //! What all tables of a process share, and the one way in which they are changed.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use iceberg::catalog::Catalog;
-use iceberg::{Change, Expiry, Table};
+use iceberg::{Change, Expiry, Files, Table};
 use runtime::{Clock, Random};
 use types::Backoff;
 
@@ -33,6 +34,8 @@ pub(crate) struct Maintenance {
 
 pub(crate) struct Lake {
     pub(crate) catalog: Catalog,
+    /// With the built-in catalog, the directory of its namespaces.
+    pub(crate) root: Option<Files>,
     pub(crate) registry: Option<formats::Decoder>,
     pub(crate) maintenance: Maintenance,
     pub(crate) placeholder: Placeholder,
@@ -45,6 +48,8 @@ pub(crate) struct Lake {
 pub(crate) struct TableState {
     /// It is held during a commit, so that the writer and maintenance do not conflict with each other.
     pub(crate) index: tokio::sync::Mutex<KeyIndex>,
+    /// The data files whose rows would take too much memory in the current schema. They are merged with no others.
+    pub(crate) narrow_files: parking_lot::Mutex<HashSet<String>>,
     pub(crate) records: AtomicU64,
     pub(crate) error_records: AtomicU64,
     pub(crate) commits: AtomicU64,
@@ -60,6 +65,7 @@ impl TableState {
     pub(crate) fn new(lake: &Lake) -> TableState {
         TableState {
             index: KeyIndex::new(lake.state_dir.clone(), lake.random.next_16()).into(),
+            narrow_files: parking_lot::Mutex::default(),
             records: 0.into(),
             error_records: 0.into(),
             commits: 0.into(),

@@ -15,6 +15,7 @@
 //! | Which columns does a value get? | `values/`, `rows/` |
 //! | Why is each record written once? When does a table stop? | `writer/commit.rs`, `progress.rs` |
 //! | How does an upsert find the row that it replaces? | `writer/upserts.rs`, `writer/key_index.rs` |
+//! | What if a key moves to another partition, or a tombstone is missed? | `writer/order.rs`, `writer/reconcile.rs` |
 //! | Which files are merged or deleted? | `maintenance/` |
 //! | Which routes are there, and which permission does each need? | `api/` |
 
@@ -93,6 +94,8 @@ struct Shared {
     /// Those that were dropped or resumed through this process, until the engine has opened them again.
     changed: Mutex<BTreeSet<String>>,
     buffered_bytes: AtomicUsize,
+    /// One scan of a log runs at a time, which limits their memory.
+    scanning: tokio::sync::Mutex<()>,
 }
 
 /// A running service. Dropping it ends it at once, as killing its process would.
@@ -114,7 +117,7 @@ impl Tables {
         let admin = Admin::new(AdminConfig::new(client.clone()).api_timeout(CLUSTER_TIMEOUT)).map_err(invalid)?;
         let link = CoordinatorLink::new(client.clone(), &config.group).map_err(invalid)?;
         let member = link.classic_member(group::PROTOCOL, config.session_timeout, config.session_timeout);
-        let access = Arc::new(api::TokenAccess(config.http.access()?));
+        let access = Arc::new(api::TokenAccess::new(config.http.access()?, lake.clone()));
         let bound = Server::bind(config.http.server.clone()).await?;
         let url = advertised_url(&bound.listeners()[0]);
         let conditions = Conditions::new(&format!("the table writer {url}"), clock, random);
@@ -131,6 +134,7 @@ impl Tables {
             writing: Mutex::default(),
             changed: Mutex::default(),
             buffered_bytes: AtomicUsize::default(),
+            scanning: tokio::sync::Mutex::default(),
         });
         let (mut tasks, stop) = (JoinSet::new(), CancellationToken::new());
         let owner = Owner::Group(shared.config.group.clone());
@@ -199,7 +203,7 @@ fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<La
         Warehouse::new(open, home, Vec::from_iter(backup), state_dir.clone(), clock.clone(), random.clone());
     let warehouse = Arc::new(warehouse);
     // Readers get access to all of it.
-    root.as_deref().map(|root| warehouse.files(root)).transpose().map_err(invalid)?;
+    let root_files = root.as_deref().map(|root| warehouse.files(root)).transpose().map_err(invalid)?;
     let location = root.map(|root| format!("{root}/{}", config.namespace));
     let catalog = match &config.catalog {
         // Unless `store.url` is set, the catalog chooses the locations.
@@ -211,6 +215,7 @@ fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<La
     let registry = config.registry.clone().map(formats::client::Client::new).transpose().map_err(invalid)?;
     Ok(Lake {
         catalog,
+        root: root_files.filter(|_| config.catalog.is_none()),
         registry: registry.map(formats::Decoder::new),
         maintenance: config.maintenance,
         placeholder: Placeholder::new(&config.placeholder),

@@ -23,8 +23,10 @@ pub(crate) enum Format {
 pub(crate) enum Mode {
     /// Every record.
     Append,
-    /// The last record of each key in each partition, as after compaction.
+    /// The last record of each key. Among the last records of several partitions, the newest timestamp decides.
     Upsert,
+    /// The last record of each key in each partition, as after compaction.
+    UpsertByPartition,
     /// The rows that Debezium's events describe, by their key.
     Changes,
     /// The same with keys that are 64-bit numbers. From 2^24 on, these look as if they began with a schema id.
@@ -39,6 +41,7 @@ impl Mode {
         match self {
             Mode::Append => "append",
             Mode::Upsert => "upsert",
+            Mode::UpsertByPartition => "upsert-by-partition",
             Mode::Changes => "changes",
             Mode::ChangesByNumber => "changes-by-number",
         }
@@ -54,14 +57,15 @@ impl Mode {
             return None;
         }
         let name = table.metadata.properties.get(Mode::PROPERTY)?;
-        [Mode::Append, Mode::Upsert, Mode::Changes, Mode::ChangesByNumber].into_iter().find(|mode| mode.name() == name)
+        let modes = [Mode::Append, Mode::Upsert, Mode::UpsertByPartition, Mode::Changes, Mode::ChangesByNumber];
+        modes.into_iter().find(|mode| mode.name() == name)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
-    /// `None` is `auto`.
-    pub(crate) upserts: Option<bool>,
+    /// The mode for records that are no change events. `None` is `auto`.
+    pub(crate) mode: Option<Mode>,
     pub(crate) format: Format,
     /// The name of Iceberg's transform.
     pub(crate) partition_by: Option<String>,
@@ -78,7 +82,9 @@ impl Options {
         };
         let formats = [("registry", Format::Registry), ("json", Format::Json), ("bytes", Format::Bytes)];
         Options {
-            upserts: (text("mode") != "auto").then(|| text("mode") == "upsert"),
+            mode: [Mode::Append, Mode::Upsert, Mode::UpsertByPartition]
+                .into_iter()
+                .find(|it| it.name() == text("mode")),
             format: formats
                 .iter()
                 .find(|(name, _)| *name == text("format"))

@@ -1,6 +1,6 @@
 //! How far a table has read its topic. It is committed together with the rows, which makes the writes exactly once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use iceberg::Table;
 use serde::{Deserialize, Serialize};
@@ -11,8 +11,8 @@ use crate::topics::Topic;
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 const KEY: &str = "vltava.progress";
-const MOVED: &str = "another cluster writes the table since a mirror's switch, so resume or drop it there; here, set \
-    `vltava.table.enable=false` on the topic, or give the service another `namespace`";
+const MOVED: &str = "another cluster writes the table since a mirror's switch, so resume or drop it there; here, give \
+    the service another `namespace`, or run";
 const ROLLED_BACK: &str = "it was rolled back to a snapshot whose offsets are unknown, so it may lack rows";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,14 +30,39 @@ pub(crate) struct Progress {
     pub(crate) positions: Vec<Position>,
     /// The table has all records that the topic had at this time.
     pub(crate) caught_up_ms: i64,
-    /// In a table of change events, the newest timestamps of all events and of the deletes. They reveal a wrong order.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) newest_event_ms: Option<i64>,
+    /// The newest timestamps of a delete, and of a change event with a placeholder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) newest_delete_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) newest_placeholder_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Doubts::is_empty")]
+    pub(crate) doubts: Doubts,
+    /// By partition, the offset below which compaction may have removed change events before they were read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) compacted_below: BTreeMap<i32, i64>,
+    /// By partition, the offset below which rows may come from a log that was truncated or deleted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) lost_below: BTreeMap<i32, i64>,
     /// Why the table may have rows that the topic lacks. `resume` clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) difference: Option<String>,
+}
+
+/// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Doubts {
+    /// The partitions in which compaction may have removed a tombstone before it was read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) gaps: BTreeSet<i32>,
+    /// The oldest timestamp of a row that was read after a newer delete had been committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) late_ms: Option<i64>,
+}
+
+impl Doubts {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.gaps.is_empty() && self.late_ms.is_none()
+    }
 }
 
 /// The next offset, and the leader epoch of the record before it.
@@ -55,8 +80,11 @@ impl Progress {
             was_resumed: false,
             positions,
             caught_up_ms: now_ms,
-            newest_event_ms: None,
             newest_delete_ms: None,
+            newest_placeholder_ms: None,
+            doubts: Doubts::default(),
+            compacted_below: BTreeMap::new(),
+            lost_below: BTreeMap::new(),
             difference: None,
         }
     }
@@ -88,7 +116,14 @@ impl Progress {
     /// Fails in the former primary cluster after a mirror's switch.
     pub(crate) fn check_not_moved(&self, topic: &Topic) -> Result<()> {
         let has_moved = !topic.has_id(&self.topic_id) && self.former_ids.contains(&topic.id.to_string());
-        if has_moved { Err(Error::Stopped(MOVED.to_owned())) } else { Ok(()) }
+        if has_moved {
+            Err(Error::Stopped(format!(
+                "{MOVED} `vltava configs alter --topic {} --set vltava.table.enable=false`",
+                topic.name
+            )))
+        } else {
+            Ok(())
+        }
     }
 
     /// Why the topic may lack the records of some rows. `None` if it can rebuild the table.
@@ -136,14 +171,31 @@ impl Progress {
 
     /// Accepts every obstacle and difference. The affected partitions continue at their log's start.
     pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
-        let mut resumed = Progress { was_resumed: true, ..Progress::initial(topic, now_ms) };
-        if topic.has_id(&self.topic_id) {
-            for (partition, (position, kept)) in resumed.positions.iter_mut().zip(&self.positions).enumerate() {
-                if self.obstacle_in(topic, partition).is_none() {
-                    *position = *kept;
-                }
+        let initial =
+            Progress { was_resumed: true, lost_below: self.lost_below.clone(), ..Progress::initial(topic, now_ms) };
+        let is_same_topic = topic.has_id(&self.topic_id);
+        let mut resumed = match is_same_topic {
+            true => Progress {
+                caught_up_ms: self.caught_up_ms,
+                newest_delete_ms: self.newest_delete_ms,
+                doubts: self.doubts.clone(),
+                ..initial
+            },
+            false => initial,
+        };
+        for (partition, position) in self.positions.iter().enumerate() {
+            if is_same_topic && partition < topic.logs.len() && self.obstacle_in(topic, partition).is_none() {
+                resumed.positions[partition] = *position;
+            } else {
+                resumed.keep_rows_below(partition as i32, position.0);
             }
         }
         resumed
+    }
+
+    /// Notes that the records of these rows may be lost, so that their absence from the log is no sign of a tombstone.
+    pub(crate) fn keep_rows_below(&mut self, partition: i32, offset: i64) {
+        let below = self.lost_below.entry(partition).or_default();
+        *below = offset.max(*below);
     }
 }

@@ -53,7 +53,9 @@ impl BuiltIn {
         let table = super::table(&self.warehouse, name, metadata, Some(path(files, version)))?;
         if table.files.url != files.url {
             let (named, found) = (&table.metadata.location, files.location());
-            return Err(Error::Invalid(format!("the table in {found} was written for {named}, and cannot be moved")));
+            return Err(Error::Invalid(format!(
+                "the table in {found} was written for {named}, and cannot be moved; move it back, or drop it with `--discard-rows`"
+            )));
         }
         Ok(table)
     }

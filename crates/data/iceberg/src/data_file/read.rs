@@ -1,5 +1,6 @@
 //! Reads columns of a table's Parquet file from the store, by their field ids.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::Read;
 use std::ops::Range;
@@ -108,6 +109,22 @@ impl<'a> DataReader<'a> {
         groups.collect()
     }
 
+    /// The part of the schema that the file has.
+    pub fn present_schema(&self) -> &Schema {
+        &self.present
+    }
+
+    /// The most memory that one row can need for the columns that the file lacks. Such a column gets a null for each
+    /// element of the list that it is in, and one row can have all elements of its row group.
+    pub fn max_padding_bytes(&self) -> i64 {
+        let groups = self.metadata.row_groups().iter().map(|group| {
+            let leaves = self.present.root().leaves().into_iter().zip(&self.indexes);
+            let surplus = |index: usize| group.column(index).num_values().saturating_sub(group.num_rows()).max(0);
+            padding_entries(self.schema.root(), &leaves.map(|(leaf, index)| (leaf.id, surplus(*index))).collect())
+        });
+        groups.max().unwrap_or(0).saturating_mul(4)
+    }
+
     /// From now on, [`DataReader::next`] returns the rows of only this row group.
     pub fn select_group(&mut self, index: usize) {
         self.next_groups = index..index + 1;
@@ -196,6 +213,18 @@ impl<'a> DataReader<'a> {
         }
         Ok(Source::Disk(file))
     }
+}
+
+/// `surplus` has, by field id, how many more entries than rows each present leaf has.
+fn padding_entries(parent: &Field, surplus: &HashMap<i32, i64>) -> i64 {
+    let fewest = |field: &Field| field.leaves().iter().filter_map(|leaf| surplus.get(&leaf.id).copied()).min();
+    let repeats = parent.depth > 0 || matches!(parent.kind, Kind::List | Kind::Map);
+    let elements = if repeats { fewest(parent).unwrap_or(0) } else { 0 };
+    let of_child = |child: &Field| match fewest(child) {
+        Some(_) => padding_entries(child, surplus),
+        None => elements.saturating_mul(child.columns.len() as i64),
+    };
+    parent.children.iter().map(of_child).fold(0, i64::saturating_add)
 }
 
 fn is_readable(leaf: &Field, column: &ColumnDescriptor) -> bool {

@@ -71,8 +71,9 @@ impl Stored {
     /// The topic's keys that differ from what was fixed at the table's creation.
     fn ignored_keys(&self, topic: &Topic) -> Vec<&'static str> {
         let Some(mode) = self.mode else { return Vec::new() };
+        let plain_mode = if mode.has_change_events() { Mode::Upsert } else { mode };
         let keys = [
-            ("vltava.table.mode", topic.options.upserts == Some(mode == Mode::Append)),
+            ("vltava.table.mode", topic.options.mode.is_some_and(|wanted| wanted != plain_mode)),
             ("vltava.table.partition.by", mode == Mode::Append && topic.options.partition_by != self.transform),
         ];
         keys.into_iter().filter(|(_, is_ignored)| *is_ignored).map(|(key, _)| key).collect()

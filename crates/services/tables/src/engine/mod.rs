@@ -11,6 +11,7 @@
 //! any number of them can wait for a catalog or an operator. Few are busy at a time.
 
 mod jobs;
+mod scan;
 mod schedule;
 
 use std::collections::HashMap;
@@ -29,6 +30,7 @@ use types::TopicPartition;
 use vltava_client::{Consumer, ConsumerError, ConsumerRecord};
 
 use self::jobs::Job;
+use self::scan::Scans;
 use crate::Shared;
 use crate::error::{Error, Result};
 use crate::lake::TableState;
@@ -42,6 +44,8 @@ const TICK: Duration = Duration::from_millis(200);
 const MAX_BURST: usize = 2000;
 /// How often a stopped or dormant table is looked at.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A table that has records to read and gets none for this long is stalled.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for the last commits.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -74,6 +78,7 @@ struct Slot {
     was_stopped: bool,
     /// It holds `table-differs`.
     difference: Raiser,
+    scans: Scans,
 }
 
 pub(crate) struct Engine {
@@ -169,7 +174,7 @@ impl Engine {
             _ => error.partition().map(|partition| &*partition.topic),
         };
         let slot = name.and_then(|name| self.slots.get_mut(name));
-        let (Some(name), Some(Slot { phase: Phase::Reading(writer), .. })) = (name, slot) else {
+        let (Some(name), Some(Slot { phase: Phase::Reading(writer), scans, .. })) = (name, slot) else {
             // If it lasts, the tables report that they do not move.
             tracing::debug!(%error, "the consumer of the tables has failed");
             return tokio::time::sleep(TICK / 10).await;
@@ -178,6 +183,7 @@ impl Engine {
             ConsumerError::Truncated { partition, end, .. } => {
                 tracing::warn!(%partition, end, "the log was truncated below what its table has read");
                 writer.rewind(partition.partition, end.unwrap_or(0));
+                scans.cancel();
                 self.consumer.iter_mut().for_each(|consumer| _ = consumer.seek(partition, end.unwrap_or(0)));
             }
             _ => self.start(name, |writer| Job::Close(writer, Error::Unavailable(error.to_string()))),
@@ -256,6 +262,7 @@ impl Engine {
         }
         slot.phase = Phase::Closed(Instant::now() + pause);
         slot.committed = None;
+        slot.scans.cancel();
         self.memory -= std::mem::take(&mut slot.memory);
         if !std::mem::take(&mut slot.partitions).is_empty() {
             self.assign();

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 use types::Backoff;
 
 use super::jobs::Job;
-use super::{Engine, MAX_JOBS, Phase, RECHECK_INTERVAL, Slot};
+use super::scan::Scans;
+use super::{Engine, MAX_JOBS, Phase, READ_TIMEOUT, RECHECK_INTERVAL, Slot};
 use crate::error::Error;
 use crate::lake::TableState;
 use crate::progress::Position;
@@ -20,8 +21,6 @@ const MAX_SCHEDULED_JOBS: usize = MAX_JOBS - 2;
 const FIRST_COMMIT_DELAY: Duration = Duration::from_secs(1);
 /// An idle writer notices within five intervals, or within this time, that the table was dropped through another process.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(300);
-/// A table that has records to read and gets none for this long is stalled.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 impl Engine {
@@ -61,6 +60,7 @@ impl Engine {
                         writer.observe(topic.clone());
                         shared.writing.lock().insert(name.clone(), topic.options.retention_ms);
                     }
+                    slot.scans.follow(&shared, writer);
                     if slot.is_stuck(now) {
                         let error = Error::Unavailable("the brokers do not return its records".to_owned());
                         self.start(&name, |writer| Job::Close(writer, error));
@@ -88,6 +88,7 @@ impl Engine {
             failed_at: None,
             was_stopped: false,
             difference: self.shared.conditions.raiser(),
+            scans: Scans::new(&self.shared),
         };
         self.slots.insert(name.to_owned(), slot);
     }

@@ -1,6 +1,6 @@
 //! Merges small files, rewrites those with many deleted rows, and removes those beyond the table's retention.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use iceberg::data_file::{DataReader, DataWriter, write_deleted_positions};
@@ -21,6 +21,8 @@ const MAX_MERGES: usize = 8;
 const MIN_COPIED_BYTES: i64 = 256 << 10;
 /// The memory of a new row group.
 const GROUP_BYTES: usize = 8 << 20;
+/// The memory for the nulls that a row gets in the columns which its file lacks.
+const MAX_PADDING_BYTES: i64 = 8 << 20;
 
 /// A file that was merged.
 struct Input {
@@ -52,9 +54,13 @@ pub(crate) async fn merge_and_trim(
             commit(lake, state, name, Work::Trim(&old)).await?;
             continue;
         }
-        let Some(group) = plan(&live, &lake.maintenance) else { return Ok(true) };
+        let mut narrow = state.narrow_files.lock().clone();
+        narrow.retain(|path| live.data.iter().any(|data| data.file.path == *path));
+        let Some(group) = plan(&live, &lake.maintenance, &narrow) else { return Ok(true) };
         let begun_ms = lake.clock.now_ms();
-        let (file, inputs) = rewrite(&table, &schema, &live, &group).await?;
+        let rewritten = rewrite(&table, &schema, &live, &group, &mut narrow).await;
+        *state.narrow_files.lock() = narrow;
+        let Some((file, inputs)) = rewritten? else { continue };
         if commit(lake, state, name, Work::Merge { file: &file, inputs: &inputs, begun_ms }).await? {
             state.merged_files.fetch_add(inputs.len() as u64, Relaxed);
             tracing::debug!(topic = name, files = inputs.len(), rows = file.rows, "merged files of a table");
@@ -64,14 +70,16 @@ pub(crate) async fn merge_and_trim(
 }
 
 /// The files that should become one. Merging only those of similar size rewrites a row about three times.
-fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance) -> Option<Vec<&'a LiveFile>> {
+fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String>) -> Option<Vec<&'a LiveFile>> {
     // A new file would escape these deletes, which apply only to older ones.
     if live.has_equality_deletes {
         return None;
     }
     let mut classes: BTreeMap<(u32, Option<i32>), Vec<&LiveFile>> = BTreeMap::new();
     let readable = || live.data.iter().filter(|data| data.file.format.eq_ignore_ascii_case("parquet"));
-    for data in readable().filter(|data| data.file.bytes <= settings.target_bytes / 2) {
+    for data in
+        readable().filter(|data| data.file.bytes <= settings.target_bytes / 2 && !narrow.contains(&data.file.path))
+    {
         classes.entry((data.file.bytes.max(100_000).ilog10(), data.file.partition)).or_default().push(data);
     }
     if let Some(mut files) = classes.into_values().find(|files| files.len() >= settings.min_files) {
@@ -96,18 +104,30 @@ fn delete_paths(live: &LiveFiles, data: &LiveFile) -> Vec<String> {
     paths
 }
 
-/// Writes the live rows of the files in their order.
+/// Writes the live rows of the files in their order. It leaves out the narrow files, and adds them to `narrow`. One that
+/// is rewritten alone keeps its columns.
 async fn rewrite(
     table: &Table,
     schema: &Schema,
     live: &LiveFiles,
     group: &[&LiveFile],
-) -> Result<(DataFile, Vec<Input>)> {
+    narrow: &mut HashSet<String>,
+) -> Result<Option<(DataFile, Vec<Input>)>> {
+    let mut own_schema = None;
+    if let [only] = group {
+        let reader = DataReader::open(&table.files, &only.file, schema).await?;
+        own_schema = (reader.max_padding_bytes() > MAX_PADDING_BYTES).then(|| reader.present_schema().clone());
+    }
+    let schema = own_schema.as_ref().unwrap_or(schema);
     let mut writer = DataWriter::new(&table.files, schema, group[0].file.partition)?;
     let (mut inputs, mut first, mut batch) = (Vec::new(), 0, Batch::of(schema));
     for data in group {
-        let deleted = live.deleted_positions(&table.files, data).await?;
         let mut reader = DataReader::open(&table.files, &data.file, schema).await?;
+        if reader.max_padding_bytes() > MAX_PADDING_BYTES {
+            narrow.insert(data.file.path.clone());
+            continue;
+        }
+        let deleted = live.deleted_positions(&table.files, data).await?;
         for (index, (rows, bytes)) in reader.groups().into_iter().enumerate() {
             let has_deletes =
                 deleted.get(deleted.partition_point(|it| *it < rows.start)).is_some_and(|it| *it < rows.end);
@@ -133,8 +153,11 @@ async fn rewrite(
         first =
             first.checked_add(kept).ok_or_else(|| iceberg::Error::Invalid("the files have too many rows".into()))?;
     }
+    if inputs.is_empty() {
+        return Ok(None);
+    }
     writer.write(batch).await?;
-    Ok((writer.finish().await?, inputs))
+    Ok(Some((writer.finish().await?, inputs)))
 }
 
 #[derive(Clone, Copy)]

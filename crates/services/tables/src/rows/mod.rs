@@ -36,8 +36,8 @@ const MAX_SCHEMA_ROUNDS: usize = 4;
 #[derive(Clone, Copy)]
 pub(crate) enum KafkaColumn {
     Partition,
-    // The offset is between these.
-    Timestamp = 2,
+    Offset,
+    Timestamp,
     Key,
     HeaderKey,
     HeaderValue,

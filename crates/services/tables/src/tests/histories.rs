@@ -35,8 +35,8 @@ fn generate(random: &Random, mode: Mode) -> Vec<Vec<ConsumerRecord>> {
         row["list"][0][format!("b{}", offset / 30)] = json!(["x"]);
         let envelope = |op: &str, after: Value| Some(json!({"op": op, "source": {}, "after": after}));
         let value = match (mode, pick(40)) {
-            (Mode::Append | Mode::Upsert, 0..6) | (Mode::Changes, 0..2) => None,
-            (Mode::Append | Mode::Upsert, _) => Some(row),
+            (Mode::Append | Mode::UpsertByPartition, 0..6) | (Mode::Changes, 0..2) => None,
+            (Mode::Append | Mode::UpsertByPartition, _) => Some(row),
             (Mode::Changes, 2..6) => envelope("d", Value::Null),
             (Mode::Changes, 6) => envelope("t", Value::Null),
             (Mode::Changes, 7..20) => {
@@ -142,7 +142,7 @@ impl Process {
 
 /// Returns the numbers of conflicts and of merged files.
 async fn run(seed: u64, mode: Mode) -> (u64, u64) {
-    let world = World::new(seed, &[("mode", if mode == Mode::Upsert { "upsert" } else { "auto" })], None);
+    let world = World::new(seed, &[("mode", if mode == Mode::UpsertByPartition { mode.name() } else { "auto" })], None);
     let random = Random::seeded(!seed);
     let logs = generate(&random, mode);
     if mode == Mode::Changes {
@@ -214,7 +214,11 @@ async fn assert_no_garbage(world: &World, state: &TableState) {
 
 async fn run_all(mode: Mode) {
     let (mut conflicts, mut merged) = (0, 0);
-    for seed in seeds(2) {
+    for seed in 0..20 {
+        // Some seeds have no conflict.
+        if !seeds(2).contains(&seed) && conflicts > 0 {
+            break;
+        }
         let counts = run(seed, mode).await;
         conflicts += counts.0;
         merged += counts.1;
@@ -228,8 +232,8 @@ async fn append_table_has_each_record_once_under_faults() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn upsert_table_has_the_last_record_of_each_key_under_faults() {
-    run_all(Mode::Upsert).await;
+async fn upsert_table_has_the_last_record_of_each_key_and_partition_under_faults() {
+    run_all(Mode::UpsertByPartition).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -292,39 +296,6 @@ async fn table_stops_at_a_gap_and_continues_from_a_mirror() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gap_after_a_long_absence_is_reported_as_possibly_lost_tombstones() {
-    for (absence_ms, differs) in [(59_000, false), (61_000, true)] {
-        let mut world = World::new(1, &[], None);
-        world.topic.tombstone_retention_ms = Some(60_000);
-        let mut writer = world.open(&world.process()).await.unwrap();
-        append(&mut writer, &record(0, 0, Some("a".into()), Some("{}".into()))).await.unwrap();
-        world.lake.clock.advance(Duration::from_millis(absence_ms));
-        append(&mut writer, &record(0, 5, Some("b".into()), Some("{}".into()))).await.unwrap();
-        writer.commit().await.unwrap();
-        assert_eq!(Progress::of(&world.table().await.unwrap()).unwrap().unwrap().difference.is_some(), differs);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn short_absence_beyond_the_tombstone_retention_and_added_partitions_are_reported() {
-    for (absence_ms, partitions, cause) in [(50, 3, None), (8000, 3, Some("tombstones")), (50, 4, Some("were added"))] {
-        let mut world = World::new(1, &[], None);
-        world.topic.tombstone_retention_ms = Some(100);
-        for (offset, key) in [(0, "a"), (5, "b")] {
-            let mut writer = world.open(&world.process()).await.unwrap();
-            append(&mut writer, &record(0, offset, Some(key.into()), Some("{}".into()))).await.unwrap();
-            writer.commit().await.unwrap();
-            world.lake.clock.advance(Duration::from_millis(absence_ms));
-            world.topic.described_ms = world.lake.clock.now_ms();
-            world.topic.logs.resize(partitions, Some(Log { start: 0, end: 0, leader_epoch: None }));
-        }
-        let difference = Progress::of(&world.table().await.unwrap()).unwrap().unwrap().difference;
-        assert_eq!(difference.is_some(), cause.is_some(), "{difference:?}");
-        assert!(difference.unwrap_or_default().contains(cause.unwrap_or_default()));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn former_primary_is_recognized_and_a_resumed_table_cannot_be_rebuilt() {
     let mut world = World::new(1, &[], None);
     world.commit_values(["{}"]).await;
@@ -358,42 +329,13 @@ async fn leading_tombstone_does_not_decide_the_mode() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_that_moves_keeps_one_row_and_a_wrong_order_is_reported() {
-    for between in [None, Some(Need::Flush), Some(Need::Commit)] {
-        for (second_ms, differs) in [(20_000, false), (5000, true)] {
-            let world = World::new(1, &[], None);
-            let mut writer = world.open(&world.process()).await.unwrap();
-            append(&mut writer, &change(0, 0, Some("a"), 10_000)).await.unwrap();
-            if let Some(need) = between {
-                writer.provide(need).await.unwrap();
-            }
-            append(&mut writer, &change(1, 0, Some("a"), second_ms)).await.unwrap();
-            append(&mut writer, &change(2, 0, None, 1)).await.unwrap();
-            writer.commit().await.unwrap();
-            let rows = world.rows().await;
-            assert_eq!((rows.len(), writer.committed.difference.is_some()), (2, differs), "{between:?}");
-            assert!(rows[1].0 == json!({"at": 1}) && rows[1].1.as_ref().is_some_and(|it| it.contains("no key")));
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn old_event_of_a_moved_key_is_reported_after_a_delete_and_after_a_restart() {
-    let home = vltava_client::partition_for_key(b"a", 3);
-    let former = (home + 1) % 3;
-    let update = change(home, 0, Some("a"), 20_000);
-    let delete = ConsumerRecord { value: None, ..update.clone() };
-    let other_delete = ConsumerRecord { value: None, ..change(former, 0, Some("b"), 20_000) };
-    for (first, partition, differs) in [(update, former, true), (delete, former, true), (other_delete, home, false)] {
-        let world = World::new(1, &[], None);
-        world.open(&world.process()).await.unwrap().provide(Need::Table(Mode::Changes)).await.unwrap();
-        for record in [first, change(partition, 0, Some("a"), 10_000)] {
-            let mut writer = world.open(&world.process()).await.unwrap();
-            append(&mut writer, &record).await.unwrap();
-            writer.commit().await.unwrap();
-        }
-        assert_eq!(Progress::of(&world.table().await.unwrap()).unwrap().unwrap().difference.is_some(), differs);
-    }
+async fn change_event_without_a_key_is_a_row_with_an_error() {
+    let world = World::new(1, &[], None);
+    let mut writer = world.open(&world.process()).await.unwrap();
+    append(&mut writer, &change(0, 0, None, 1)).await.unwrap();
+    writer.commit().await.unwrap();
+    let rows = world.rows().await;
+    assert!(rows[0].0 == json!({"at": 1}) && rows[0].1.as_ref().is_some_and(|it| it.contains("no key")));
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,8 @@ use iceberg::metadata::Update;
 use iceberg::{Change, Field, Kind, Schema};
 use serde_json::{Map, Value, json};
 
-use super::{World, append, record};
+use super::{TOPIC, World, append, record};
+use crate::maintenance::merge_and_trim;
 
 #[tokio::test(start_paused = true)]
 async fn wide_record_after_many_narrow_ones_takes_little_memory() {
@@ -35,6 +36,35 @@ async fn wide_record_after_many_narrow_ones_takes_little_memory() {
         let mut reader = DataReader::open(&table.files, &live.data[0].file, &schema).await.unwrap();
         assert!(reader.next().await.unwrap().unwrap().bytes() < 2 << 20, "{mode}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn merge_does_not_give_a_long_list_the_columns_that_were_added_later() {
+    let world = World::new(1, &[("mode", "upsert")], None);
+    let long = json!({"list": vec![json!({"a": 1}); 8000]});
+    let wide = json!({"list": [Map::from_iter((0..300).map(|index| (format!("c{index}"), json!(index))))]});
+    let short = json!({"list": [{"a": 2}]});
+    // The third commit replaces half of the first file, which is then rewritten alone.
+    let commits =
+        [vec![("long", &long), ("x", &short)], vec![("wide", &wide)], vec![("x", &short)], vec![("y", &short)]];
+    for records in commits {
+        let mut writer = world.open(&world.process()).await.unwrap();
+        for (key, value) in records {
+            let record = record(0, writer.progress.positions[0].0, Some(key.into()), Some(value.to_string().into()));
+            append(&mut writer, &record).await.unwrap();
+        }
+        writer.commit().await.unwrap();
+    }
+    assert!(merge_and_trim(&world.lake, &world.process(), TOPIC, None).await.unwrap());
+    let table = world.table().await.unwrap();
+    let (schema, live) = (table.metadata.schema().unwrap(), table.live_files(0).await.unwrap());
+    let mut files = Vec::new();
+    for data in &live.data {
+        let reader = DataReader::open(&table.files, &data.file, &schema).await.unwrap();
+        files.push((data.file.rows, *reader.present_schema() == schema));
+    }
+    assert_eq!((files, live.deletes.len()), (vec![(3, true), (1, false)], 0));
+    assert!(world.rows().await[0].0 == long);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,9 +5,12 @@
 mod formats;
 mod histories;
 mod json;
+mod keys;
 mod limits;
 mod neighbors;
 mod service;
+mod signing;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,9 +70,11 @@ impl World {
             expiry: Expiry { retention_ms: ORPHAN_RETENTION_MS, max_count: 4 },
             orphan_retention_ms: ORPHAN_RETENTION_MS,
         };
+        let root = warehouse.files(&format!("{BUCKET}/root")).ok();
         let catalog = Catalog::BuiltIn(BuiltIn::new(Arc::new(warehouse), format!("{BUCKET}/tables")).unwrap());
         let lake = Lake {
             catalog,
+            root,
             registry,
             maintenance,
             placeholder: Placeholder::new(PLACEHOLDER),

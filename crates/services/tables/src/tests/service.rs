@@ -6,7 +6,11 @@ use security::{Operation, ResourceType};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use testkit::{TestBroker, eventually};
-use vltava_client::{Admin, AdminConfig, ClientConfig, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
+use types::TopicPartition;
+use vltava_client::{
+    Admin, AdminConfig, ClientConfig, Consumer, ConsumerConfig, Execution, NewTopic, Producer, ProducerConfig,
+    ProducerRecord,
+};
 
 use crate::{Tables, TablesConfig};
 
@@ -87,6 +91,43 @@ async fn two_processes_write_more_tables_than_their_memory_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn row_goes_although_its_tombstone_has_expired_while_no_service_ran() {
+    let broker = TestBroker::in_memory_with(&[QUICK_GROUPS[0], ("log.cleaner.backoff.ms", "50")]).await;
+    let (servers, directory) = (broker.address().to_string(), tempfile::tempdir().unwrap());
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "0"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    let topic = NewTopic { configs: pairs(&configs).into_iter().collect(), ..NewTopic::new("users", 1, 1) };
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    admin.create_topics([topic], Execution::Apply).await.remove("users").unwrap().unwrap();
+    let producer = Producer::new(ProducerConfig::new(servers.as_str())).unwrap();
+    let send = async |record: ProducerRecord<'_>| drop(producer.send(record).await.unwrap().await.unwrap());
+    for key in ["deleted", "kept", "busy"] {
+        send(ProducerRecord::to("users").key(key).value("{}")).await;
+    }
+    let keys = [("bootstrap.servers", servers.as_str()), ("topics", "users")];
+    let tables = start(&directory, &keys).await;
+    wait_for_rows(&tables, None, 1, 3).await;
+    tables.stop().await;
+
+    send(ProducerRecord::to("users").key("deleted")).await;
+    let mut consumer = Consumer::new(ConsumerConfig::new(servers.as_str())).unwrap();
+    let partition = TopicPartition::new("users", 0);
+    consumer.assign([partition.clone()]).unwrap();
+    eventually("the tombstone expires", async || {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        send(ProducerRecord::to("users").key("busy").value("{}")).await;
+        consumer.seek(&partition, 3).unwrap();
+        consumer.stream().next().await.unwrap().offset > 3
+    })
+    .await;
+    wait_for_rows(&start(&directory, &keys).await, None, 1, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     let (broker, directory) = (TestBroker::secured_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
     let servers = broker.sasl_address().to_string();
@@ -135,6 +176,10 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     }
     let form = "grant_type=client_credentials&client_id=bob&client_secret=wrong";
     assert_eq!(call(&catalog, None, "POST /v1/oauth/tokens", form).await.0, 401);
+    // Java's client renews its token so, and adds the password when that fails.
+    let form = "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token=old";
+    assert_eq!(call(&catalog, None, "POST /v1/oauth/tokens", form).await.0, 401);
+    assert_eq!(call(&catalog, Some("bob"), "POST /v1/oauth/tokens", form).await.1["expires_in"], 3600);
 
     broker.allow("bob", Operation::Read, ResourceType::Topic, "orders").await;
     eventually("the ACL takes effect", async || call(&catalog, Some("bob"), &reads[0], "").await.0 == 200).await;

@@ -8,14 +8,18 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use iceberg::{Change, LiveFiles, Table};
 
+use super::upserts::Findings;
 use super::{Target, Writer};
 use crate::error::{Error, Result};
 use crate::lake::MAX_COMMIT_ATTEMPTS;
 use crate::options::Mode;
 use crate::progress::Progress;
+use crate::rows::{KafkaColumn, kafka_field};
 
-pub(super) const REORDERED: &str = "keys have moved between partitions, and an older event may have replaced a newer one; \
-    a new snapshot of the source table repairs the rows";
+const REORDERED: &str = "keys have moved between partitions and their events were read out of order, so a large value \
+    that an event left unchanged may be outdated; a new snapshot of the source table repairs the rows";
+const UNDECIDED: &str = "it was behind for longer than delete.retention.ms, so it may have missed tombstones of keys whose \
+    records the topic has deleted";
 
 impl Writer {
     /// Without changes, it only checks that the table is as this writer knows it.
@@ -28,6 +32,10 @@ impl Writer {
         }
         self.flush().await?;
         self.progress.commit = self.lake.new_commit_id();
+        let reconciles = self.due_log_keys().is_some();
+        if reconciles {
+            self.progress.doubts = self.new_doubts.clone();
+        }
         let mut failures = 0;
         let table = loop {
             let error = match self.attempt().await {
@@ -47,6 +55,7 @@ impl Writer {
         };
         self.progress.difference = Progress::of(&table)?.and_then(|progress| progress.difference);
         self.committed = self.progress.clone();
+        self.log_keys.take_if(|_| reconciles);
         self.state.commits.fetch_add(1, Relaxed);
         self.state.set_committed(&self.committed, self.lake.clock.now_ms());
         let Some(target) = &mut self.target else { return Ok(()) };
@@ -91,20 +100,29 @@ impl Writer {
                 "its files were not committed within half of `orphan.retention.ms`".to_owned(),
             ));
         }
-        let has_deletes = target.mode != Mode::Append && target.upserts.memory() > 0;
-        let live = if has_deletes { table.live_files(0).await? } else { LiveFiles::default() };
+        let log = self.due_log_keys();
+        let has_deletes = target.mode != Mode::Append && (target.upserts.memory() > 0 || log.is_some());
+        let timestamp_id = kafka_field(&target.rows.schema, KafkaColumn::Timestamp).id;
+        let live = if has_deletes { table.live_files(timestamp_id).await? } else { LiveFiles::default() };
         // The deletes name rows by file and position, so each attempt computes them for the version that it has loaded.
-        let (mut change, is_reordered) = match has_deletes {
-            true => target.with_deletes(&live, &mut index).await?,
-            false => (Change { added: target.pending.clone(), ..Change::default() }, false),
+        let (mut change, findings) = match has_deletes {
+            true => target.with_deletes(&live, &mut index, log).await?,
+            false => (Change { added: target.pending.clone(), ..Change::default() }, Findings::default()),
         };
         if table.metadata.schema()? != target.rows.schema {
             change.schema = Some((&target.rows.schema, target.rows.last_id));
         }
         let mut progress = self.progress.clone();
-        if is_reordered {
+        if findings.late_ms.is_some() && findings.late_ms <= progress.newest_placeholder_ms {
             progress.difference.get_or_insert_with(|| REORDERED.to_owned());
         }
-        self.lake.commit(&table, change, Some(&progress)).await
+        if findings.is_undecided {
+            progress.difference.get_or_insert_with(|| UNDECIDED.to_owned());
+        }
+        let table = self.lake.commit(&table, change, Some(&progress)).await?;
+        if findings.stale_rows > 0 {
+            tracing::info!(topic = self.topic.name, rows = findings.stale_rows, "removed the rows of deleted keys");
+        }
+        Ok(table)
     }
 }

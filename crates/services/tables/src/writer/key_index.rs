@@ -24,7 +24,7 @@ use crate::rows::{KafkaColumn, kafka_field};
 use crate::values::debezium::key_payload;
 
 /// A run is sorted in memory.
-const MAX_RUN_ENTRIES: usize = 1 << 19;
+pub(super) const MAX_RUN_ENTRIES: usize = 1 << 19;
 const ENTRY_BYTES: usize = 16;
 /// The slots of one read or write: few for a single key, and many for a sequential pass.
 const SHORT_WINDOW: usize = 64;
@@ -32,8 +32,7 @@ const LONG_WINDOW: usize = 4096;
 /// The local file is rewritten when more than half of it, and more than this, is garbage.
 const MIN_GARBAGE_BYTES: u64 = 4 << 20;
 
-/// From the top: 80 bits of a key's hash, a number of 32 bits, the flag [`LATE`], and 15 bits of the topic's partition.
-/// It is never 0.
+/// From the top: 80 bits of a key's hash, a number of 32 bits, and 16 bits of the topic's partition. It is never 0.
 ///
 /// The hash has a secret random key, so a producer cannot make two record keys collide.
 pub(super) type Entry = u128;
@@ -51,15 +50,7 @@ pub(super) fn with_number(entry: Entry, number: u32) -> Entry {
 }
 
 pub(super) fn partition_of(entry: Entry) -> i32 {
-    (entry % LATE) as i32
-}
-
-/// The event was read after a newer one of any key.
-pub(super) const LATE: Entry = 1 << 15;
-
-/// Whether an event may be older than one that was read before it. Only the order within a partition is certain.
-pub(super) fn may_be_older(event: Entry, before: Entry) -> bool {
-    event & LATE != 0 && partition_of(event) != partition_of(before)
+    (entry as u16).into()
 }
 
 #[derive(Clone, Copy)]
@@ -70,20 +61,20 @@ impl KeyHasher {
     pub(super) fn hash(self, mode: Mode, partition: i32, key: &[u8]) -> Entry {
         let mut hasher = self.0;
         match mode {
-            // A database's row stays the same row when new partitions move its key.
             Mode::ChangesByNumber if key.len() == size_of::<i64>() => hasher.write(key),
             Mode::Changes | Mode::ChangesByNumber => hasher.write(key_payload(key)),
-            _ => {
+            Mode::Upsert => hasher.write(key),
+            Mode::Append | Mode::UpsertByPartition => {
                 hasher.write_i32(partition);
                 hasher.write(key);
             }
         }
-        hash_of(hasher.finish128().as_u128()) | 1 << 48 | (Entry::from(partition.cast_unsigned()) % LATE)
+        hash_of(hasher.finish128().as_u128()) | 1 << 48 | Entry::from(partition as u16)
     }
 }
 
 #[derive(Clone, Copy)]
-struct Run {
+pub(super) struct Run {
     /// The position in the local file.
     start: u64,
     /// The hashes are spread over this many slots. Some entries lie behind them.
@@ -101,25 +92,79 @@ impl Run {
     }
 }
 
-pub(crate) struct KeyIndex {
+/// An anonymous local file with sorted runs of entries.
+pub(super) struct RunFile {
     directory: PathBuf,
-    hasher: KeyHasher,
-    /// Append tables never open it.
+    /// The first run creates it.
     file: Option<File>,
     end: u64,
+}
+
+impl RunFile {
+    pub(super) fn new(directory: PathBuf) -> RunFile {
+        RunFile { directory, file: None, end: 0 }
+    }
+
+    /// Takes the entries.
+    pub(super) fn write_run(&mut self, entries: &mut Vec<Entry>) -> io::Result<Run> {
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(tempfile::tempfile_in(&self.directory)?),
+        };
+        entries.sort_unstable();
+        let mut run = Run { start: self.end, spread: entries.len() + entries.len() / 4, slots: 0 };
+        let mut buffer = Vec::new();
+        for window in entries.chunks(LONG_WINDOW) {
+            let position = run.start + run.bytes();
+            buffer.clear();
+            for entry in window {
+                let empty = run.home(*entry).saturating_sub(run.slots);
+                buffer.resize(buffer.len() + empty * ENTRY_BYTES, 0);
+                buffer.extend(entry.to_le_bytes());
+                run.slots += empty + 1;
+            }
+            file.write_all_at(&buffer, position)?;
+        }
+        entries.clear();
+        self.end += run.bytes();
+        Ok(run)
+    }
+
+    /// Appends the run's entries that have one of these keys, which are sorted.
+    pub(super) fn find(&self, run: &Run, keys: &[impl Copy + Into<Entry>], found: &mut Vec<Entry>) -> io::Result<()> {
+        let Some(file) = &self.file else { return Ok(()) };
+        let mut window = Vec::new();
+        let window_slots = if keys.len() * 4 * SHORT_WINDOW > run.slots { LONG_WINDOW } else { SHORT_WINDOW };
+        let mut loaded = 0..0;
+        for key in keys.iter().map(|key| hash_of((*key).into())) {
+            for slot in run.home(key)..run.slots {
+                if !loaded.contains(&slot) {
+                    loaded = slot..run.slots.min(slot + window_slots);
+                    window.resize(loaded.len() * ENTRY_BYTES, 0);
+                    file.read_exact_at(&mut window, run.start + (slot * ENTRY_BYTES) as u64)?;
+                }
+                let entry = Entry::from_le_bytes(window.as_chunks().0[slot - loaded.start]);
+                if entry == 0 || hash_of(entry) > key {
+                    break;
+                }
+                found.extend((hash_of(entry) == key).then_some(entry));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(crate) struct KeyIndex {
+    hasher: KeyHasher,
+    local: RunFile,
     /// By the URL of the data file.
     runs: HashMap<String, Vec<Run>>,
 }
 
 impl KeyIndex {
     pub(crate) fn new(directory: PathBuf, secret: [u8; 16]) -> KeyIndex {
-        KeyIndex {
-            directory,
-            hasher: KeyHasher(SipHasher13::new_with_key(&secret)),
-            file: None,
-            end: 0,
-            runs: HashMap::new(),
-        }
+        let hasher = KeyHasher(SipHasher13::new_with_key(&secret));
+        KeyIndex { hasher, local: RunFile::new(directory), runs: HashMap::new() }
     }
 
     pub(super) fn hasher(&self) -> KeyHasher {
@@ -153,44 +198,20 @@ impl KeyIndex {
                 }
                 position += 1;
                 if entries.len() == MAX_RUN_ENTRIES {
-                    runs.push(self.write_run(&mut entries)?);
+                    runs.push(self.local.write_run(&mut entries)?);
                 }
             }
         }
-        runs.push(self.write_run(&mut entries)?);
+        runs.push(self.local.write_run(&mut entries)?);
         Ok(runs)
-    }
-
-    fn write_run(&mut self, entries: &mut Vec<Entry>) -> io::Result<Run> {
-        let file = match &self.file {
-            Some(file) => file,
-            None => self.file.insert(tempfile::tempfile_in(&self.directory)?),
-        };
-        entries.sort_unstable();
-        let mut run = Run { start: self.end, spread: entries.len() + entries.len() / 4, slots: 0 };
-        let mut buffer = Vec::new();
-        for window in entries.chunks(LONG_WINDOW) {
-            let position = run.start + run.bytes();
-            buffer.clear();
-            for entry in window {
-                let empty = run.home(*entry).saturating_sub(run.slots);
-                buffer.resize(buffer.len() + empty * ENTRY_BYTES, 0);
-                buffer.extend(entry.to_le_bytes());
-                run.slots += empty + 1;
-            }
-            file.write_all_at(&buffer, position)?;
-        }
-        entries.clear();
-        self.end += run.bytes();
-        Ok(run)
     }
 
     fn compact(&mut self) -> io::Result<()> {
         let used: u64 = self.runs.values().flatten().map(Run::bytes).sum();
-        let Some(old) = self.file.as_ref().filter(|_| self.end - used > used.max(MIN_GARBAGE_BYTES)) else {
+        let Some(old) = self.local.file.as_ref().filter(|_| self.local.end - used > used.max(MIN_GARBAGE_BYTES)) else {
             return Ok(());
         };
-        let (new, mut runs, mut end) = (tempfile::tempfile_in(&self.directory)?, self.runs.clone(), 0);
+        let (new, mut runs, mut end) = (tempfile::tempfile_in(&self.local.directory)?, self.runs.clone(), 0);
         let mut buffer = vec![0; LONG_WINDOW * ENTRY_BYTES];
         for run in runs.values_mut().flatten() {
             for offset in (0..run.bytes()).step_by(buffer.len()) {
@@ -201,35 +222,18 @@ impl KeyIndex {
             run.start = end;
             end += run.bytes();
         }
-        self.file = Some(new);
+        self.local.file = Some(new);
+        self.local.end = end;
         self.runs = runs;
-        self.end = end;
         Ok(())
     }
 
     /// The rows of an indexed file that have one of these keys, which are sorted. Each result is the key's hash with the
     /// row's position.
-    pub(super) fn find(&self, data: &DataFile, keys: &[Entry]) -> io::Result<Vec<Entry>> {
+    pub(super) fn find(&self, data: &DataFile, keys: &[impl Copy + Into<Entry>]) -> io::Result<Vec<Entry>> {
         let mut found = Vec::new();
-        let (Some(file), Some(runs)) = (&self.file, self.runs.get(&data.path)) else { return Ok(found) };
-        let mut window = Vec::new();
-        for run in runs {
-            let window_slots = if keys.len() * 4 * SHORT_WINDOW > run.slots { LONG_WINDOW } else { SHORT_WINDOW };
-            let mut loaded = 0..0;
-            for key in keys.iter().copied().map(hash_of) {
-                for slot in run.home(key)..run.slots {
-                    if !loaded.contains(&slot) {
-                        loaded = slot..run.slots.min(slot + window_slots);
-                        window.resize(loaded.len() * ENTRY_BYTES, 0);
-                        file.read_exact_at(&mut window, run.start + (slot * ENTRY_BYTES) as u64)?;
-                    }
-                    let entry = Entry::from_le_bytes(window.as_chunks().0[slot - loaded.start]);
-                    if entry == 0 || hash_of(entry) > key {
-                        break;
-                    }
-                    found.extend((hash_of(entry) == key).then_some(entry));
-                }
-            }
+        for run in self.runs.get(&data.path).into_iter().flatten() {
+            self.local.find(run, keys, &mut found)?;
         }
         Ok(found)
     }

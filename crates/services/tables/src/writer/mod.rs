@@ -9,6 +9,8 @@
 
 mod commit;
 mod key_index;
+mod order;
+mod reconcile;
 mod unchanged;
 mod upserts;
 
@@ -19,15 +21,15 @@ use formats::wire::SchemaId;
 use iceberg::data_file::DataWriter;
 use iceberg::metadata::{NewTable, PartitionField, PartitionSpec};
 use iceberg::{Batch, DataFile, Files, Table};
-use vltava_client::{ConsumerRecord, partition_for_key};
+use vltava_client::ConsumerRecord;
 
-use self::commit::REORDERED;
 pub(crate) use self::key_index::KeyIndex;
-use self::upserts::{MAX_SKEW_MS, Upserts};
+pub(crate) use self::reconcile::{LogKeys, LogScan};
+use self::upserts::Upserts;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
 use crate::options::{Mode, TOPIC_PROPERTY};
-use crate::progress::{Position, Progress};
+use crate::progress::{Doubts, Position, Progress};
 use crate::rows::{Full, KAFKA, KafkaColumn, Rows, check_schema, initial_schema, kafka_field, timestamp_of};
 use crate::topics::Topic;
 use crate::values::debezium::{self, Event};
@@ -42,8 +44,6 @@ const MAX_PENDING_FILES: usize = 256;
 /// The memory of a pending file's statistics, for each column.
 const PENDING_COLUMN_BYTES: usize = 200;
 const MAX_UNDECIDED_BYTES: usize = 64 << 10;
-/// An open writer learns this late that it has caught up, so a shorter delay is no sign of lost tombstones.
-const MIN_TOMBSTONE_MS: i64 = 30_000;
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
 const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
 
@@ -73,8 +73,10 @@ pub(crate) struct Writer {
     pub(crate) committed: Progress,
     /// The ends of the partitions at some time. When the writer has passed them, it has caught up to that time.
     milestone: Option<Arc<Topic>>,
-    /// The table had no writer until this time.
-    opened_ms: i64,
+    /// The doubts since the latest scan began.
+    new_doubts: Doubts,
+    /// The result of that scan, until a commit has applied it.
+    log_keys: Option<LogKeys>,
 }
 
 /// An existing table, and what is on its way into it.
@@ -110,8 +112,7 @@ impl Writer {
             return Err(Error::Stopped(obstacle));
         }
         let hasher = state.index.lock().await.hasher();
-        let upserts = Upserts::new(hasher, committed.newest_event_ms.unwrap_or(0));
-        let target = table.as_ref().map(|table| Target::new(table, upserts)).transpose()?;
+        let target = table.as_ref().map(|table| Target::new(table, Upserts::new(hasher))).transpose()?;
         let progress =
             Progress { topic_id: topic.id.to_string(), former_ids: topic.former_ids.clone(), ..committed.clone() };
         let decoder = Decoder::new(lake.registry.clone());
@@ -126,7 +127,8 @@ impl Writer {
             progress,
             committed,
             milestone: None,
-            opened_ms: topic.described_ms,
+            new_doubts: Doubts::default(),
+            log_keys: None,
         };
         writer.observe(topic);
         Ok(writer)
@@ -135,13 +137,6 @@ impl Writer {
     /// Takes a newer description of the same topic.
     pub(crate) fn observe(&mut self, topic: Arc<Topic>) {
         let partitions = self.progress.positions.len().max(topic.logs.len());
-        let before = self.progress.positions.len();
-        let is_by_partition = self.target.as_ref().is_some_and(|target| target.mode == Mode::Upsert);
-        if is_by_partition && partitions > before && self.progress.offset_sum() > 0 {
-            self.differ(format!(
-                "partitions were added ({before} to {partitions}), so a key that has moved keeps its old row, even after a tombstone"
-            ));
-        }
         self.progress.positions.resize(partitions, Position::default());
         for candidate in [self.milestone.take(), Some(topic.clone())].into_iter().flatten() {
             if candidate.lag(&self.progress) == Some(0) {
@@ -174,13 +169,14 @@ impl Writer {
     pub(crate) fn has_changes(&self) -> bool {
         let Some(target) = &self.target else { return !self.undecided.is_empty() };
         let (now, before) = (&self.progress, &self.committed);
-        // An idle table records that it has missed no tombstone, so that a restart raises no false alarm.
+        // An idle table records that it has missed no tombstone, so that a restart needs no scan.
         let is_outdated =
             |retention_ms: i64| now.caught_up_ms - before.caught_up_ms > (retention_ms / 2).max(3_600_000);
         now.positions != before.positions
             || now.difference != before.difference
             || now.topic_id != before.topic_id
             || target.has_rows()
+            || self.due_log_keys().is_some()
             || (target.mode != Mode::Append && self.topic.tombstone_retention_ms.is_some_and(is_outdated))
     }
 
@@ -197,12 +193,16 @@ impl Writer {
             return Err(need);
         }
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
+        let mut has_placeholder = false;
         match &mut self.target {
             Some(target) => {
                 let rows_before = target.rows.batch.rows;
+                let placeholders_before = target.upserts.unchanged.len();
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
                 self.state.count_record(is_exact);
-                let is_row = target.mode.has_change_events().then_some(target.rows.batch.rows > rows_before);
+                let may_move = !matches!(target.mode, Mode::Append | Mode::UpsertByPartition) && record.key.is_some();
+                let is_row = target.rows.batch.rows > rows_before;
+                has_placeholder = target.upserts.unchanged.len() > placeholders_before;
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
                 if target.upserts.take_truncate_mark() && is_local() {
@@ -211,12 +211,12 @@ impl Writer {
                         "the truncate at offset {offset} has removed only the rows of partition {partition}"
                     ));
                 }
-                if let Some(is_row) = is_row {
-                    self.check_order(record, is_row);
+                if may_move {
+                    self.doubt_order(record, is_row);
                 }
             }
             None => {
-                let may_be_changes = self.topic.options.upserts != Some(false);
+                let may_be_changes = self.topic.options.mode != Some(Mode::Append);
                 let size = |record: &ConsumerRecord| {
                     let headers = record.headers.iter().flat_map(|it| it.value.iter().chain([&it.key]));
                     let parts = record.key.iter().chain(&record.value).chain(headers);
@@ -240,22 +240,10 @@ impl Writer {
         }
         self.skip_to(record.partition.partition, Position(record.offset, None));
         self.progress.positions[record.partition.partition as usize] = Position(record.offset + 1, record.leader_epoch);
-        Ok(())
-    }
-
-    /// A deleted key leaves nothing with which a later event could be compared. So a row is suspect if it is older than
-    /// any delete, and is not in the partition that the default partitioner gives its key now.
-    fn check_order(&mut self, record: &ConsumerRecord, is_row: bool) {
-        let (Some(key), progress) = (record.key.as_deref(), &mut self.progress) else { return };
-        progress.newest_event_ms = progress.newest_event_ms.max(Some(record.timestamp_ms));
-        if !is_row {
-            progress.newest_delete_ms = progress.newest_delete_ms.max(Some(record.timestamp_ms));
-        } else if progress.newest_delete_ms > Some(record.timestamp_ms.saturating_add(MAX_SKEW_MS))
-            && progress.difference.is_none()
-            && partition_for_key(key, self.topic.logs.len()) != record.partition.partition
-        {
-            self.differ(REORDERED.to_owned());
+        if has_placeholder {
+            self.doubt_placeholder(record);
         }
+        Ok(())
     }
 
     /// Passes offsets without records: transaction markers, aborted records, or what compaction has removed.
@@ -266,23 +254,17 @@ impl Writer {
             return;
         }
         *position = next;
-        let has_keys = self.target.as_ref().is_some_and(|target| target.mode != Mode::Append);
-        if let Some(retention_ms) = self.topic.tombstone_retention_ms.filter(|_| has_keys)
-            && (self.opened_ms - self.progress.caught_up_ms > retention_ms
-                || self.lake.clock.now_ms() - self.progress.caught_up_ms > retention_ms.max(MIN_TOMBSTONE_MS))
-            && self.progress.difference.is_none()
-        {
-            self.differ(
-                "it was behind for longer than delete.retention.ms, so it may have missed tombstones".to_owned(),
-            );
-        }
+        self.doubt_gap(partition);
     }
 
-    /// Continues where a new leader's log diverges from what was read. The rows of the lost records stay.
+    /// Continues where a new leader's log diverges from what was read. The rows of the lost records stay, and a running
+    /// scan is void.
     pub(crate) fn rewind(&mut self, partition: i32, offset: i64) {
         let Position(read, _) =
             std::mem::replace(&mut self.progress.positions[partition as usize], Position(offset, None));
         self.milestone = None;
+        self.log_keys = None;
+        self.progress.keep_rows_below(partition, read);
         self.differ(format!(
             "partition {partition} was truncated from offset {read} to {offset}, as by a restore or a failover; the table \
              keeps the rows of the lost records"
@@ -292,7 +274,7 @@ impl Writer {
     /// The mode of a new table whose records are no change events.
     fn plain_mode(&self) -> Mode {
         let is_compacted = self.topic.tombstone_retention_ms.is_some();
-        if self.topic.options.upserts.unwrap_or(is_compacted) { Mode::Upsert } else { Mode::Append }
+        self.topic.options.mode.unwrap_or(if is_compacted { Mode::Upsert } else { Mode::Append })
     }
 
     fn differ(&mut self, cause: String) {
@@ -301,16 +283,11 @@ impl Writer {
 
     /// Does what [`Writer::append`] or [`Writer::relief`] has asked for.
     pub(crate) async fn provide(&mut self, need: Need) -> Result<()> {
-        match (need, &self.lake.registry) {
-            (Need::Table(mode), _) => self.create(mode).await,
-            (Need::Flush, _) => self.flush().await,
-            (Need::Commit, _) => self.commit().await,
-            (Need::Schema(_), None) => Ok(()),
-            (Need::Schema(id), Some(registry)) => match registry.fetch(id).await {
-                // The decoder remembers these errors for a while, and the record's row gets them.
-                Ok(_) | Err(formats::Error::UnknownSchema(_) | formats::Error::InvalidSchema(_)) => Ok(()),
-                Err(error) => Err(Error::Unavailable(error.to_string())),
-            },
+        match need {
+            Need::Table(mode) => self.create(mode).await,
+            Need::Flush => self.flush().await,
+            Need::Commit => self.commit().await,
+            Need::Schema(id) => fetch_schema(&self.lake, id).await,
         }
     }
 
@@ -353,10 +330,13 @@ impl Writer {
             "created a table"
         );
         let hasher = self.state.index.lock().await.hasher();
-        let target = self.target.insert(Target::new(&table, Upserts::new(hasher, 0))?);
+        let target = self.target.insert(Target::new(&table, Upserts::new(hasher))?);
         for (record, cause) in std::mem::take(&mut self.undecided) {
             let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
             self.state.count_record(is_exact.expect("these values add no columns"));
+            if record.value.is_none() && mode != Mode::Append {
+                self.progress.newest_delete_ms = self.progress.newest_delete_ms.max(Some(order::time_of(&record)));
+            }
         }
         Ok(())
     }
@@ -384,6 +364,15 @@ impl Writer {
             target.upload(part, partition).await?;
         }
         Ok(())
+    }
+}
+
+async fn fetch_schema(lake: &Lake, id: SchemaId) -> Result<()> {
+    let Some(registry) = &lake.registry else { return Ok(()) };
+    match registry.fetch(id).await {
+        // The decoder remembers these errors for a while, and the record's row gets them.
+        Ok(_) | Err(formats::Error::UnknownSchema(_) | formats::Error::InvalidSchema(_)) => Ok(()),
+        Err(error) => Err(Error::Unavailable(error.to_string())),
     }
 }
 
@@ -441,7 +430,7 @@ impl Target {
                 self.partitions.insert(self.partition_of(timestamp_of(record)));
                 return Ok(is_exact);
             }
-            Mode::Upsert => Event::Plain(value),
+            Mode::Upsert | Mode::UpsertByPartition => Event::Plain(value),
             Mode::Changes | Mode::ChangesByNumber => debezium::unwrap(value),
         };
         self.upserts.append(&mut self.rows, self.mode, record, event, &lake.placeholder)

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use iceberg::data_file::{DataReader, DataWriter};
 use iceberg::{Batch, DataFile, Field, Schema, Span};
 
-use super::key_index::{Entry, hash_of, number_of, partition_of};
-use super::upserts::{by_key, row_of};
+use super::key_index::{Entry, hash_of, number_of};
+use super::order::{KeyEvent, by_key, events_of};
+use super::upserts::row_of;
 use super::{MAX_BUFFER_BYTES, Target, Writer};
 use crate::error::{Error, Result};
 use crate::rows::{KAFKA, KafkaColumn, kafka_field};
@@ -128,7 +129,7 @@ impl Writer {
     pub(super) async fn write_unchanged(
         &self,
         buffer: &Batch,
-        events: &[Entry],
+        events: &[KeyEvent],
         truncates: &BTreeMap<i32, usize>,
         is_kept: &[bool],
         file: &mut DataWriter<'_>,
@@ -145,14 +146,21 @@ impl Writer {
             Output { schema, buffer: Picked::new(buffer, &rows), batch: Batch::of(schema), order: Vec::new() };
         let stored = patches.iter().filter(|(_, patch)| patch.origins.iter().any(|(_, it)| *it == Origin::Stored));
         let keys: Vec<Entry> = stored.map(|(key, _)| *key).collect();
+        // The other columns are not read, because a list in them can need much memory in the current schema.
+        let ids: BTreeSet<i32> = patches.values().flat_map(|patch| &patch.origins).map(|(id, _)| *id).collect();
+        let fields = schema.root().children.iter().filter(|field| ids.contains(&field.id));
+        let mut leaves: BTreeSet<i32> = fields.flat_map(Field::leaves).map(|leaf| leaf.id).collect();
+        leaves.insert(kafka_field(schema, KafkaColumn::Error).id);
+        let needed = schema.project(|leaf| leaves.contains(&leaf.id));
         for (source, wanted) in self.stored_rows(target, keys).await? {
-            let mut reader = DataReader::open(&target.files, &source, schema).await?;
+            let mut reader = DataReader::open(&target.files, &source, &needed).await?;
             for (index, (group, _)) in reader.groups().into_iter().enumerate() {
                 reader.select_group(index);
                 let mut first = group.start;
                 while wanted.range(first..group.end).next().is_some()
                     && let Some(batch) = reader.next().await?
                 {
+                    let batch = batch.convert(&needed, schema);
                     let here: Vec<(usize, Entry)> = wanted
                         .range(first..first + batch.rows as u32)
                         .map(|(it, key)| ((it - first) as usize, *key))
@@ -179,15 +187,12 @@ impl Writer {
         let mut found: Vec<_> = target.pending.iter().map(|file| (file.clone(), BTreeMap::new())).collect();
         let mut committed = Vec::new();
         for key in keys {
-            let flushed = &target.upserts.flushed;
-            let last =
-                flushed[..flushed.partition_point(|it| hash_of(*it) <= key)].last().filter(|it| hash_of(**it) == key);
-            let Some(last) = last else {
+            let Some(last) = events_of(&target.upserts.flushed, key).last().map(|event| event.entry) else {
                 committed.push(key);
                 continue;
             };
-            if let Some((index, position)) = row_of(*last).map(|row| target.locate(row))
-                && !target.upserts.is_truncated(*last, Some(index))
+            if let Some((index, position)) = row_of(last).map(|row| target.locate(row))
+                && !target.upserts.is_truncated(last, Some(index))
             {
                 found[index].1.insert(position, key);
             }
@@ -217,18 +222,18 @@ impl Target {
     /// The kept rows with placeholders, by their key.
     fn patches(
         &self,
-        events: &[Entry],
+        events: &[KeyEvent],
         truncates: &BTreeMap<i32, usize>,
         is_kept: &[bool],
     ) -> BTreeMap<Entry, Patch<'_>> {
         let unchanged = &self.upserts.unchanged;
-        let patch = |events: &[Entry]| {
+        let patch = |events: &[KeyEvent]| {
             let (last, earlier) = events.split_last()?;
-            let row = row_of(*last).filter(|row| is_kept[*row])?;
+            let row = row_of(last.entry).filter(|row| is_kept[*row])?;
             let own = unchanged.get(&row)?;
             let origin = |id: &i32| {
-                let found = earlier.iter().rev().find_map(|event| match row_of(*event) {
-                    Some(row) if truncates.get(&partition_of(*event)).is_some_and(|end| row < *end) => {
+                let found = earlier.iter().rev().find_map(|event| match row_of(event.entry) {
+                    Some(row) if truncates.get(&event.partition()).is_some_and(|end| row < *end) => {
                         Some(Origin::Unknown)
                     }
                     Some(row) if unchanged.get(&row).is_some_and(|it| it.fields.contains(id)) => None,
@@ -237,7 +242,7 @@ impl Target {
                 });
                 (*id, found.unwrap_or(Origin::Stored))
             };
-            Some((hash_of(*last), Patch { row, raw: &own.raw, origins: own.fields.iter().map(origin).collect() }))
+            Some((last.hash(), Patch { row, raw: &own.raw, origins: own.fields.iter().map(origin).collect() }))
         };
         by_key(events).filter_map(patch).collect()
     }

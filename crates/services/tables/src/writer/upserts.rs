@@ -1,14 +1,16 @@
 //! Keeps the last row of each key. The writer only notes which keys it has touched. A flush drops the buffered rows that
 //! later ones replace, and a commit turns the keys into position deletes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use iceberg::data_file::{DataReader, DataWriter, write_deleted_positions};
-use iceberg::{Batch, Change, DataFile, LiveFiles};
+use iceberg::{Batch, Change, DataFile, LiveFile, LiveFiles};
 use vltava_client::ConsumerRecord;
 
-use super::key_index::{Entry, KeyHasher, KeyIndex, LATE, hash_of, may_be_older, number_of, partition_of, with_number};
+use super::key_index::{Entry, KeyHasher, KeyIndex, hash_of, number_of, partition_of, with_number};
+use super::order::{KeyEvent, NO_TIME_MS, by_key, earliest, events_of, put_in_order, time_of};
+use super::reconcile::LogKeys;
 use super::unchanged::Unchanged;
 use super::{Target, Writer};
 use crate::error::Result;
@@ -22,8 +24,6 @@ const MAX_TOUCHED_KEYS: usize = 1 << 19;
 /// The most buffered rows with placeholders.
 const MAX_UNCHANGED_ROWS: usize = 4096;
 
-/// Events whose timestamps differ by less are not taken to be out of order.
-pub(super) const MAX_SKEW_MS: i64 = 1000;
 const NO_KEY: &str = "the record has no key, so it replaces or deletes no row";
 
 /// The entry of a row. A delete before that row has the number below it, so sorting puts a key's events in their order.
@@ -40,21 +40,23 @@ pub(super) fn row_of(entry: Entry) -> Option<usize> {
     (number_of(entry) & 1 == 1).then_some((number_of(entry) >> 1) as usize)
 }
 
-/// The sorted entries of each key.
-pub(super) fn by_key(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
-    entries.chunk_by(|entry, next| hash_of(*entry) == hash_of(*next))
-}
-
-fn has_reordered(events: &[Entry]) -> bool {
-    events.windows(2).any(|pair| hash_of(pair[0]) == hash_of(pair[1]) && may_be_older(pair[1], pair[0]))
+/// What a commit has found while it computed its deletes.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The oldest time of an event that was read after a newer one of its key, too late for a placeholder to get its value.
+    pub(super) late_ms: Option<i64>,
+    /// The rows that a reconciliation has removed.
+    pub(super) stale_rows: usize,
+    /// Whether it has kept rows about which the log says nothing.
+    pub(super) is_undecided: bool,
 }
 
 pub(super) struct Upserts {
-    hasher: KeyHasher,
+    pub(super) hasher: KeyHasher,
     /// The events since the last flush. They count the buffer's rows.
-    buffered: Vec<Entry>,
-    /// The last event of each key in each flush, sorted. They count the rows of the pending files.
-    pub(super) flushed: Vec<Entry>,
+    buffered: Vec<KeyEvent>,
+    /// The last event of each key and partition in each flush, in order. They count the rows of the pending files.
+    pub(super) flushed: Vec<KeyEvent>,
     /// By their row in the buffer.
     pub(super) unchanged: BTreeMap<usize, Unchanged>,
     /// For each truncated partition of the topic, the number of buffered rows before its last truncate.
@@ -62,14 +64,12 @@ pub(super) struct Upserts {
     /// The same with the number of pending files.
     flushed_truncates: BTreeMap<i32, usize>,
     has_truncate_mark: bool,
-    /// The newest timestamp of an event that the table has read.
-    newest_ms: i64,
-    /// Whether a flush has found an event that may be older than the one which it replaces.
-    is_reordered: bool,
+    /// See [`Findings::late_ms`].
+    late_ms: Option<i64>,
 }
 
 impl Upserts {
-    pub(super) fn new(hasher: KeyHasher, newest_ms: i64) -> Upserts {
+    pub(super) fn new(hasher: KeyHasher) -> Upserts {
         Upserts {
             hasher,
             buffered: Vec::new(),
@@ -78,19 +78,18 @@ impl Upserts {
             buffered_truncates: BTreeMap::new(),
             flushed_truncates: BTreeMap::new(),
             has_truncate_mark: false,
-            newest_ms,
-            is_reordered: false,
+            late_ms: None,
         }
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Upserts::new(self.hasher, self.newest_ms);
+        *self = Upserts::new(self.hasher);
     }
 
     /// It is 0 only if there is nothing to delete.
     pub(super) fn memory(&self) -> usize {
         let truncates = self.buffered_truncates.len() + self.flushed_truncates.len();
-        size_of::<Entry>() * (self.buffered.len() + self.flushed.len() + truncates)
+        size_of::<KeyEvent>() * (self.buffered.len() + self.flushed.len() + truncates)
     }
 
     pub(super) fn needs_commit(&self) -> bool {
@@ -121,13 +120,8 @@ impl Upserts {
         placeholder: &Placeholder,
     ) -> std::result::Result<bool, Full> {
         let (partition, row) = (record.partition.partition, rows.batch.rows);
-        self.newest_ms = self.newest_ms.max(record.timestamp_ms);
-        let late = if mode.has_change_events() && record.timestamp_ms < self.newest_ms.saturating_sub(MAX_SKEW_MS) {
-            LATE
-        } else {
-            0
-        };
-        let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key) | late);
+        let time_ms = time_of(record);
+        let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key));
         match (event, key) {
             (Event::Truncate, _) => {
                 self.buffered_truncates.insert(partition, row);
@@ -135,17 +129,17 @@ impl Upserts {
                 Ok(true)
             }
             (Event::Delete | Event::Plain(Value::Tombstone), Some(key)) => {
-                self.buffered.push(delete_entry(key, row));
+                self.buffered.push(KeyEvent { entry: delete_entry(key, row), time_ms });
                 Ok(true)
             }
             (Event::Plain(value), Some(key)) => {
                 let is_exact = rows.append(record, &value)?;
-                self.buffered.push(row_entry(key, row));
+                self.buffered.push(KeyEvent { entry: row_entry(key, row), time_ms });
                 Ok(is_exact)
             }
             (Event::Row(value), Some(key)) => {
                 let is_exact = rows.append(record, &value)?;
-                self.buffered.push(row_entry(key, row));
+                self.buffered.push(KeyEvent { entry: row_entry(key, row), time_ms });
                 let fields = rows.data_fields().filter(|field| placeholder.is_last_of(field, &rows.batch.columns));
                 let fields: Vec<i32> = fields.map(|field| field.id).collect();
                 if !fields.is_empty() {
@@ -167,13 +161,13 @@ impl Writer {
         let Some(target) = &mut self.target else { return Ok(()) };
         let (mut events, truncates) =
             (take(&mut target.upserts.buffered), take(&mut target.upserts.buffered_truncates));
-        events.sort_unstable();
-        target.upserts.is_reordered |= has_reordered(&events);
+        events.sort_unstable_by_key(|event| event.entry);
+        put_in_order(&mut events);
         let partitions = batch.columns[kafka_field(&target.rows.schema, KafkaColumn::Partition).columns.start].words();
         let is_truncated = |row: usize| truncates.get(&(partitions[row] as i32)).is_some_and(|end| row < *end);
         let mut is_kept: Vec<bool> = (0..batch.rows).map(|row| !is_truncated(row)).collect();
         for events in by_key(&events) {
-            events[..events.len() - 1].iter().filter_map(|it| row_of(*it)).for_each(|row| is_kept[row] = false);
+            events[..events.len() - 1].iter().filter_map(|it| row_of(it.entry)).for_each(|row| is_kept[row] = false);
         }
         target.upserts.flushed_truncates.extend(truncates.keys().map(|partition| (*partition, target.pending.len())));
 
@@ -197,14 +191,21 @@ impl Writer {
         let first = target.pending.iter().map(|file| file.rows as usize).sum();
         target.pending.extend(file);
         target.upserts.unchanged.clear();
-        for last in by_key(&events).filter_map(<[Entry]>::last) {
-            target.upserts.flushed.push(match row_of(*last).and_then(|row| positions[row]) {
-                Some(position) => row_entry(*last, first + position),
-                None => delete_entry(*last, first),
-            });
+        for events in by_key(&events) {
+            for (index, event) in events.iter().enumerate() {
+                if events[index + 1..].iter().any(|later| later.partition() == event.partition()) {
+                    continue;
+                }
+                let entry = match row_of(event.entry).and_then(|row| positions[row]) {
+                    Some(position) => row_entry(event.entry, first + position),
+                    None => delete_entry(event.entry, first),
+                };
+                target.upserts.flushed.push(KeyEvent { entry, ..*event });
+            }
         }
         // This merges the two sorted parts.
-        target.upserts.flushed.sort();
+        target.upserts.flushed.sort_by_key(KeyEvent::hash);
+        target.upserts.late_ms = earliest(target.upserts.late_ms, put_in_order(&mut target.upserts.flushed));
         Ok(())
     }
 }
@@ -225,27 +226,34 @@ impl Target {
     ///
     /// A data file has at most one delete file, which is replaced as it grows. One without a live row leaves the table.
     ///
-    /// Also returns whether an event may have replaced a newer one from another partition.
+    /// With `log`, it also deletes the rows of keys that the log shows to be deleted. `live` has the timestamps' bounds.
     pub(super) async fn with_deletes<'a>(
         &self,
         live: &'a LiveFiles,
         index: &mut KeyIndex,
-    ) -> Result<(Change<'a>, bool)> {
+        log: Option<&LogKeys>,
+    ) -> Result<(Change<'a>, Findings)> {
         index.follow(live, &self.files, &self.rows.schema, self.mode).await?;
         let (mut change, flushed) = (Change::default(), &self.upserts.flushed);
-        let mut is_reordered = self.upserts.is_reordered || has_reordered(flushed);
+        let mut findings = Findings { late_ms: self.upserts.late_ms, ..Findings::default() };
+        // The keys whose committed row is newer than all their pending events.
+        let mut outdated = BTreeSet::new();
         for data in &live.data {
-            let found = index.find(&data.file, flushed)?;
-            let first_event = |row: &Entry| flushed[flushed.partition_point(|event| *event < hash_of(*row))];
-            is_reordered |=
-                self.mode.has_change_events() && found.iter().any(|row| may_be_older(first_event(row), *row));
-            let mut positions: Vec<u32> = found.into_iter().map(number_of).collect();
-            positions.extend(self.truncated_rows(&data.file, None).await?);
-            if positions.is_empty() {
+            let mut found = index.find(&data.file, flushed)?;
+            let mut positions = self.truncated_rows(&data.file, None).await?;
+            let log = log.filter(|log| log.concerns(data));
+            if found.is_empty() && positions.is_empty() && log.is_none() {
                 continue;
             }
             let deleted = live.deleted_positions(&self.files, data).await?;
+            if let Some(log) = log {
+                positions.extend(log.stale_rows(self, &data.file, &deleted, &mut findings).await?);
+            }
             positions.extend(&deleted);
+            positions.sort_unstable();
+            found.retain(|row| positions.binary_search(&number_of(*row)).is_err());
+            outdated.extend(self.newer_rows(data, &found, &mut findings).await?);
+            positions.extend(found.into_iter().filter(|row| !outdated.contains(&hash_of(*row))).map(number_of));
             positions.sort_unstable();
             positions.dedup();
             if positions.len() == deleted.len() {
@@ -259,8 +267,9 @@ impl Target {
         }
         let mut replaced = vec![Vec::new(); self.pending.len()];
         for events in by_key(&self.upserts.flushed) {
-            for (index, position) in events[..events.len() - 1].iter().filter_map(|it| Some(self.locate(row_of(*it)?)))
-            {
+            let kept = usize::from(!outdated.contains(&events[0].hash()));
+            for row in events[..events.len() - kept].iter().filter_map(|event| row_of(event.entry)) {
+                let (index, position) = self.locate(row);
                 replaced[index].push(position);
             }
         }
@@ -275,7 +284,41 @@ impl Target {
                 }
             }
         }
-        Ok((change, is_reordered))
+        Ok((change, findings))
+    }
+
+    /// The keys of those live `rows` that are newer than their pending events, which are all from other partitions.
+    async fn newer_rows(&self, data: &LiveFile, rows: &[Entry], findings: &mut Findings) -> Result<Vec<Entry>> {
+        let newest_ms = data.upper_bound.map_or(i64::MAX, |micros| micros / 1000);
+        let older_event = |row: Entry, time_ms: i64| {
+            let is_older = |event: &&KeyEvent| event.partition() != partition_of(row) && event.time_ms < time_ms;
+            events_of(&self.upserts.flushed, row).iter().find(is_older).map(|event| event.time_ms)
+        };
+        let contested = rows.iter().filter(|row| older_event(**row, newest_ms).is_some());
+        let mut contested: BTreeMap<u32, Entry> = contested.map(|row| (number_of(*row), *row)).collect();
+        let mut keys = Vec::new();
+        if contested.is_empty() {
+            return Ok(keys);
+        }
+        let id = kafka_field(&self.rows.schema, KafkaColumn::Timestamp).id;
+        let schema = self.rows.schema.project(|leaf| leaf.id == id);
+        let mut reader = DataReader::open(&self.files, &data.file, &schema).await?;
+        let mut position = 0;
+        while !contested.is_empty()
+            && let Some(batch) = reader.next().await?
+        {
+            let column = &batch.columns[0];
+            for span in column.spans() {
+                if let Some(row) = contested.remove(&position) {
+                    let time_ms = column.words()[span.values].first().map_or(NO_TIME_MS, |micros| micros / 1000);
+                    findings.late_ms = earliest(findings.late_ms, older_event(row, time_ms));
+                    let is_older = |event: &KeyEvent| event.partition() != partition_of(row) && event.time_ms < time_ms;
+                    keys.extend(events_of(&self.upserts.flushed, row).iter().all(is_older).then_some(hash_of(row)));
+                }
+                position += 1;
+            }
+        }
+        Ok(keys)
     }
 
     /// The rows of a committed file, or of the pending one with this index, that precede a truncate of their partition.

@@ -1,0 +1,120 @@
+//! Reads a topic again for a writer that must reconcile its table with the log. The writer continues meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conditions::Raiser;
+use conditions::table::tables::TABLE_UNMAINTAINED;
+use futures_util::FutureExt;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use types::TopicPartition;
+use vltava_client::{Consumer, IsolationLevel, OffsetSpec};
+
+use super::{READ_TIMEOUT, TICK};
+use crate::Shared;
+use crate::error::{Error, Result};
+use crate::writer::{LogKeys, LogScan, Writer};
+
+/// The pause after a scan, as a multiple of its duration. It limits the cost of doubts that keep coming back.
+const PAUSE_FACTOR: u32 = 9;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The scans of one table.
+pub(super) struct Scans {
+    /// It also returns how long it has read.
+    running: Option<AbortOnDropHandle<(Result<LogKeys>, Duration)>>,
+    not_before: Instant,
+    failure: Raiser,
+}
+
+impl Scans {
+    pub(super) fn new(shared: &Shared) -> Scans {
+        Scans { running: None, not_before: Instant::now(), failure: shared.conditions.raiser() }
+    }
+
+    /// A scan is valid only for the writer that has begun it, and only until a truncation.
+    pub(super) fn cancel(&mut self) {
+        self.running = None;
+    }
+
+    /// Starts the scan that the writer needs, or gives it the result.
+    pub(super) fn follow(&mut self, shared: &Arc<Shared>, writer: &mut Writer) {
+        let now = Instant::now();
+        if writer.progress.doubts.is_empty() {
+            self.failure.set(None);
+        }
+        let Some(running) = &mut self.running else {
+            let scan = if now >= self.not_before { writer.begin_scan() } else { None };
+            self.running = scan.map(|scan| AbortOnDropHandle::new(tokio::spawn(run(shared.clone(), scan))));
+            return;
+        };
+        let Some(joined) = running.now_or_never() else { return };
+        let panicked = |_| (Err(Error::Unavailable("it has panicked; see the log".to_owned())), Duration::ZERO);
+        let (outcome, duration) = joined.unwrap_or_else(panicked);
+        self.running = None;
+        self.not_before = now + if outcome.is_ok() { duration * PAUSE_FACTOR } else { RETRY_PAUSE };
+        self.failure.set(outcome.as_ref().err().map(|error| {
+            let cause = format!("cannot read the topic to find deleted keys: {error}");
+            TABLE_UNMAINTAINED.because(cause).topic(&writer.topic.name).key("deleted keys")
+        }));
+        outcome.into_iter().for_each(|keys| writer.end_scan(keys));
+    }
+}
+
+async fn run(shared: Arc<Shared>, scan: LogScan) -> (Result<LogKeys>, Duration) {
+    let _only_scan = shared.scanning.lock().await;
+    let start = Instant::now();
+    (read(&shared, scan).await, start.elapsed())
+}
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Error::Unavailable(error.to_string())
+}
+
+async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
+    let name = scan.topic.name.clone();
+    let (mut specs, mut ends) = (Vec::new(), BTreeMap::new());
+    for (index, since_ms, end) in scan.ranges() {
+        let partition = TopicPartition::new(name.as_str(), index);
+        specs.push((partition.clone(), since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp)));
+        ends.insert(partition, end);
+    }
+    // The next offset of each partition that has not reached its end.
+    let mut open = BTreeMap::new();
+    for (partition, listed) in shared.admin.list_offsets(specs, IsolationLevel::ReadCommitted).await {
+        let start = listed.map_err(failed)?.offset.filter(|start| *start < ends[&partition]);
+        open.extend(start.map(|start| (partition, start)));
+    }
+    if !open.is_empty() {
+        let mut consumer = Consumer::new(shared.config.consumer.clone()).map_err(failed)?;
+        consumer.assign(open.keys().cloned()).map_err(failed)?;
+        open.iter().try_for_each(|(partition, start)| consumer.seek(partition, *start)).map_err(failed)?;
+        let mut moved = Instant::now();
+        while !open.is_empty() {
+            let records = consumer.poll(TICK).await.map_err(failed)?;
+            for record in records.iter() {
+                scan.add(record).await?;
+            }
+            for (partition, position) in consumer.positions() {
+                if open.get(&partition).is_none_or(|next| *next == position.offset) {
+                    continue;
+                }
+                moved = Instant::now();
+                if position.offset < ends[&partition] {
+                    open.insert(partition, position.offset);
+                } else {
+                    open.remove(&partition);
+                    consumer.pause(&[partition]).map_err(failed)?;
+                }
+            }
+            if moved.elapsed() > READ_TIMEOUT {
+                return Err(failed("the brokers do not return its records"));
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    let topic = shared.describe_whole(&name).await?.ok_or_else(|| failed("it has been deleted"))?;
+    scan.finish(&topic)
+}

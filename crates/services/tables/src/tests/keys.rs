@@ -1,0 +1,337 @@
+//! An upsert table has the last value of each key, also when keys move and compaction overtakes the writer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use runtime::Random;
+use serde_json::{Value, json};
+use store::Faults;
+use types::Uuid;
+use vltava_client::ConsumerRecord;
+
+use super::{PLACEHOLDER, TOPIC, World, append, record, seeds};
+use crate::error::Result;
+use crate::lake::TableState;
+use crate::maintenance::merge_and_trim;
+use crate::options::Mode;
+use crate::progress::{Position, Progress};
+use crate::topics::Log;
+use crate::writer::{LogKeys, Need, Writer};
+
+const RETENTION_MS: i64 = 100;
+
+/// A compacted topic and its table.
+struct Compacted {
+    world: World,
+    mode: Mode,
+    state: Arc<TableState>,
+    logs: Vec<Vec<ConsumerRecord>>,
+}
+
+impl Compacted {
+    async fn new(seed: u64, mode: Mode, partitions: usize) -> Compacted {
+        let mut world = World::new(seed, &[], None);
+        world.topic.tombstone_retention_ms = Some(RETENTION_MS);
+        world.topic.logs.clear();
+        let mut topic = Compacted { state: world.process(), world, mode, logs: Vec::new() };
+        topic.grow(partitions);
+        topic.open().await.unwrap().provide(Need::Table(mode)).await.unwrap();
+        topic
+    }
+
+    fn grow(&mut self, partitions: usize) {
+        self.logs.resize(partitions, Vec::new());
+        self.world.topic.logs.resize(partitions, Some(Log { start: 0, end: 0, leader_epoch: None }));
+    }
+
+    fn bounds(&mut self, partition: usize) -> &mut Log {
+        self.world.topic.logs[partition].as_mut().unwrap()
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.world.lake.clock.advance(Duration::from_millis(ms));
+        self.world.topic.described_ms = self.world.lake.clock.now_ms();
+    }
+
+    /// Without a value, the key is deleted.
+    fn produce(&mut self, partition: usize, key: &str, value: Option<Value>) {
+        self.wait(1);
+        let value = match (self.mode, value.map(|value| json!({"v": value}))) {
+            (Mode::Changes, Some(row)) => Some(json!({"op": "u", "source": {}, "after": row})),
+            // Debezium's tombstone after a delete is optional.
+            (Mode::Changes, None) if self.bounds(partition).end % 2 == 1 => Some(json!({"op": "d", "source": {}})),
+            (_, row) => row,
+        };
+        let value = value.map(|value| value.to_string().into_bytes());
+        let record = record(partition as i32, self.bounds(partition).end, Some(key.to_owned()), value);
+        self.logs[partition].push(ConsumerRecord { timestamp_ms: self.world.lake.clock.now_ms(), ..record });
+        self.bounds(partition).end += 1;
+        self.wait(1);
+    }
+
+    fn compact(&mut self) {
+        let now_ms = self.world.lake.clock.now_ms();
+        for log in &mut self.logs {
+            let last: BTreeMap<_, _> = log.iter().map(|record| (record.key.clone(), record.offset)).collect();
+            log.retain(|it| {
+                last[&it.key] == it.offset && (it.value.is_some() || now_ms - it.timestamp_ms <= RETENTION_MS)
+            });
+        }
+    }
+
+    fn expire_tombstones(&mut self) {
+        self.wait(RETENTION_MS as u64);
+        self.compact();
+    }
+
+    async fn open(&self) -> Result<Writer> {
+        self.world.open(&self.state).await
+    }
+
+    async fn read(&self, writer: &mut Writer, partition: usize, count: usize) -> Result<()> {
+        writer.observe(Arc::new(self.world.topic.clone()));
+        let next = writer.progress.positions[partition].0;
+        let unread: Vec<_> = self.logs[partition].iter().filter(|record| record.offset >= next).collect();
+        for record in unread.iter().take(count) {
+            append(writer, record).await?;
+        }
+        if count > unread.len() {
+            writer.skip_to(partition as i32, Position(self.world.topic.logs[partition].unwrap().end, Some(0)));
+        }
+        Ok(())
+    }
+
+    async fn scan(&self, writer: &mut Writer) -> Option<LogKeys> {
+        let mut scan = writer.begin_scan()?;
+        for (partition, since_ms, _) in scan.ranges() {
+            for record in self.logs[partition as usize].iter().skip_while(|it| Some(it.timestamp_ms) < since_ms) {
+                scan.add(record).await.unwrap();
+            }
+        }
+        Some(scan.finish(&self.world.topic).unwrap())
+    }
+
+    /// Each step has a new writer, so all that it needs must be in the table.
+    async fn catch_up(&self) -> Progress {
+        for partition in (0..self.logs.len()).rev() {
+            let mut writer = self.open().await.unwrap();
+            self.read(&mut writer, partition, usize::MAX).await.unwrap();
+            writer.commit().await.unwrap();
+        }
+        let mut writer = self.open().await.unwrap();
+        self.scan(&mut writer).await.into_iter().for_each(|keys| writer.end_scan(keys));
+        writer.commit().await.unwrap();
+        assert!(writer.committed.doubts.is_empty());
+        writer.committed
+    }
+
+    async fn values(&self) -> BTreeMap<String, Value> {
+        let mut values = BTreeMap::new();
+        for row in self.world.rows_of(&self.world.table().await.unwrap()).await.into_values() {
+            let key = row["_kafka"]["key"].as_str().unwrap().to_owned();
+            assert!(values.insert(key, row["v"].clone()).is_none(), "{row} is its key's second row");
+        }
+        values
+    }
+
+    fn has_value(&self, value: &Value) -> bool {
+        let texts = self.logs.iter().flatten().filter_map(|record| record.value.as_deref());
+        texts
+            .map(|text| serde_json::from_slice::<Value>(text).unwrap())
+            .any(|it| it["v"] == *value || it["after"]["v"] == *value)
+    }
+}
+
+/// Returns the number of scans.
+async fn run(seed: u64, mode: Mode) -> usize {
+    let mut topic = Compacted::new(seed, mode, 1).await;
+    let random = Random::seeded(!seed);
+    let pick = |count: usize| random.next_u64() as usize % count;
+    // By key, the last value and its time.
+    let mut truth: BTreeMap<String, (Option<Value>, i64)> = BTreeMap::new();
+    let (mut running, mut scanned, mut scans): (Option<Writer>, Option<LogKeys>, usize) = (None, None, 0);
+    for step in 0..30 {
+        topic.grow(1 + step / 10);
+        for index in 0..pick(8) {
+            // Old keys are written no more, so that a wrong row stays.
+            let number = step + pick(8);
+            let value = (pick(3) > 0).then(|| json!(10 * step + index));
+            topic.produce(number % topic.logs.len(), &number.to_string(), value.clone());
+            truth.insert(number.to_string(), (value, topic.world.lake.clock.now_ms() - 1));
+        }
+        if pick(6) == 0 {
+            topic.expire_tombstones();
+        }
+        topic.world.store.set_faults(Faults { corrupt: 0, truncate: 0, ..Faults::all() });
+        let work = async {
+            let mut writer = match running.take().filter(|_| pick(6) > 0) {
+                Some(writer) => writer,
+                None => {
+                    scanned = None;
+                    topic.open().await?
+                }
+            };
+            for _ in 0..2 {
+                topic.read(&mut writer, pick(topic.logs.len()), pick(10)).await?;
+                if pick(3) == 0 {
+                    writer.provide(Need::Flush).await?;
+                }
+            }
+            match scanned.take() {
+                Some(keys) => writer.end_scan(keys),
+                None => scanned = topic.scan(&mut writer).await,
+            }
+            scans += usize::from(scanned.is_some());
+            if pick(3) > 0 {
+                writer.commit().await?;
+            }
+            Result::Ok(writer)
+        };
+        running = work.await.ok();
+        if step % 8 == 7 {
+            let _ = merge_and_trim(&topic.world.lake, &topic.state, TOPIC, None).await;
+        }
+        topic.world.store.set_faults(Faults::none());
+        // No version has a key twice.
+        topic.values().await;
+    }
+    // Late writes land.
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    assert_eq!(topic.catch_up().await.difference, None, "seed {seed}");
+    let values = topic.values().await;
+    for (key, (last, time_ms)) in truth {
+        let has_expired = topic.logs.iter().flatten().all(|record| record.timestamp_ms != time_ms);
+        // The topic itself brings a moved key back when its tombstone has expired.
+        let is_back = has_expired && values.get(&key).is_some_and(|value| topic.has_value(value));
+        assert!(values.get(&key) == last.as_ref() || is_back, "seed {seed}, {mode:?}: {key} is {:?}", values.get(&key));
+    }
+    scans
+}
+
+#[tokio::test(start_paused = true)]
+async fn table_has_the_last_value_of_each_key_under_compaction_new_partitions_and_faults() {
+    for mode in [Mode::Upsert, Mode::Changes] {
+        let mut scans = 0;
+        for seed in seeds(2) {
+            scans += run(seed, mode).await;
+        }
+        assert!(scans > 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_tombstone_removes_its_row_but_rows_of_lost_records_stay() {
+    for loss in ["none", "retention", "truncation", "recreation"] {
+        let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+        topic.produce(0, "old", Some(json!(1)));
+        let progress = topic.catch_up().await;
+        if loss != "none" {
+            topic.logs[0].clear();
+        }
+        match loss {
+            "retention" => topic.bounds(0).start = 1,
+            "truncation" => {
+                let mut writer = topic.open().await.unwrap();
+                writer.rewind(0, 0);
+                writer.progress.difference = None;
+                writer.commit().await.unwrap();
+            }
+            "recreation" => {
+                topic.world.topic.id = Uuid::from_bytes([8; 16]);
+                let resumed = progress.resumed(&topic.world.topic, topic.world.lake.clock.now_ms());
+                let table = topic.world.table().await.unwrap();
+                topic.world.lake.commit(&table, iceberg::Change::default(), Some(&resumed)).await.unwrap();
+            }
+            _ => {}
+        }
+        topic.produce(0, "kept", Some(json!(2)));
+        topic.produce(0, "deleted", Some(json!(3)));
+        topic.catch_up().await;
+        topic.produce(0, "deleted", None);
+        topic.expire_tombstones();
+        // Nothing tells whether the missing tombstone was that of `old`.
+        let difference = topic.catch_up().await.difference;
+        assert_eq!(difference.is_some_and(|cause| cause.contains("missed tombstones")), loss != "none", "{loss}");
+        assert_eq!(json!(topic.values().await), json!({"old": 1, "kept": 2}), "{loss}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_needs_a_scan_only_after_a_delay_in_which_a_tombstone_can_expire() {
+    for (retention_ms, delay_ms, scans) in [(100, 90, false), (100, 110, true), (86_400_000, 700_000, true)] {
+        let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+        topic.world.topic.tombstone_retention_ms = Some(retention_ms);
+        let mut writer = topic.open().await.unwrap();
+        topic.wait(delay_ms);
+        writer.skip_to(0, Position(1, None));
+        assert_eq!(writer.begin_scan().is_some(), scans, "{delay_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn row_stays_until_the_record_that_has_replaced_it_in_the_log_is_read() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+    topic.produce(0, "a", Some(json!(1)));
+    topic.catch_up().await;
+    topic.produce(0, "other", None);
+    topic.expire_tombstones();
+    let mut writer = topic.open().await.unwrap();
+    topic.read(&mut writer, 0, 1).await.unwrap();
+    topic.produce(0, "a", Some(json!(2)));
+    topic.compact();
+    let keys = topic.scan(&mut writer).await.unwrap();
+    writer.end_scan(keys);
+    for _ in 0..2 {
+        writer.commit().await.unwrap();
+    }
+    assert_eq!(json!(topic.values().await), json!({"a": 1}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn moved_key_has_its_newest_value_in_any_order_of_reading() {
+    for mode in [Mode::Upsert, Mode::Changes] {
+        for (old, new) in [(Some(1), Some(2)), (Some(1), None), (None, Some(2))] {
+            for (order, between) in [[0, 1], [1, 0]]
+                .into_iter()
+                .flat_map(|it| [None, Some(Need::Flush), Some(Need::Commit)].map(|need| (it, need)))
+            {
+                let mut topic = Compacted::new(1, mode, 2).await;
+                topic.produce(0, "a", old.map(Value::from));
+                topic.produce(1, "a", new.map(Value::from));
+                let mut writer = topic.open().await.unwrap();
+                for partition in order {
+                    topic.read(&mut writer, partition, 1).await.unwrap();
+                    if let Some(need) = between {
+                        writer.provide(need).await.unwrap();
+                    }
+                }
+                writer.commit().await.unwrap();
+                assert_eq!(topic.catch_up().await.difference, None);
+                assert_eq!(topic.values().await.remove("a"), new.map(Value::from), "{mode:?} {order:?} {between:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn placeholder_whose_value_may_have_been_missed_is_reported() {
+    for (partition, compacts, cause) in
+        [(0, false, None), (1, false, Some("out of order")), (0, true, Some("compaction"))]
+    {
+        let mut topic = Compacted::new(1, Mode::Changes, 2).await;
+        topic.produce(0, "a", Some(json!("first")));
+        topic.catch_up().await;
+        topic.produce(0, "a", Some(json!("second")));
+        topic.produce(partition, "a", Some(json!(PLACEHOLDER)));
+        topic.wait(60_000);
+        if compacts {
+            topic.compact();
+        }
+        match (topic.catch_up().await.difference, cause) {
+            (None, None) => assert_eq!(topic.values().await["a"], "second"),
+            (Some(found), Some(cause)) => assert!(found.contains(cause), "{found}"),
+            other => panic!("{other:?}"),
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! Removes the rows of keys whose delete the writer could not apply, by comparing the table with the log.
+//!
+//! Compaction may have removed a tombstone before it was read. Or a key has moved, and its delete was committed before
+//! its older record in another partition was read. The writer commits such [`Doubts`] with its offsets, so they outlive
+//! it. A [`LogScan`] then reads the log again while the writer continues, and keeps the keys in a local file. A later
+//! commit deletes the stale rows and clears the doubts together.
+//!
+//! Compaction removes a key's records before its tombstone. So a row is stale if its key is no longer in the log, unless
+//! retention or a truncation may have taken its record.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use iceberg::data_file::DataReader;
+use iceberg::{DataFile, LiveFile};
+use vltava_client::ConsumerRecord;
+
+use super::key_index::{
+    Entry, KeyHasher, MAX_RUN_ENTRIES, Run, RunFile, hash_of, number_of, partition_of, with_number,
+};
+use super::order::{NO_TIME_MS, earliest, time_of};
+use super::upserts::Findings;
+use super::{Target, Writer, fetch_schema};
+use crate::error::{Error, Result};
+use crate::lake::Lake;
+use crate::options::Mode;
+use crate::progress::{Doubts, Position};
+use crate::rows::{KafkaColumn, kafka_field};
+use crate::topics::Topic;
+use crate::values::debezium::{self, Event};
+use crate::values::{Decoder, Value};
+
+/// The rows that are looked up together.
+const MAX_LOOKUP_ROWS: usize = 1 << 16;
+/// `delete.retention.ms` may have been lower for a while. So a gap is doubted after this time, whatever it is now.
+const MAX_TRUSTED_DELAY_MS: i64 = 600_000;
+/// For a writer that is less behind, a gap before a placeholder is taken for a transaction marker.
+const MIN_COMPACTION_DELAY_MS: i64 = 30_000;
+/// The number in the entry of a record with a value. That of a delete counts the deletes from 1.
+const VALUE: u32 = 0;
+
+/// Collects the keys of the records that the writer had read when the scan began.
+pub(crate) struct LogScan {
+    lake: Arc<Lake>,
+    pub(crate) topic: Arc<Topic>,
+    mode: Mode,
+    hasher: KeyHasher,
+    decoder: Decoder,
+    entries: Vec<Entry>,
+    deletes: u32,
+    keys: LogKeys,
+}
+
+/// The result of a scan.
+pub(crate) struct LogKeys {
+    doubts: Doubts,
+    /// Where the scan has ended.
+    positions: Vec<Position>,
+    /// By partition, the offset from which each row's record was in the scanned log, unless compaction had removed it.
+    starts: BTreeMap<i32, i64>,
+    /// A key may be missing because a record below these offsets has replaced the scanned one. So the table must have
+    /// those records first.
+    ends: Vec<i64>,
+    local: RunFile,
+    /// Each has the last record of a key and partition within a part of the scan.
+    runs: Vec<Run>,
+    /// The timestamp of each delete.
+    times: Option<BufWriter<File>>,
+}
+
+/// A live row of the table.
+#[derive(Clone, Copy)]
+struct Row {
+    /// Its number is the position in the file.
+    entry: Entry,
+    partition: i32,
+    offset: i64,
+    time_ms: i64,
+}
+
+impl From<Row> for Entry {
+    fn from(row: Row) -> Entry {
+        row.entry
+    }
+}
+
+impl Writer {
+    /// Notes offsets without records. They may be transaction markers, or tombstones that have expired.
+    pub(super) fn doubt_gap(&mut self, partition: i32) {
+        let mode = self.target.as_ref().map_or(Mode::Append, |target| target.mode);
+        let Some(retention_ms) = self.topic.tombstone_retention_ms.filter(|_| mode != Mode::Append) else { return };
+        let log = self.topic.logs.get(partition as usize).copied().flatten();
+        let delay_ms = self.lake.clock.now_ms() - self.progress.caught_up_ms;
+        if mode.has_change_events() && delay_ms > MIN_COMPACTION_DELAY_MS {
+            self.progress.compacted_below.extend(log.map(|log| (partition, log.end)));
+        }
+        // Without the whole log, a doubt can end in a condition, so a mere possibility is not enough.
+        let is_whole = log.is_some_and(|log| log.start == 0) && !self.progress.lost_below.contains_key(&partition);
+        if delay_ms > if is_whole { retention_ms.min(MAX_TRUSTED_DELAY_MS) } else { retention_ms } {
+            self.progress.doubts.gaps.insert(partition);
+            self.new_doubts.gaps.insert(partition);
+        }
+    }
+
+    /// The value for which a placeholder stands may have been in an event that the writer has not read.
+    pub(super) fn doubt_placeholder(&mut self, record: &ConsumerRecord) {
+        let (partition, offset) = (record.partition.partition, record.offset);
+        self.progress.newest_placeholder_ms = self.progress.newest_placeholder_ms.max(Some(record.timestamp_ms));
+        if self.progress.compacted_below.get(&partition).is_some_and(|below| offset < *below) {
+            self.differ(format!(
+                "compaction may have removed events before they were read, so a large value that offset {offset} of \
+                 partition {partition} leaves unchanged may be outdated; a new snapshot of the source table repairs the rows"
+            ));
+        }
+    }
+
+    /// A committed delete leaves nothing in the table with which an older record of its key could be compared.
+    #[inline]
+    pub(super) fn doubt_order(&mut self, record: &ConsumerRecord, is_row: bool) {
+        let time_ms = Some(time_of(record));
+        if !is_row {
+            self.progress.newest_delete_ms = self.progress.newest_delete_ms.max(time_ms);
+        } else if time_ms < self.committed.newest_delete_ms && self.topic.logs.len() > 1 {
+            self.progress.doubts.late_ms = earliest(self.progress.doubts.late_ms, time_ms);
+            self.new_doubts.late_ms = earliest(self.new_doubts.late_ms, time_ms);
+        }
+    }
+
+    /// The scan that the doubts need, if any. Only the result of the latest one may go to [`Writer::end_scan`].
+    pub(crate) fn begin_scan(&mut self) -> Option<LogScan> {
+        let target = self.target.as_ref().filter(|_| !self.progress.doubts.is_empty() && self.log_keys.is_none())?;
+        self.new_doubts = Doubts::default();
+        let keys = LogKeys {
+            doubts: self.progress.doubts.clone(),
+            positions: self.progress.positions.clone(),
+            starts: self.progress.lost_below.clone(),
+            ends: self.progress.positions.iter().map(|position| position.0).collect(),
+            local: RunFile::new(self.lake.state_dir.clone()),
+            runs: Vec::new(),
+            times: None,
+        };
+        Some(LogScan {
+            lake: self.lake.clone(),
+            topic: self.topic.clone(),
+            mode: target.mode,
+            hasher: target.upserts.hasher,
+            decoder: Decoder::new(self.lake.registry.clone()),
+            entries: Vec::new(),
+            deletes: 0,
+            keys,
+        })
+    }
+
+    pub(crate) fn end_scan(&mut self, keys: LogKeys) {
+        self.log_keys = Some(keys);
+    }
+
+    /// The scan that the next commit applies.
+    pub(super) fn due_log_keys(&self) -> Option<&LogKeys> {
+        let position = |partition: usize| self.committed.positions.get(partition).map_or(0, |position| position.0);
+        self.log_keys.as_ref().filter(|keys| keys.ends.iter().enumerate().all(|(index, end)| position(index) >= *end))
+    }
+}
+
+impl LogScan {
+    /// Each partition to read, with the offset at which to stop. If it has a time, older records can be left out.
+    pub(crate) fn ranges(&self) -> Vec<(i32, Option<i64>, i64)> {
+        let doubts = &self.keys.doubts;
+        let range = |(partition, position): (i32, &Position)| match doubts.gaps.contains(&partition) {
+            true => Some((partition, None, position.0)),
+            false => doubts.late_ms.map(|time_ms| (partition, Some(time_ms.max(0)), position.0)),
+        };
+        (0..).zip(&self.keys.positions).filter_map(range).collect()
+    }
+
+    /// Takes the records of each partition in their order.
+    pub(crate) async fn add(&mut self, record: &ConsumerRecord) -> Result<()> {
+        let partition = record.partition.partition;
+        let Position(end, epoch) = self.keys.positions[partition as usize];
+        let Some(key) = record.key.as_deref().filter(|_| record.offset < end) else { return Ok(()) };
+        let has_gap = self.keys.doubts.gaps.contains(&partition);
+        if has_gap && epoch.is_some() && record.leader_epoch > epoch {
+            return Err(truncated(partition));
+        }
+        let is_delete = loop {
+            if !self.mode.has_change_events() {
+                break record.value.is_none();
+            }
+            let id = match self.decoder.decode(record, self.topic.options.format).map(debezium::unwrap) {
+                Ok(Event::Truncate) => return Ok(()),
+                Ok(event) => break matches!(event, Event::Delete | Event::Plain(Value::Tombstone)),
+                Err(id) => id,
+            };
+            fetch_schema(&self.lake, id).await?;
+        };
+        if is_delete || has_gap {
+            let number = if is_delete { self.add_delete(time_of(record))? } else { VALUE };
+            self.entries.push(with_number(self.hasher.hash(self.mode, partition, key), number));
+        }
+        if self.entries.len() == MAX_RUN_ENTRIES {
+            self.write_run()?;
+        }
+        Ok(())
+    }
+
+    fn add_delete(&mut self, time_ms: i64) -> io::Result<u32> {
+        let times = match &mut self.keys.times {
+            Some(times) => times,
+            none => none.insert(BufWriter::new(tempfile::tempfile_in(&self.lake.state_dir)?)),
+        };
+        times.write_all(&time_ms.to_le_bytes())?;
+        self.deletes = self.deletes.checked_add(1).ok_or_else(|| io::Error::other("the log has too many deletes"))?;
+        Ok(self.deletes)
+    }
+
+    fn write_run(&mut self) -> io::Result<()> {
+        // The sort is stable, and `dedup` keeps the first.
+        self.entries.reverse();
+        self.entries.sort_by_key(|entry| with_number(*entry, 0));
+        self.entries.dedup_by_key(|entry| with_number(*entry, 0));
+        if !self.entries.is_empty() {
+            self.keys.runs.push(self.keys.local.write_run(&mut self.entries)?);
+        }
+        Ok(())
+    }
+
+    /// `topic` must have been described after the last record was read.
+    pub(crate) fn finish(mut self, topic: &Topic) -> Result<LogKeys> {
+        self.write_run()?;
+        let mut keys = self.keys;
+        keys.times.as_mut().map(Write::flush).transpose()?;
+        for &partition in &keys.doubts.gaps {
+            let end = &mut keys.ends[partition as usize];
+            let log = topic.logs.get(partition as usize).copied().flatten();
+            let log =
+                log.filter(|log| topic.id == self.topic.id && log.end >= *end).ok_or_else(|| truncated(partition))?;
+            *end = log.end;
+            let start = keys.starts.entry(partition).or_default();
+            *start = log.start.max(*start);
+        }
+        Ok(keys)
+    }
+}
+
+fn truncated(partition: i32) -> Error {
+    Error::Unavailable(format!("partition {partition} has been truncated below the table's offset"))
+}
+
+impl LogKeys {
+    /// Whether a file may have stale rows. Its bound is that of the timestamps.
+    pub(super) fn concerns(&self, data: &LiveFile) -> bool {
+        let newest_ms = data.upper_bound.map_or(i64::MAX, |micros| micros / 1000);
+        !self.doubts.gaps.is_empty() || self.doubts.late_ms.is_some_and(|late_ms| late_ms <= newest_ms || late_ms < 0)
+    }
+
+    /// The positions of a committed file's stale rows, apart from those that are `deleted`.
+    pub(super) async fn stale_rows(
+        &self,
+        target: &Target,
+        file: &DataFile,
+        deleted: &[u32],
+        findings: &mut Findings,
+    ) -> Result<Vec<u32>> {
+        let columns = [KafkaColumn::Partition, KafkaColumn::Offset, KafkaColumn::Timestamp, KafkaColumn::Key];
+        let ids = columns.map(|column| kafka_field(&target.rows.schema, column).id);
+        let schema = target.rows.schema.project(|leaf| ids.contains(&leaf.id));
+        let mut reader = DataReader::open(&target.files, file, &schema).await?;
+        let (mut stale, mut rows, mut position) = (Vec::new(), Vec::new(), 0);
+        while let Some(batch) = reader.next().await? {
+            let mut spans: Vec<_> = batch.columns.iter().map(iceberg::Column::spans).collect();
+            for _ in 0..batch.rows {
+                let [partition, offset, micros, key] = [0, 1, 2, 3].map(|index| spans[index].next()?.values.next());
+                let word =
+                    |column: usize, index: Option<usize>| index.map(|index| batch.columns[column].words()[index]);
+                if let (Some(partition), Some(offset), Some(key)) = (word(0, partition), word(1, offset), key)
+                    && self.positions.get(partition as usize).is_some_and(|end| offset < end.0)
+                    && deleted.binary_search(&position).is_err()
+                {
+                    let partition = partition as i32;
+                    let key = target.upserts.hasher.hash(target.mode, partition, batch.columns[3].bytes_at(key));
+                    let time_ms = word(2, micros).map_or(NO_TIME_MS, |micros| micros / 1000);
+                    rows.push(Row { entry: with_number(key, position), partition, offset, time_ms });
+                }
+                position += 1;
+            }
+            if rows.len() >= MAX_LOOKUP_ROWS {
+                self.take_stale(&mut rows, &mut stale, findings)?;
+            }
+        }
+        self.take_stale(&mut rows, &mut stale, findings)?;
+        findings.stale_rows += stale.len();
+        Ok(stale)
+    }
+
+    /// Empties `rows`, and appends the positions of the stale ones.
+    fn take_stale(&self, rows: &mut Vec<Row>, stale: &mut Vec<u32>, findings: &mut Findings) -> io::Result<()> {
+        rows.sort_unstable_by_key(|row| row.entry);
+        // For each row, whether its key's last record in its partition has a value, and whether another one has deleted it.
+        let mut has_value = vec![None; rows.len()];
+        let mut is_deleted_elsewhere = vec![false; rows.len()];
+        let mut found = Vec::new();
+        for run in &self.runs {
+            self.local.find(run, rows, &mut found)?;
+            for record in found.drain(..) {
+                let first = rows.partition_point(|row| row.entry < hash_of(record));
+                for (index, row) in
+                    (first..).zip(rows[first..].iter().take_while(|it| hash_of(it.entry) == hash_of(record)))
+                {
+                    if partition_of(record) == partition_of(row.entry) {
+                        has_value[index] = Some(number_of(record) == VALUE);
+                    } else if number_of(record) != VALUE {
+                        is_deleted_elsewhere[index] |= self.delete_time(number_of(record))? > row.time_ms;
+                    }
+                }
+            }
+        }
+        for (index, row) in rows.drain(..).enumerate() {
+            let is_stale = match has_value[index] {
+                _ if is_deleted_elsewhere[index] => true,
+                _ if !self.doubts.gaps.contains(&row.partition) => false,
+                Some(true) => false,
+                // A replica that compacts later can have a tombstone that the writer has not seen.
+                Some(false) | None if row.offset >= self.starts[&row.partition] => true,
+                Some(false) | None => {
+                    findings.is_undecided = true;
+                    false
+                }
+            };
+            stale.extend(is_stale.then_some(number_of(row.entry)));
+        }
+        Ok(())
+    }
+
+    fn delete_time(&self, number: u32) -> io::Result<i64> {
+        let mut bytes = [0; size_of::<i64>()];
+        let times = self.times.as_ref().expect("the first delete has created it").get_ref();
+        times.read_exact_at(&mut bytes, u64::from(number - 1) * size_of::<i64>() as u64)?;
+        Ok(i64::from_le_bytes(bytes))
+    }
+}
