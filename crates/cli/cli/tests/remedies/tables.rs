@@ -83,13 +83,7 @@ async fn table_of_a_recreated_topic_stops_and_is_resumed_or_rebuilt() {
         let condition = lake.operator.wait_for("table-stopped").await;
         assert!(condition["cause"].as_str().unwrap().contains("the topic has the id"), "{condition}");
         lake.wait_until("stopped", "rows", rows_before).await;
-        let mut line = condition["remedy"].as_str().unwrap().split('`').nth(command).unwrap().to_owned();
-        if line.contains(" drop ") {
-            let rejected = lake.operator.try_run(&line);
-            assert!(String::from_utf8_lossy(&rejected.stderr).contains("--discard-rows"), "{rejected:?}");
-            line.push_str(" --discard-rows");
-        }
-        lake.operator.run(&line);
+        lake.operator.run(condition["remedy"].as_str().unwrap().split('`').nth(command).unwrap());
         lake.wait_until("running", "rows", rows_after).await;
         lake.operator.wait_until_cleared("table-stopped").await;
     }
@@ -133,6 +127,34 @@ async fn truncate_in_one_of_two_partitions_is_reported_until_it_is_accepted() {
     let condition = lake.operator.wait_for("table-differs").await;
     assert!(lake.operator.run_command(&condition).contains("Accepted: the truncate at offset 0"));
     lake.operator.wait_until_cleared("table-differs").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn enabling_a_table_warns_unless_a_table_service_runs() {
+    let (lake, node) = tokio::join!(Lake::start(1), start_node(&[("group.initial.rebalance.delay.ms", "0")]));
+    let warns = |operator: &Operator, line: &str| {
+        let output = operator.try_run(line);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("`vltava tables serve")
+    };
+    let (operator, enable) =
+        (Operator::of(node.address()), "vltava configs alter --topic orders --set vltava.table.enable=true");
+    assert!(!warns(&lake.operator, enable));
+    assert!(
+        warns(&operator, "vltava topics create orders --config vltava.table.enable=true") && warns(&operator, enable)
+    );
+    let _service = operator.spawn(&format!(
+        "vltava tables serve --set store.url=file://{}/second --set listeners=http://127.0.0.1:{} \
+         --set bootstrap.servers={} --log off",
+        lake.directory.path().display(),
+        free_port(),
+        node.address()
+    ));
+    eventually("the service is found", async || {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        !warns(&operator, enable)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -81,6 +81,9 @@ impl Alter {
                 Err(error) => report.fail("settings of", title(&resource), &error),
             }
         }
+        if !altered.is_empty() {
+            crate::topics::table_service::warn_if_missing(admin, &self.changes.set).await;
+        }
         report.set("resources", Value::Array(altered));
         Ok(report)
     }

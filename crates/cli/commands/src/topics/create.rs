@@ -81,6 +81,9 @@ impl Create {
                 Err(error) => report.fail("topic", name, &error),
             }
         }
+        if !created.is_empty() {
+            super::table_service::warn_if_missing(admin, &self.config).await;
+        }
         report.set("topics", Value::Array(created));
         Ok(report)
     }

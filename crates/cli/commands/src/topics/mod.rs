@@ -8,6 +8,7 @@ pub mod describe;
 mod extent;
 pub(crate) mod list;
 pub(crate) mod offsets;
+pub(crate) mod table_service;
 
 use std::process::ExitCode;
 

@@ -1,0 +1,38 @@
+//! Warns when a topic enables its Iceberg table, and nothing would write it.
+
+use vltava_client::{Admin, ConfigResource, DescribeConfigs, GroupFilter};
+
+const ENABLE_KEY: &str = "vltava.table.enable";
+const LISTENER_KEY: &str = "vltava.tables.listener";
+/// The protocol type of the table services' group.
+const PROTOCOL: &str = "vltava-tables";
+
+/// `configs` are those that a topic has just been given.
+pub(crate) async fn warn_if_missing(admin: &Admin, configs: &[(String, String)]) {
+    let enables = configs.iter().any(|(key, value)| key == ENABLE_KEY && value.trim().eq_ignore_ascii_case("true"));
+    if enables && has_service(admin).await == Some(false) {
+        // A process of its own joins the group only when it has found its first topic.
+        terminal::warn(&format!(
+            "no broker runs the table service, and no other process writes tables yet: unless one runs, add \
+             `{LISTENER_KEY}=localhost:8181` to a node and restart it, or start `vltava tables serve --set store.url=URL`"
+        ));
+    }
+}
+
+/// `None` if the cluster does not say, as for a principal without the ACLs.
+async fn has_service(admin: &Admin) -> Option<bool> {
+    let nodes = admin.describe_cluster(false).await.ok()?.nodes;
+    let brokers = nodes.iter().map(|described| ConfigResource::broker(described.node.id));
+    for entries in admin.describe_configs(brokers, DescribeConfigs::default()).await.into_values() {
+        if entries
+            .ok()?
+            .iter()
+            .any(|it| it.name == LISTENER_KEY && it.value.as_deref().is_some_and(|it| !it.is_empty()))
+        {
+            return Some(true);
+        }
+    }
+    let groups = admin.list_groups(&GroupFilter::default()).await.ok()?;
+    let has_members = groups.found.iter().any(|group| group.protocol_type == PROTOCOL && group.state != "Empty");
+    (has_members || groups.failed.is_empty()).then_some(has_members)
+}
