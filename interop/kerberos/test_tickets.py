@@ -3,8 +3,10 @@
 import time
 
 import pytest
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from harness.waiting import eventually
+from harness.node import SingleNode
+from harness.waiting import TIMEOUT_SECONDS, eventually
 from kerberos.client import NO_SECURITY_LAYER, Connection, Context, Credential, Rejected
 from kerberos.nodes import KerberosNode, vltava
 from kerberos.realm import HOME, PARTNER, SERVICE, running_realm
@@ -77,7 +79,7 @@ def test_foreign_tickets_are_rejected(realm, folder):
         # The broker's keytab has this key too.
         realm.add("kafka", f"HTTP/localhost@{HOME}")
         for_http = Credential(realm.keytab("alice"), "alice", f"HTTP/localhost@{HOME}")
-        assert "another service principal" in rejection(node, Context(for_http).first)
+        assert "another service principal; the principal in the listener's" in rejection(node, Context(for_http).first)
         partner = Credential(realm.add("partner", f"alice@{PARTNER}"), f"alice@{PARTNER}")
         assert "principal.to.local.rules" in rejection(node, Context(partner).first)
         with running_realm(folder, "same-names") as other:
@@ -116,6 +118,24 @@ def test_the_keys_change_dynamically(realm):
         node.stop()
         node.start()
         eventually("the user's name after a restart", lambda: user(node, alice(realm)), "ALICE")
+
+
+def test_librdkafka_alters_a_kerberos_key_of_a_broker_without_kerberos(folder):
+    key = "sasl.kerberos.min.time.before.relogin"
+    with SingleNode(folder) as node:
+        admin = AdminClient({"bootstrap.servers": node.address})
+        broker = ConfigResource("broker", str(node.id))
+
+        def value():
+            return admin.describe_configs([broker])[broker].result(TIMEOUT_SECONDS)[key].value
+
+        whole = ConfigResource("broker", str(node.id), set_config={key: "58000"})
+        admin.alter_configs([whole])[whole].result(TIMEOUT_SECONDS)
+        eventually("the value after AlterConfigs", value, "58000")
+        entry = ConfigEntry(key, "57000", incremental_operation=AlterConfigOpType.SET)
+        change = ConfigResource("broker", str(node.id), incremental_configs=[entry])
+        admin.incremental_alter_configs([change])[change].result(TIMEOUT_SECONDS)
+        eventually("the value after IncrementalAlterConfigs", value, "57000")
 
 
 def test_the_start_names_what_is_missing(realm, folder):
