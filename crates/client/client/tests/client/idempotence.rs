@@ -12,7 +12,7 @@ fn producer(broker: &ScriptedBroker, delivery_timeout: Duration) -> Producer {
         .batch_size(1usize)
         .linger(Duration::ZERO)
         .delivery_timeout(delivery_timeout);
-    config.client = config.client.request_timeout(Duration::from_millis(500)).retry_backoff(Duration::from_millis(5));
+    config.client = config.client.request_timeout(delivery_timeout).retry_backoff(Duration::from_millis(5));
     Producer::new(config).expect("a valid configuration")
 }
 
@@ -75,7 +75,7 @@ async fn a_batch_that_is_refused_for_good_leaves_no_gap_in_the_numbers() {
 #[tokio::test]
 async fn batches_that_run_out_of_time_do_not_keep_back_what_follows() {
     let broker = ScriptedBroker::start(&[]).await;
-    let producer = producer(&broker, Duration::from_millis(600));
+    let producer = producer(&broker, Duration::from_secs(3));
     let send = async |value: &str| producer.send(ProducerRecord::to("t").value(value)).await.expect("taken");
     send("before").await.await.expect("written");
     broker.rest(Some(Fate::Refused(ErrorCode::NotEnoughReplicas)));

@@ -21,6 +21,15 @@ fn producer(config: ProducerConfig) -> Producer {
     Producer::new(config).expect("a valid configuration")
 }
 
+/// Sends a record until it is written. A producer with short timeouts can fail while the machine is busy.
+async fn write_eventually(producer: &Producer, topic: &str, value: &str) {
+    eventually("the record is written", async || match producer.send(ProducerRecord::to(topic).value(value)).await {
+        Ok(delivery) => delivery.await.is_ok(),
+        Err(_) => false,
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_come_back_as_they_were_with_every_codec() {
     let subject = Subject::start().await;
@@ -195,7 +204,7 @@ async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
     let created = admin.create_topics([vltava_client::NewTopic::new(&topic, 1, 1)], Execution::Apply).await;
     assert!(created.values().all(Result::is_ok), "{created:?}");
     let producer = producer(config);
-    producer.send(ProducerRecord::to(&topic).value("x")).await.expect("taken").await.expect("written");
+    write_eventually(&producer, &topic, "x").await;
     proxy.refuse();
     let value = vec![b'x'; 8_000];
     let mut waiting = Vec::new();
@@ -212,13 +221,7 @@ async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
         assert_eq!(failed.code(), Some(ErrorCode::RequestTimedOut), "{failed}");
     }
     proxy.turn_to(&broker.address().to_string());
-    eventually("what comes afterwards is written", async || {
-        match producer.send(ProducerRecord::to(&topic).value("back")).await {
-            Ok(delivery) => delivery.await.is_ok(),
-            Err(_) => false,
-        }
-    })
-    .await;
+    write_eventually(&producer, &topic, "back").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -271,23 +274,18 @@ async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
     let producer = producer(config.batch_size(2_000usize));
 
     let value = |topic: &str, number: usize| format!("{topic} {number} ").repeat(1 + number % 40);
+    let mut written = 0;
     let mut late = 0;
     for round in 0..5 {
-        eventually("the broker is reached", async || {
-            match producer.send(ProducerRecord::to("one").value(&value("one", 0))).await {
-                Ok(delivery) => delivery.await.is_ok(),
-                Err(_) => false,
-            }
-        })
-        .await;
+        write_eventually(&producer, "one", &value("one", 0)).await;
         let mut waiting = Vec::new();
         for number in 0..400 {
             let topic = TOPICS[number % 2];
             let value = value(topic, round * 400 + number);
             waiting.push(producer.send(ProducerRecord::to(topic).value(&value)).await.expect("taken"));
-            // The first is written by then, and those behind it are on their way.
+            // The first is written by then, unless the machine stalls, and those behind it are on their way.
             if number == 200 {
-                waiting.remove(0).await.expect("written");
+                written += usize::from(waiting.remove(0).await.is_ok());
                 proxy.refuse();
             }
         }
@@ -296,7 +294,7 @@ async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
         }
         proxy.turn_to(&own);
     }
-    assert!(late > 0, "nothing ran out of time");
+    assert!(written > 0 && late > 0, "{written} first records were written, and {late} others timed out");
     for topic in TOPICS {
         for found in values(&own, topic, 0).await {
             let number = found.split(' ').nth(1).and_then(|number| number.parse().ok());

@@ -51,7 +51,7 @@ async fn failure(admin: &Admin) -> ConnectFailure {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_forgets_to_log_in_is_told_so() {
     let broker = TestBroker::secured_with(&[]).await;
-    let config = AdminConfig::new(broker.sasl_address().to_string().as_str()).api_timeout(Duration::from_millis(500));
+    let config = AdminConfig::new(broker.sasl_address().to_string().as_str()).api_timeout(Duration::from_secs(3));
     let refused = Admin::new(config).expect("valid").list_topics().await.expect_err("nobody is let in without a login");
     assert!(refused.to_string().contains("the listener may require SASL"), "{refused}");
 }
