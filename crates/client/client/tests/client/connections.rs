@@ -40,9 +40,8 @@ async fn port_that_says(bytes: &'static [u8]) -> String {
 
 #[tokio::test]
 async fn an_address_where_nobody_listens_is_named_when_the_time_is_over() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-    let address = listener.local_addr().expect("bound").to_string();
-    drop(listener);
+    let port = testkit::ClosedPort::bind();
+    let address = port.to_string();
     let error = failure(AdminConfig::new(address.as_str()).api_timeout(SHORT)).await;
     assert_eq!(reason(&error), &ConnectFailure::Refused);
     assert!(error.to_string().contains(&address), "{error}");
@@ -72,8 +71,7 @@ async fn a_port_that_stays_silent_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controllers_and_brokers_are_told_apart() {
     // Controllers tell clients the address that the quorum knows, so the port must be chosen before the start.
-    let port = TcpListener::bind("127.0.0.1:0").await.and_then(|it| it.local_addr()).expect("a port is free").port();
-    let controller = format!("127.0.0.1:{port}");
+    let controller = format!("127.0.0.1:{}", testkit::free_port());
     let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}");
     let broker = TestBroker::in_memory_with(&[("listeners", listeners.as_str())]).await;
     let error = failure(AdminConfig::new(controller.as_str())).await;
