@@ -37,6 +37,7 @@ impl Scans {
     /// A scan is valid only for the writer that has begun it, and only until a truncation.
     pub(super) fn cancel(&mut self) {
         self.running = None;
+        self.failure.clear();
     }
 
     /// Starts the scan that the writer needs, or gives it the result.
@@ -84,8 +85,10 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
     // The next offset of each partition that has not reached its end.
     let mut open = BTreeMap::new();
     for (partition, listed) in shared.admin.list_offsets(specs, IsolationLevel::ReadCommitted).await {
-        let start = listed.map_err(failed)?.offset.filter(|start| *start < ends[&partition]);
-        open.extend(start.map(|start| (partition, start)));
+        let end = ends[&partition];
+        let start = listed.map_err(failed)?.offset.unwrap_or(end);
+        scan.begin_at(partition.partition, start);
+        open.extend((start < end).then_some((partition, start)));
     }
     if !open.is_empty() {
         let mut consumer = Consumer::new(shared.config.consumer.clone()).map_err(failed)?;

@@ -17,7 +17,7 @@ use crate::maintenance::merge_and_trim;
 use crate::options::Mode;
 use crate::progress::{Position, Progress};
 use crate::topics::Log;
-use crate::writer::{LogKeys, Need, Writer};
+use crate::writer::{LogKeys, MAX_RUN_ENTRIES, Need, Writer};
 
 const RETENTION_MS: i64 = 100;
 
@@ -105,6 +105,7 @@ impl Compacted {
     async fn scan(&self, writer: &mut Writer) -> Option<LogKeys> {
         let mut scan = writer.begin_scan()?;
         for (partition, since_ms, _) in scan.ranges() {
+            scan.begin_at(partition, self.world.topic.logs[partition as usize].unwrap().start);
             for record in self.logs[partition as usize].iter().skip_while(|it| Some(it.timestamp_ms) < since_ms) {
                 scan.add(record).await.unwrap();
             }
@@ -285,6 +286,93 @@ async fn row_stays_until_the_record_that_has_replaced_it_in_the_log_is_read() {
     for _ in 0..2 {
         writer.commit().await.unwrap();
     }
+    assert_eq!(json!(topic.values().await), json!({"a": 1}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn row_below_the_start_of_a_scan_stays_when_a_new_leader_has_a_lower_log_start() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+    topic.produce(0, "a", Some(json!(1)));
+    topic.catch_up().await;
+    topic.produce(0, "other", None);
+    topic.expire_tombstones();
+    let mut writer = topic.open().await.unwrap();
+    topic.read(&mut writer, 0, 1).await.unwrap();
+    writer.commit().await.unwrap();
+    let mut scan = writer.begin_scan().unwrap();
+    scan.begin_at(0, 1);
+    writer.end_scan(scan.finish(&topic.world.topic).unwrap());
+    writer.commit().await.unwrap();
+    assert!(writer.committed.doubts.is_empty());
+    assert_eq!(json!(topic.values().await), json!({"a": 1}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_record_of_a_key_decides_in_a_scan_of_several_runs() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+    topic.produce(0, "early", Some(json!(1)));
+    topic.produce(0, "deleted", Some(json!(2)));
+    topic.produce(0, "recreated", None);
+    let fillers = topic.bounds(0).end..topic.bounds(0).end + MAX_RUN_ENTRIES as i64;
+    topic.bounds(0).end = fillers.end;
+    topic.produce(0, "recreated", Some(json!(3)));
+    topic.catch_up().await;
+    topic.produce(0, "deleted", None);
+    // The scan reads from a replica that has not compacted yet.
+    let replica = topic.logs[0].clone();
+    topic.expire_tombstones();
+    let mut writer = topic.open().await.unwrap();
+    topic.read(&mut writer, 0, 1).await.unwrap();
+    writer.commit().await.unwrap();
+    let mut scan = writer.begin_scan().unwrap();
+    let mut filler = record(0, 0, Some("filler".to_owned()), Some(Vec::new()));
+    for record in &replica {
+        for offset in fillers.clone().take_while(|_| record.offset == fillers.end) {
+            filler.offset = offset;
+            scan.add(&filler).await.unwrap();
+        }
+        scan.add(record).await.unwrap();
+    }
+    writer.end_scan(scan.finish(&topic.world.topic).unwrap());
+    writer.commit().await.unwrap();
+    assert_eq!(json!(topic.values().await), json!({"early": 1, "recreated": 3}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn delete_that_a_later_record_of_its_partition_replaces_removes_no_row_of_another() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 2).await;
+    // The values have event times, and the tombstone has the time at which it was sent.
+    for (partition, value, time_ms) in [(1, None, 50), (1, Some(1), 20), (0, Some(2), 30)] {
+        topic.produce(partition, "a", value.map(Value::from));
+        topic.logs[partition].last_mut().unwrap().timestamp_ms = time_ms;
+    }
+    topic.catch_up().await;
+    assert_eq!(json!(topic.values().await), json!({"a": 2}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn null_payload_deletes_a_moved_key_whose_older_record_is_read_later() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 2).await;
+    topic.produce(0, "a", Some(json!(1)));
+    topic.produce(1, "a", None);
+    topic.logs[1][0].value = Some(r#"{"schema":{"type":"struct","optional":true,"fields":[]},"payload":null}"#.into());
+    topic.catch_up().await;
+    assert_eq!(json!(topic.values().await), json!({}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn scan_leaves_out_the_partitions_that_a_restored_topic_lacks() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 2).await;
+    topic.produce(1, "a", Some(json!(1)));
+    topic.catch_up().await;
+    topic.produce(1, "other", None);
+    topic.expire_tombstones();
+    let mut writer = topic.open().await.unwrap();
+    topic.read(&mut writer, 1, 2).await.unwrap();
+    writer.commit().await.unwrap();
+    assert!(!writer.committed.doubts.is_empty());
+    topic.grow(1);
+    topic.catch_up().await;
     assert_eq!(json!(topic.values().await), json!({"a": 1}));
 }
 

@@ -128,6 +128,58 @@ async fn row_goes_although_its_tombstone_has_expired_while_no_service_ran() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_scan_raises_a_condition_until_it_succeeds_or_its_table_stops() {
+    let (broker, directory) = (TestBroker::in_memory_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let (servers, topics) = (broker.address().to_string(), ["kept", "recreated"].map(str::to_owned));
+    fill(servers.as_str().into(), &topics, 0).await;
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    let producer = Producer::new(ProducerConfig::new(servers.as_str())).unwrap();
+    let send = async |partition, key: &str, has_value: bool, time_ms| {
+        for topic in &topics {
+            let record = ProducerRecord::to(topic).partition(partition).key(key).timestamp_ms(time_ms);
+            producer.send(if has_value { record.value("{}") } else { record }).await.unwrap().await.unwrap();
+        }
+    };
+    let wait_for_conditions = async |expected: &[&str]| {
+        eventually(&format!("the conditions are {expected:?}"), async || {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let found = health::conditions::read(&admin, &Default::default()).await;
+            found.iter().map(|it| it.name.as_str()).filter(|it| it.starts_with("table-")).eq(expected.iter().copied())
+        })
+        .await;
+    };
+    let state_dir = directory.path().join("state");
+    let keys = [
+        ("bootstrap.servers", servers.as_str()),
+        ("topics", "kept|recreated"),
+        ("table.mode", "upsert"),
+        ("state.dir", state_dir.to_str().unwrap()),
+        ("session.timeout.ms", "60000"),
+        ("maintenance.enable", "false"),
+    ];
+    send(1, "first", true, 1).await;
+    let tables = start(&directory, &keys).await;
+    wait_for_rows(&tables, None, 2, 1).await;
+    send(1, "moved", false, 3).await;
+    send(1, "second", true, 3).await;
+    wait_for_rows(&tables, None, 2, 2).await;
+
+    // The key indexes are open by now, but a scan needs new files.
+    std::fs::remove_dir(&state_dir).unwrap();
+    send(0, "moved", true, 2).await;
+    wait_for_conditions(&["table-unmaintained"; 2]).await;
+    admin.delete_topics(["recreated"]).await.remove("recreated").unwrap().unwrap();
+    fill(servers.as_str().into(), &topics[1..], 0).await;
+    std::fs::create_dir(&state_dir).unwrap();
+    wait_for_conditions(&["table-stopped"]).await;
+    eventually("the stale row is removed", async || {
+        let (_, described) = call(&tables, None, "GET /tables/kept", "").await;
+        described["rows"] == 2 && described["lag"] == 0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     let (broker, directory) = (TestBroker::secured_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
     let servers = broker.sasl_address().to_string();
@@ -180,6 +232,14 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     let form = "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token=old";
     assert_eq!(call(&catalog, None, "POST /v1/oauth/tokens", form).await.0, 401);
     assert_eq!(call(&catalog, Some("bob"), "POST /v1/oauth/tokens", form).await.1["expires_in"], 3600);
+    // An engine gets 401 for an expired token, and may still send that token with its request for a new one.
+    let client = http_client::Builder::new(None).build().unwrap();
+    let list = async |token: &str| client.get(format!("{url}/tables")).bearer_auth(token).send().await.unwrap();
+    assert_eq!(list("vltava-token.AA").await.status(), 401);
+    let form = "grant_type=client_credentials&client_id=bob&client_secret=bob-secret";
+    let renewal = client.post(format!("{url}/v1/oauth/tokens")).bearer_auth("vltava-token.AA").body(form);
+    let renewed: Value = serde_json::from_slice(&renewal.send().await.unwrap().bytes().await.unwrap()).unwrap();
+    assert_eq!(list(renewed["access_token"].as_str().unwrap()).await.status(), 200);
 
     broker.allow("bob", Operation::Read, ResourceType::Topic, "orders").await;
     eventually("the ACL takes effect", async || call(&catalog, Some("bob"), &reads[0], "").await.0 == 200).await;

@@ -24,7 +24,7 @@ use crate::rows::{KafkaColumn, kafka_field};
 use crate::values::debezium::key_payload;
 
 /// A run is sorted in memory.
-pub(super) const MAX_RUN_ENTRIES: usize = 1 << 19;
+pub(crate) const MAX_RUN_ENTRIES: usize = 1 << 19;
 const ENTRY_BYTES: usize = 16;
 /// The slots of one read or write: few for a single key, and many for a sequential pass.
 const SHORT_WINDOW: usize = 64;

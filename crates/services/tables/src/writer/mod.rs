@@ -24,6 +24,8 @@ use iceberg::{Batch, DataFile, Files, Table};
 use vltava_client::ConsumerRecord;
 
 pub(crate) use self::key_index::KeyIndex;
+#[cfg(test)]
+pub(crate) use self::key_index::MAX_RUN_ENTRIES;
 pub(crate) use self::reconcile::{LogKeys, LogScan};
 use self::upserts::Upserts;
 use crate::error::{Error, Result};

@@ -8,7 +8,7 @@
 //! Compaction removes a key's records before its tombstone. So a row is stale if its key is no longer in the log, unless
 //! retention or a truncation may have taken its record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
@@ -133,11 +133,15 @@ impl Writer {
     pub(crate) fn begin_scan(&mut self) -> Option<LogScan> {
         let target = self.target.as_ref().filter(|_| !self.progress.doubts.is_empty() && self.log_keys.is_none())?;
         self.new_doubts = Doubts::default();
+        // A restored topic can have fewer partitions. The rows of the others stay.
+        let positions = Vec::from_iter(self.progress.positions.iter().copied().take(self.topic.logs.len()));
+        let mut doubts = self.progress.doubts.clone();
+        doubts.gaps.retain(|partition| (*partition as usize) < positions.len());
         let keys = LogKeys {
-            doubts: self.progress.doubts.clone(),
-            positions: self.progress.positions.clone(),
+            doubts,
             starts: self.progress.lost_below.clone(),
-            ends: self.progress.positions.iter().map(|position| position.0).collect(),
+            ends: positions.iter().map(|position| position.0).collect(),
+            positions,
             local: RunFile::new(self.lake.state_dir.clone()),
             runs: Vec::new(),
             times: None,
@@ -176,6 +180,12 @@ impl LogScan {
         (0..).zip(&self.keys.positions).filter_map(range).collect()
     }
 
+    /// Notes the first offset that is read. The log start offset can go back meanwhile, as under a new leader.
+    pub(crate) fn begin_at(&mut self, partition: i32, offset: i64) {
+        let start = self.keys.starts.entry(partition).or_default();
+        *start = offset.max(*start);
+    }
+
     /// Takes the records of each partition in their order.
     pub(crate) async fn add(&mut self, record: &ConsumerRecord) -> Result<()> {
         let partition = record.partition.partition;
@@ -186,20 +196,20 @@ impl LogScan {
             return Err(truncated(partition));
         }
         let is_delete = loop {
+            let value = self.decoder.decode(record, self.topic.options.format);
             if !self.mode.has_change_events() {
-                break record.value.is_none();
+                // Connect's envelope with a null payload is one too, and it needs no schema from the registry.
+                break matches!(value, Ok(Value::Tombstone));
             }
-            let id = match self.decoder.decode(record, self.topic.options.format).map(debezium::unwrap) {
+            let id = match value.map(debezium::unwrap) {
                 Ok(Event::Truncate) => return Ok(()),
                 Ok(event) => break matches!(event, Event::Delete | Event::Plain(Value::Tombstone)),
                 Err(id) => id,
             };
             fetch_schema(&self.lake, id).await?;
         };
-        if is_delete || has_gap {
-            let number = if is_delete { self.add_delete(time_of(record))? } else { VALUE };
-            self.entries.push(with_number(self.hasher.hash(self.mode, partition, key), number));
-        }
+        let number = if is_delete { self.add_delete(time_of(record))? } else { VALUE };
+        self.entries.push(with_number(self.hasher.hash(self.mode, partition, key), number));
         if self.entries.len() == MAX_RUN_ENTRIES {
             self.write_run()?;
         }
@@ -298,9 +308,10 @@ impl LogKeys {
     /// Empties `rows`, and appends the positions of the stale ones.
     fn take_stale(&self, rows: &mut Vec<Row>, stale: &mut Vec<u32>, findings: &mut Findings) -> io::Result<()> {
         rows.sort_unstable_by_key(|row| row.entry);
-        // For each row, whether its key's last record in its partition has a value, and whether another one has deleted it.
+        // For each row, whether its key's last record in its partition has a value.
         let mut has_value = vec![None; rows.len()];
-        let mut is_deleted_elsewhere = vec![false; rows.len()];
+        // Pairs of a row's index and another partition, in which its key's last record is a newer delete.
+        let mut newer_deletes = BTreeSet::new();
         let mut found = Vec::new();
         for run in &self.runs {
             self.local.find(run, rows, &mut found)?;
@@ -311,15 +322,17 @@ impl LogKeys {
                 {
                     if partition_of(record) == partition_of(row.entry) {
                         has_value[index] = Some(number_of(record) == VALUE);
-                    } else if number_of(record) != VALUE {
-                        is_deleted_elsewhere[index] |= self.delete_time(number_of(record))? > row.time_ms;
+                    } else if number_of(record) != VALUE && self.delete_time(number_of(record))? > row.time_ms {
+                        newer_deletes.insert((index, partition_of(record)));
+                    } else {
+                        newer_deletes.remove(&(index, partition_of(record)));
                     }
                 }
             }
         }
         for (index, row) in rows.drain(..).enumerate() {
             let is_stale = match has_value[index] {
-                _ if is_deleted_elsewhere[index] => true,
+                _ if newer_deletes.range((index, 0)..(index + 1, 0)).next().is_some() => true,
                 _ if !self.doubts.gaps.contains(&row.partition) => false,
                 Some(true) => false,
                 // A replica that compacts later can have a tombstone that the writer has not seen.
