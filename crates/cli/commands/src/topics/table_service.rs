@@ -1,16 +1,20 @@
 //! Warns when a topic enables its Iceberg table, and nothing would write it.
 
+use std::time::Duration;
+
 use vltava_client::{Admin, ConfigResource, DescribeConfigs, GroupFilter};
 
 const ENABLE_KEY: &str = "vltava.table.enable";
 const LISTENER_KEY: &str = "vltava.tables.listener";
 /// The protocol type of the table services' group.
 const PROTOCOL: &str = "vltava-tables";
+/// The command has succeeded, and its result must not wait long for a broker that is down.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `configs` are those that a topic has just been given.
 pub(crate) async fn warn_if_missing(admin: &Admin, configs: &[(String, String)]) {
     let enables = configs.iter().any(|(key, value)| key == ENABLE_KEY && value.trim().eq_ignore_ascii_case("true"));
-    if enables && has_service(admin).await == Some(false) {
+    if enables && tokio::time::timeout(LOOKUP_TIMEOUT, has_service(admin)).await == Ok(Some(false)) {
         // A process of its own joins the group only when it has found its first topic.
         terminal::warn(&format!(
             "no broker runs the table service, and no other process writes tables yet: unless one runs, add \
@@ -35,4 +39,20 @@ async fn has_service(admin: &Admin) -> Option<bool> {
     let groups = admin.list_groups(&GroupFilter::default()).await.ok()?;
     let has_members = groups.found.iter().any(|group| group.protocol_type == PROTOCOL && group.state != "Empty");
     (has_members || groups.failed.is_empty()).then_some(has_members)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+    use vltava_client::AdminConfig;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn broker_that_does_not_respond_delays_the_command_only_briefly() {
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let admin = Admin::new(AdminConfig::new(silent.local_addr().unwrap().to_string().as_str())).unwrap();
+        let configs = [(ENABLE_KEY.to_owned(), "true".to_owned())];
+        assert!(tokio::time::timeout(2 * LOOKUP_TIMEOUT, warn_if_missing(&admin, &configs)).await.is_ok());
+    }
 }
