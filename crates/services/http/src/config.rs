@@ -94,7 +94,7 @@ pub struct ServerConfig {
     pub tls: Option<ServerTls>,
     /// Its limits.
     pub limits: Limits,
-    /// Names other than `localhost` that an unauthenticated loopback listener accepts in `Host`, or `*`
+    /// Names other than `localhost` that the checks of `Host` accept, or `*`
     /// (`http.allowed.hosts`).
     pub allowed_hosts: Vec<String>,
     /// Origins whose pages may call the server, or `*` (`access.control.allow.origin`).

@@ -97,7 +97,8 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
     let stream: Box<dyn Stream> = match is_https {
         false => Box::new(socket),
         true => tokio::select! {
-            stream = handshake(&connection, socket) => match stream { Some(stream) => stream, None => return },
+            // Unboxed, the handshake's state would be part of every connection's task.
+            stream = Box::pin(handshake(&connection, socket)) => match stream { Some(stream) => stream, None => return },
             () = &mut timed_out => return,
             () = &mut stopping => return,
         },

@@ -10,7 +10,7 @@ use crate::call::Call;
 use crate::error::Result;
 use crate::{consume, dispatch, events, metadata, produce, queues, v3};
 
-type Pending = Pin<Box<dyn Future<Output = Result<Response>> + Send>>;
+pub(crate) type Pending = Pin<Box<dyn Future<Output = Result<Response>> + Send>>;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
