@@ -17,7 +17,7 @@ use crate::call::{Call, JSON, blocked, response};
 use crate::callers::{Acting, Who};
 use crate::error::{Code, Result};
 use crate::peers::FORWARDED;
-use crate::routes::{Handler, ROUTES, Route};
+use crate::routes::{Handler, Pending, ROUTES, Route};
 use crate::shared::Shared;
 
 /// The limit for bodies without records, which are parsed into values.
@@ -30,7 +30,14 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
     let path = path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
     let found = ROUTES.iter().find(|route| route.method == parts.method.as_str() && route.matches(path));
     let mut response = match found {
-        Some(route) => handle(&shared, route, parts, &mut body).await.unwrap_or_else(IntoResponse::into_response),
+        Some(route) => {
+            // The box is freed before the handler waits, which is most of a request's time.
+            let started = Box::pin(start(&shared, route, parts, &mut body)).await;
+            match started {
+                Ok(handling) => handling.await.unwrap_or_else(IntoResponse::into_response),
+                Err(error) => error.into_response(),
+            }
+        }
         None => no_route(path),
     };
     if response.status() == StatusCode::METHOD_NOT_ALLOWED {
@@ -75,7 +82,8 @@ fn no_route(path: &str) -> Response {
         .into_response()
 }
 
-async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, body: &mut Body) -> Result<Response> {
+/// Checks the request and reads its body, and returns the handler's future.
+async fn start(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, body: &mut Body) -> Result<Pending> {
     let endpoints = &shared.config.endpoints;
     if route.name.starts_with("api.") {
         if !endpoints.has_api_of(route.name) {
@@ -87,12 +95,14 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
         }
     }
     if let Handler::Public(text) = route.handler {
-        return Ok(response(StatusCode::OK, JSON, text()));
+        return Ok(Box::pin(std::future::ready(Ok(response(StatusCode::OK, JSON, text())))));
     }
     check_fetch_site(route, &parts)?;
     // With HTTPS, the certificate does not match a name that a page has pointed at this proxy.
     let server = &shared.config.http.server;
-    if !shared.access.requires_authentication() && server.listeners.iter().any(|listener| !listener.is_https) {
+    let is_exposed = !shared.access.requires_authentication() && server.listeners.iter().any(|it| !it.is_https);
+    // Browsers send `Origin` with every method but GET and HEAD. Apps on phones share their other headers.
+    if is_exposed && (parts.method.is_safe() || parts.headers.contains_key(header::ORIGIN)) {
         vltava_http::check_host_of_page(&parts.headers, server)?;
     }
     let forwarded = parts.headers.get(FORWARDED);
@@ -123,7 +133,8 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
     let max_bytes = shared.config.http.server.limits.max_body_bytes;
     let (handler, max_bytes) = match route.handler {
         Handler::Stream(handler) => {
-            return Ok(handler(call, std::mem::take(body)).await.unwrap_or_else(last_of_connection));
+            let handling = handler(call, std::mem::take(body));
+            return Ok(Box::pin(async { Ok(handling.await.unwrap_or_else(last_of_connection)) }));
         }
         Handler::Records(handler) => (handler, max_bytes),
         Handler::Plain(handler) | Handler::Held(handler) => (handler, max_bytes.min(MAX_CONTROL_BYTES)),
@@ -137,7 +148,7 @@ async fn handle(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, b
         // A chunked body does not report its end, even when it has been read.
         *body = Body::empty();
     }
-    handler(call).await
+    Ok(handler(call))
 }
 
 /// Rejects unknown query parameters of queues and events. Confluent's routes ignore them, as its clients expect.

@@ -22,18 +22,25 @@ pub(crate) struct Prefetch {
     bytes: usize,
     /// When the records are dropped.
     deadline: Instant,
+    /// Whether records have been dropped since the caller last asked.
+    has_dropped: bool,
 }
 
 impl Prefetch {
     /// The consumer has not been polled yet.
     pub(crate) fn new(budget: Arc<Budget>, consumer: &mut Consumer) -> Prefetch {
         consumer.free_receive_buffers();
-        Prefetch { budget, bytes: 0, deadline: Instant::now() + KEEP_TIMEOUT }
+        Prefetch { budget, bytes: 0, deadline: Instant::now() + KEEP_TIMEOUT, has_dropped: false }
     }
 
     /// Notes that the caller has asked for records.
     pub(crate) fn renew(&mut self) {
         self.deadline = Instant::now() + KEEP_TIMEOUT;
+        self.has_dropped = false;
+    }
+
+    pub(crate) fn has_dropped(&self) -> bool {
+        self.has_dropped
     }
 
     /// Charges the consumer's buffers and the polled `records`, or else drops both.
@@ -41,6 +48,7 @@ impl Prefetch {
         let held = consumer.buffered_bytes() + records.iter().map(memory).sum::<usize>();
         self.bytes = self.budget.charge_prefetched(self.bytes, if Instant::now() < self.deadline { held } else { 0 });
         if self.bytes == 0 {
+            self.has_dropped |= held > 0;
             consumer.discard_buffered();
             unread(consumer, records);
         }

@@ -32,6 +32,8 @@ const MAX_RESETS: u32 = 3;
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an idle instance waits for a fetch in flight before it looks at its group.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(100);
+/// The least time that a read waits for records which were dropped. Reads that are shorter than a fetch would never get them.
+const REFETCH_TIMEOUT: Duration = Duration::from_secs(1);
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -100,6 +102,8 @@ pub(super) struct Task {
     cursor: u64,
     requires_cursor: bool,
     prefetch: Prefetch,
+    /// Whether a newer read has replaced the last one. The next may be replaced too, so it does not wait for more records.
+    was_superseded: bool,
     resets: u32,
     /// An error of a poll that no read has returned yet.
     failure: Option<ConsumerError>,
@@ -133,6 +137,7 @@ impl Task {
             last_response,
             // JavaScript's numbers have 53 bits.
             cursor: Random::system().next_u64() >> 12,
+            was_superseded: false,
             resets: 0,
             failure: None,
             commit_interval,
@@ -179,6 +184,7 @@ impl Task {
             Command::Read(_, reply) if reply.is_closed() => {}
             Command::Read(read, mut reply) => {
                 let page = self.read(&read, &mut reply).await.map_err(|error| self.end_if_expired(error));
+                self.was_superseded = matches!(page, Ok(None));
                 self.prefetch.renew();
                 if let Err(Ok(Some(Page { cursor: Some(_), .. }))) = reply.send(page) {
                     self.last_response.lock().iter().for_each(|sent| sent.delivery.report(Outcome::Lost));
@@ -341,14 +347,19 @@ impl Task {
     }
 
     async fn fill_buffer(&mut self, read: &Read) {
-        let deadline = Instant::now() + read.timeout;
+        let start = Instant::now();
+        let first_timeout = if self.prefetch.has_dropped() { read.timeout.max(REFETCH_TIMEOUT) } else { read.timeout };
         let max_bytes = read.max_bytes.min(self.shared.budget.max_response_bytes());
         let mut bytes: usize = self.ledger.lock().buffer.iter().map(memory).sum();
         let mut charge = self.shared.budget.charge();
-        while bytes < max_bytes && self.failure.is_none() && Instant::now() < deadline {
-            let left = deadline.saturating_duration_since(Instant::now());
+        while bytes < max_bytes && self.failure.is_none() {
             // A rebalance may have emptied the buffer.
-            let has_enough = bytes >= read.min_bytes && !self.ledger.lock().buffer.is_empty();
+            let has_records = !self.ledger.lock().buffer.is_empty();
+            let left = if has_records { read.timeout } else { first_timeout }.saturating_sub(start.elapsed());
+            if left.is_zero() || (has_records && self.was_superseded) {
+                break;
+            }
+            let has_enough = has_records && bytes >= read.min_bytes;
             match self.poll(if has_enough { left.min(LINGER) } else { left }).await {
                 Some(added @ 1..) if charge.grow(added).is_ok() => bytes += added,
                 _ => break,

@@ -245,11 +245,12 @@ impl Member {
             // The broker rejects these releases. That must not fail the acknowledgements of other jobs.
             let _ = self.consumer.commit().await;
         }
-        if self.waiters.is_empty() {
-            // A slow leader has responded after the last request ended.
+        let is_unused = self.waiters.is_empty() && now >= self.last_receive + self.shared.config.queue_timeout;
+        if is_unused {
+            // A slow leader has responded after the last request ended. Releasing its jobs uses up an attempt, so they
+            // have waited for another request until now.
             self.consumer.release_buffered();
         }
-        let is_unused = self.waiters.is_empty() && now >= self.last_receive + self.shared.config.queue_timeout;
         // A member may be the only one of a partition, so it leaves even while its last jobs are still in progress.
         if is_unused && self.joined_at.take().is_some() {
             self.consumer.subscribe([""; 0]);

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use runtime::Random;
 use serde_json::Value::Null;
 use serde_json::json;
@@ -109,6 +111,25 @@ async fn read_that_a_load_balancer_keeps_open_gets_no_records_after_the_next_rea
     assert_eq!(retried.expect("it does not wait for the abandoned read"), json!([]));
     api.produce(11..12, 1).await;
     assert_eq!(api.read(&instance, 100).await, [11]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_that_reads_on_a_timer_gets_records_although_each_read_replaces_the_last() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    api.produce(10..11, 1).await;
+    // A steady flow of records also keeps a read waiting for more.
+    api.ok("POST /consumers/g", json!({"name": "a", "format": "json", "fetch.min.bytes": 1_000_000})).await;
+    api.ok("POST /consumers/g/instances/a/subscription", json!({"topics": ["t"]})).await;
+    let mut reads = FuturesUnordered::new();
+    loop {
+        reads.push(api.call("GET /consumers/g/instances/a/records?timeout=60000", ""));
+        if let Ok(Some(reply)) = tokio::time::timeout(Duration::from_millis(200), reads.next()).await
+            && reply.status != 429
+        {
+            return assert_eq!(reply.json[0]["value"], 10, "{reply:?}");
+        }
+    }
 }
 
 /// Reads two records, and returns the first value and the cursor.

@@ -1,5 +1,7 @@
 //! Hostile input, limits, and pages of other origins.
 
+use std::time::Duration;
+
 use serde_json::json;
 use testkit::eventually;
 use tokio::io::AsyncWriteExt;
@@ -127,6 +129,21 @@ async fn fetched_records_are_charged_or_fetched_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_that_are_shorter_than_a_fetch_get_records_that_cannot_be_kept() {
+    let broker = broker(1, &[]).await;
+    // One reader may keep 125 KB, and every fetch takes its whole wait of 20 ms.
+    let keys = ["memory.bytes", "consumer.fetch.min.bytes", "consumer.fetch.max.bytes"].map(|key| (key, "1000000"));
+    let (_proxy, api) = start(&broker, &keys).await;
+    api.ok("POST /topics/t", json!({"records": [{"value": "x".repeat(130_000)}]})).await;
+    let read = format!("{}/records?timeout=1", api.subscriber("g", "a", false).await);
+    eventually("a read returns the record", async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        api.get(&read).await != json!([])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_budget_ends_a_waiting_receive_before_it_acquires_jobs() {
     let broker = broker(1, &[]).await;
     let (_proxy, api) = start(&broker, &[("memory.bytes", "400000")]).await;
@@ -163,10 +180,14 @@ async fn page_cannot_use_an_open_proxy_under_its_own_name() {
         unknown.with("user-agent", "curl/8").with("accept-language", ""),
         unknown.with("user-agent", "Mozilla/5.0 (KHTML, like Gecko) HeadlessChrome/150"),
     ] {
-        for (request, body) in [produce, ("GET /topics/t/events", ""), ("GET /topics", "")] {
-            assert!(page.fails(request, body, 403).await.contains("http.allowed.hosts"));
+        for request in ["GET /topics/t/events", "GET /topics"] {
+            assert!(page.fails(request, "", 403).await.contains("http.allowed.hosts"));
         }
+        let page = page.with("origin", "http://unknown.example");
+        assert!(page.fails(produce.0, produce.1, 403).await.contains("http.allowed.hosts"));
     }
+    let phone = unknown.with("user-agent", "Shop/1 CFNetwork/1490 Darwin/23").with("accept-language", "en-GB");
+    assert_eq!(phone.call(produce.0, produce.1).await.status, 200);
     let browser = unknown.with("accept-language", "en");
     for caller in [
         unknown.with("user-agent", "Mozilla/5.0 (Windows NT 10.0) PowerShell/7"),
@@ -178,6 +199,7 @@ async fn page_cannot_use_an_open_proxy_under_its_own_name() {
         unknown,
     ] {
         assert_eq!(caller.call(produce.0, produce.1).await.status, 200);
+        caller.get("/topics").await;
     }
 }
 

@@ -1,11 +1,13 @@
 //! Share groups over HTTP.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::eventually;
+use testkit::{TestBroker, eventually};
+use vltava_client::{Execution, NewTopic};
 
-use crate::harness::{Api, admin, broker, configure_queue, list, start};
+use crate::harness::{Api, BROKER_KEYS, admin, broker, configure_queue, list, start};
 
 async fn receive(api: &Api, max_records: usize, timeout: u64) -> Vec<Value> {
     let request = json!({"topic": "t", "max_records": max_records, "timeout": timeout});
@@ -84,6 +86,27 @@ async fn unused_member_leaves_its_partitions_and_keeps_its_jobs() {
     let counts: BTreeMap<_, _> =
         jobs.iter().map(|job| (job["value"].as_i64(), job["delivery_count"].as_i64())).collect();
     assert_eq!(counts, (0..8).map(|value| (Some(value), Some(1))).collect());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_from_a_slow_leader_waits_for_the_next_receive_and_keeps_its_attempts() {
+    let network = testkit::Proxy::start().await;
+    let advertised = format!("PLAINTEXT://{}", network.address());
+    let broker =
+        TestBroker::in_memory_with(&[&BROKER_KEYS[..], &[("advertised.listeners", &advertised)]].concat()).await;
+    network.pass_to(broker.address());
+    let admin = admin(&broker);
+    assert!(admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await["t"].is_ok());
+    configure_queue(&admin, &[("share.record.lock.duration.ms", "60000")]).await;
+    let (_proxy, api) = start(&broker, &[("queue.idle.timeout.ms", "60000")]).await;
+    api.produce(0..2, 1).await;
+    assert_eq!(deliveries(&receive(&api, 1, 60_000).await), json!([[0, 1]]));
+    network.pause();
+    assert_eq!(receive(&api, 1, 0).await, [Value::Null; 0]);
+    network.resume();
+    // The member sweeps once a second.
+    tokio::time::sleep(Duration::from_millis(1200)).await;
+    assert_eq!(deliveries(&receive(&api, 1, 60_000).await), json!([[1, 1]]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
