@@ -703,7 +703,7 @@ groups:
         for: 0s
         labels: {condition: service-stopped, severity: error}
         annotations:
-          summary: 'Connect, the registry or the console is configured in a node, but could not start or has ended.'
+          summary: 'A service is configured in a node, but could not start or has ended.'
           description: 'Remove the cause, stop the node, test its configuration with `vltava serve FILE --check`, and start it.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableStopped

@@ -97,7 +97,7 @@ kinds! {
         .problem("{reporter} has reached its limit {key}")
         .remedy("raise {key} or add a proxy; `vltava groups list` shows the consumers and queues");
 
-    /// Connect, the registry or the console is configured in a node, but could not start or has ended.
+    /// A service is configured in a node, but could not start or has ended.
     SERVICE_STOPPED = Kind::error("service-stopped")
         .problem("node {node} runs without its {key} service")
         .remedy("remove the cause, stop the node, test its configuration with `vltava serve {file} --check`, and start it")
