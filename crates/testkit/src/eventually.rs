@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Longer than anything takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(120);
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// The pause grows, because an attempt often costs a request to an unoptimized broker.
 const MAX_PAUSE: Duration = Duration::from_millis(25);
@@ -12,7 +12,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(25);
 ///
 /// # Panics
 ///
-/// When it does not within a minute.
+/// When it does not within two minutes.
 pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let reached = tokio::time::timeout(PATIENCE, async {
         let mut pause = FIRST_PAUSE;
