@@ -13,6 +13,9 @@ use formats::client::ClientOptions;
 use vltava_client::{AdminConfig, ClientConfig, ConsumerConfig, KeyWarning, ProducerConfig, ShareConsumerConfig};
 use vltava_http::{ConfigError, Cors, Credentials, Listener, Properties};
 
+use crate::format::Format;
+use crate::routes::ROUTES;
+
 /// Confluent's keys that restrict access and are not implemented, each with its replacement.
 const UNSUPPORTED: [(&str, &str); 10] = [
     ("authentication.realm", "callers authenticate as Kafka users; see `http.authentication`"),
@@ -134,10 +137,7 @@ impl Endpoints {
     }
 
     pub(crate) fn lists_allow(&self, name: &str) -> bool {
-        let family = match name {
-            "api.v3.partitions.list.offsets" => "api.v3.partition-offsets.*".to_owned(),
-            _ => format!("{}.*", name.rsplit_once('.').map_or(name, |(family, _)| family)),
-        };
+        let family = family_of(name);
         let is_in = |list: &BTreeSet<String>| list.contains(name) || list.contains(&family);
         // A list that was written to keep callers from reading cannot know these endpoints.
         let is_new_way_to_read =
@@ -146,6 +146,30 @@ impl Endpoints {
             |it: &String| it == "api.v2.consumers.create" || it.starts_with("api.v2.consumers.consume-");
         let is_blocked = is_in(&self.blocked) || (is_new_way_to_read && self.blocked.iter().any(blocks_reading));
         !is_blocked && (self.allowed.is_empty() || is_in(&self.allowed))
+    }
+
+    /// A warning for each entry that matches nothing. It is no error, because Confluent has further endpoints.
+    fn warnings(&self) -> Vec<String> {
+        let formats = Format::V2.into_iter().chain([Format::String]);
+        let known: BTreeSet<String> = formats
+            .flat_map(|format| ROUTES.iter().map(move |route| route.name.replace("FORMAT", format.endpoint())))
+            .flat_map(|name| [family_of(&name), name])
+            .collect();
+        let mut warnings = Vec::new();
+        for (key, list) in [("api.endpoints.allowlist", &self.allowed), ("api.endpoints.blocklist", &self.blocked)] {
+            for entry in list.difference(&known) {
+                warnings.push(format!("`{entry}` in `{key}` matches no endpoint, so correct or remove it"));
+            }
+        }
+        warnings
+    }
+}
+
+/// The pattern that covers an endpoint and its neighbors, such as `api.v3.topics.*`.
+fn family_of(name: &str) -> String {
+    match name {
+        "api.v3.partitions.list.offsets" => "api.v3.partition-offsets.*".to_owned(),
+        _ => format!("{}.*", name.rsplit_once('.').map_or(name, |(family, _)| family)),
     }
 }
 
@@ -222,6 +246,7 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     let advertised_host = config.advertised_url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
     let advertised_host = advertised_host.and_then(|url| url.host_str().map(str::to_owned));
     config.http.server.allowed_hosts.extend(advertised_host.into_iter().chain(config.host_name.clone()));
+    keys.warnings.extend(config.endpoints.warnings());
     let unknown = keys.unread.keys().map(|key| format!("the key `{key}` is unknown or not supported, and is ignored"));
     Ok((config, keys.warnings.iter().cloned().chain(unknown).collect()))
 }
@@ -347,6 +372,15 @@ mod tests {
         let endpoints = ProxyConfig::from_properties([blocked]).unwrap().0.endpoints;
         assert!(!endpoints.lists_allow("api.v2.consumers.consume-string"));
         assert!(endpoints.lists_allow("api.v2.consumers.consume-avro"));
+    }
+
+    #[test]
+    fn misspelt_endpoint_gets_a_warning() {
+        let entries = "api.v3.topics.delet,api.v3.topics.delete,api.v3.acls.*,api.v2.produce-to-topic.json-schema";
+        for key in ["api.endpoints.allowlist", "api.endpoints.blocklist"] {
+            let expected = format!("`api.v3.topics.delet` in `{key}` matches no endpoint, so correct or remove it");
+            assert_eq!(ProxyConfig::from_properties([(key, entries)]).unwrap().1, [expected]);
+        }
     }
 
     #[test]
