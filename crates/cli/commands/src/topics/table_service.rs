@@ -18,7 +18,8 @@ pub(crate) async fn warn_if_missing(admin: &Admin, configs: &[(String, String)])
         // A process of its own joins the group only when it has found its first topic.
         terminal::warn(&format!(
             "no broker runs the table service, and no other process writes tables yet: unless one runs, add \
-             `{LISTENER_KEY}=localhost:8181` to a node and restart it, or start `vltava tables serve --set store.url=URL`"
+             `{LISTENER_KEY}=localhost:8181` to a node, with `vltava.store.url=URL` if it has no store, and restart it, \
+             or start `vltava tables serve --set store.url=URL`"
         ));
     }
 }
