@@ -25,6 +25,16 @@ const CONSUMER_DEFAULTS: [(&str, &str); 3] =
     [("client.id", "vltava-tables"), ("fetch.max.bytes", "4194304"), ("fetch.max.wait.ms", "250")];
 /// A registry that hangs holds one of few jobs, and the table retries by itself.
 const REGISTRY_DEFAULTS: [(&str, &str); 2] = [("http.read.timeout.ms", "5000"), ("max.retries", "0")];
+/// The keys below `schema.registry.`, apart from `ssl.*`. The credentials' source follows from the others.
+const REGISTRY_KEYS: [&str; 7] = [
+    "url",
+    "basic.auth.credentials.source",
+    "basic.auth.user.info",
+    "bearer.auth.credentials.source",
+    "bearer.auth.token",
+    "http.read.timeout.ms",
+    "max.retries",
+];
 /// The engine compares the process's memory with its ceiling after allocating this much.
 const CEILING_STRIDE_BYTES: usize = 256 << 10;
 /// The directories in a cluster's store.
@@ -141,7 +151,8 @@ impl TablesConfig {
         let placeholder = keys.text("unavailable.value.placeholder").unwrap_or_default();
         let buffer_bytes = keys.number("buffer.memory", 65_536)?;
         let state_dir = keys.text("state.dir").map_or_else(std::env::temp_dir, PathBuf::from);
-        let (consumer, warnings) = keys.consumer()?;
+        let (consumer, mut warnings) = keys.consumer()?;
+        warnings.extend(properties.iter().filter_map(|(key, value)| registry_warning(key, value)));
         let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
         let config = TablesConfig {
             http: HttpSettings::from_properties(&properties, default_listener, &consumer.client)?,
@@ -161,6 +172,21 @@ impl TablesConfig {
         };
         Ok((config, warnings))
     }
+}
+
+/// The registry's client ignores unknown keys, and uses its URL only when a record needs a schema.
+fn registry_warning(key: &str, value: &str) -> Option<String> {
+    let name = key.strip_prefix("schema.registry.").filter(|name| !name.starts_with("ssl."))?;
+    if !REGISTRY_KEYS.contains(&name) {
+        return Some(format!("the key `{key}` is unknown"));
+    }
+    let is_url = |url: &String| {
+        url.split_once("://").is_some_and(|(scheme, rest)| {
+            !rest.is_empty() && ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known))
+        })
+    };
+    (name == "url" && !ClientOptions::new(value).urls.iter().all(is_url))
+        .then(|| format!("`{key}` must have http or https URLs, such as `http://localhost:8081`"))
 }
 
 /// The keys that have not been read yet.
@@ -200,7 +226,8 @@ impl Keys {
         for (name, value) in &defaults {
             let key = format!("{PREFIX}{name}");
             if name == "enable" || ::config::find(Scope::Topic, &key).is_none() {
-                return Err(ConfigError(format!("the key `table.{name}` is unknown; `topics` selects the topics")));
+                let hint = if name.starts_with("enable") { "; `topics` selects the topics" } else { "" };
+                return Err(ConfigError(format!("the key `table.{name}` is unknown{hint}")));
             }
             ::config::validate(Scope::Topic, &key, value)
                 .map_err(|it| ConfigError(it.to_string().replace(PREFIX, "table.")))?;

@@ -250,6 +250,20 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     assert_eq!(call(&catalog, Some("admin"), "GET /tables/..%2Fx", "").await.0, 400);
 }
 
+#[test]
+fn misspelt_keys_and_a_registry_url_without_a_scheme_are_reported() {
+    let read = |key, value| {
+        let keys = pairs(&[("store.url", "file:///lake"), (key, value)]);
+        TablesConfig::from_properties(keys, Vec::new()).map_or_else(|error| error.0, |(_, warnings)| warnings.concat())
+    };
+    assert_eq!(read("schema.registry.ulr", "x"), "the key `schema.registry.ulr` is unknown");
+    assert!(read("schema.registry.url", "http://a,junk").contains("must have http or https URLs"));
+    assert_eq!(read("schema.registry.url", "http://a:8081, https://b"), "");
+    assert_eq!(read("schema.registry.ssl.truststore.type", "PEM"), "");
+    assert_eq!(read("table.comit.interval.ms", "1000"), "the key `table.comit.interval.ms` is unknown");
+    assert!(read("table.enable", "true").contains("`topics` selects"));
+}
+
 #[tokio::test]
 async fn location_that_overlaps_the_backup_is_rejected() {
     for (url, is_rejected) in
