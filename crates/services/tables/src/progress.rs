@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::options::Mode;
+use crate::rows::{KafkaColumn, check_schema, kafka_field};
 use crate::topics::Topic;
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
@@ -43,6 +44,9 @@ pub(crate) struct Progress {
     /// By partition, the offset below which rows may come from a log that was truncated or deleted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) lost_below: BTreeMap<i32, i64>,
+    /// No such row has a newer timestamp, so a newer row at these offsets is from the present log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) newest_lost_ms: Option<i64>,
     /// Why the table may have rows that the topic lacks. `resume` clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) difference: Option<String>,
@@ -54,6 +58,9 @@ pub(crate) struct Doubts {
     /// The partitions in which compaction may have removed a tombstone before it was read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) gaps: BTreeSet<i32>,
+    /// Those of `gaps` in which that could only happen under earlier settings of the topic, which are unknown.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unlikely_gaps: BTreeSet<i32>,
     /// The oldest timestamp of a row that was read after a newer delete had been committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) late_ms: Option<i64>,
@@ -62,6 +69,15 @@ pub(crate) struct Doubts {
 impl Doubts {
     pub(crate) fn is_empty(&self) -> bool {
         self.gaps.is_empty() && self.late_ms.is_none()
+    }
+
+    pub(crate) fn add_gap(&mut self, partition: i32, is_likely: bool) {
+        let is_new = self.gaps.insert(partition);
+        if is_likely {
+            self.unlikely_gaps.remove(&partition);
+        } else if is_new {
+            self.unlikely_gaps.insert(partition);
+        }
     }
 }
 
@@ -85,6 +101,7 @@ impl Progress {
             doubts: Doubts::default(),
             compacted_below: BTreeMap::new(),
             lost_below: BTreeMap::new(),
+            newest_lost_ms: None,
             difference: None,
         }
     }
@@ -171,8 +188,12 @@ impl Progress {
 
     /// Accepts every obstacle and difference. The affected partitions continue at their log's start.
     pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
-        let initial =
-            Progress { was_resumed: true, lost_below: self.lost_below.clone(), ..Progress::initial(topic, now_ms) };
+        let initial = Progress {
+            was_resumed: true,
+            lost_below: self.lost_below.clone(),
+            newest_lost_ms: self.newest_lost_ms,
+            ..Progress::initial(topic, now_ms)
+        };
         let is_same_topic = topic.has_id(&self.topic_id);
         let mut resumed = match is_same_topic {
             true => Progress {
@@ -197,5 +218,21 @@ impl Progress {
     pub(crate) fn keep_rows_below(&mut self, partition: i32, offset: i64) {
         let below = self.lost_below.entry(partition).or_default();
         *below = offset.max(*below);
+        self.newest_lost_ms = None;
+    }
+
+    /// Sets `newest_lost_ms` from the files' statistics. The progress must be committed on this version of the table.
+    pub(crate) async fn date_lost_rows(&mut self, table: &Table) -> Result<()> {
+        let is_upsert = Mode::of(table).is_some_and(|mode| mode != Mode::Append);
+        if !is_upsert || self.lost_below.is_empty() || self.newest_lost_ms.is_some() {
+            return Ok(());
+        }
+        let schema = table.metadata.schema()?;
+        if check_schema(&schema).is_ok() {
+            let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;
+            let bounds = live.data.iter().map(|data| data.upper_bound.map_or(i64::MAX, |micros| micros / 1000));
+            self.newest_lost_ms = Some(bounds.max().unwrap_or(0));
+        }
+        Ok(())
     }
 }

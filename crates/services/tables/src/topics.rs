@@ -22,6 +22,8 @@ use crate::progress::Progress;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_PER_TOPIC: Duration = Duration::from_millis(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
+/// A look may be late by this much, and by one more pause. After that, the keys may have changed and changed back.
+const MAX_LOOK_DELAY: Duration = Duration::from_secs(5);
 const TOPICS_PER_REQUEST: usize = 100;
 /// The topic's ids in the clusters from which it was mirrored.
 const FORMER_IDS: &str = "vltava.former.topic.ids";
@@ -38,6 +40,8 @@ pub(crate) struct Topic {
     pub(crate) options: Options,
     /// `delete.retention.ms`, if the topic is compacted.
     pub(crate) tombstone_retention_ms: Option<i64>,
+    /// Since this time, the process has watched the topic's keys, and they have never kept tombstones for less time.
+    pub(crate) watched_ms: i64,
     /// By partition. `None` if the leader has not responded.
     pub(crate) logs: Vec<Option<Log>>,
     /// The logs were described after this time.
@@ -64,6 +68,14 @@ impl Topic {
         self.logs.iter().enumerate().map(|(partition, log)| Some(((*log)?.end - position(partition)).max(0))).sum()
     }
 
+    /// Continues the watch of the `previous` description, which is usually one `interval` older.
+    pub(crate) fn follow(&mut self, previous: &Topic, interval: Duration) {
+        let retention_ms = |topic: &Topic| topic.tombstone_retention_ms.unwrap_or(i64::MAX);
+        let is_late = self.described_ms - previous.described_ms > (2 * interval + MAX_LOOK_DELAY).as_millis() as i64;
+        let continues = self.id == previous.id && !is_late && retention_ms(previous) >= retention_ms(self);
+        self.watched_ms = if continues { previous.watched_ms } else { self.described_ms };
+    }
+
     fn new(description: &TopicDescription, entries: &[ConfigEntry], selection: &Selection, now_ms: i64) -> Topic {
         let value = |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|it| it.value.as_deref());
         let mut values = selection.defaults.clone();
@@ -80,10 +92,15 @@ impl Topic {
             is_enabled: is_enabled.unwrap_or_else(|| selection.matches(&description.name)),
             options: Options::new(&values),
             tombstone_retention_ms: is_compacted.then_some(retention_ms),
+            watched_ms: now_ms,
             logs: vec![None; description.partitions.len()],
             described_ms: now_ms,
         }
     }
+}
+
+fn interval_for(topics: usize) -> Duration {
+    (MIN_INTERVAL + INTERVAL_PER_TOPIC * topics as u32).min(MAX_INTERVAL)
 }
 
 fn is_unknown(error: &AdminError) -> bool {
@@ -102,7 +119,7 @@ impl Shared {
             let pause = match self.admin.describe_all_topics().await {
                 Ok(mut all) => {
                     all.retain(|topic| !topic.is_internal);
-                    let interval = (MIN_INTERVAL + INTERVAL_PER_TOPIC * all.len() as u32).min(MAX_INTERVAL);
+                    let interval = interval_for(all.len());
                     match self.publish(&all).await {
                         Some(cause) => {
                             retry.passing(TABLE_WRITER_STALLED.because(cause).key("describe topics")).max(interval)
@@ -151,6 +168,12 @@ impl Shared {
                     Some(Err(error)) if !is_unknown(&error) => failures.push((topic.name.clone(), error)),
                     _ => {}
                 }
+            }
+        }
+        let (published, interval) = (self.topics.borrow().clone(), interval_for(descriptions.len()));
+        for topic in &mut topics {
+            if let Some(previous) = published.get(&topic.name) {
+                topic.follow(previous, interval);
             }
         }
         (topics, failures)

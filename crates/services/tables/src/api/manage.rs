@@ -24,7 +24,8 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
         progress.check_not_moved(&topic)?;
         let accepted: Vec<String> = progress.obstacle(&topic).into_iter().chain(progress.difference.clone()).collect();
         if !accepted.is_empty() {
-            let resumed = progress.resumed(&topic, shared.lake.clock.now_ms());
+            let mut resumed = progress.resumed(&topic, shared.lake.clock.now_ms());
+            resumed.date_lost_rows(&table).await?;
             let resumed = Progress { commit: shared.lake.new_commit_id(), ..resumed };
             shared.lake.commit(&table, Change::default(), Some(&resumed)).await?;
             tracing::info!(topic = name, ?accepted, "resumed a table");

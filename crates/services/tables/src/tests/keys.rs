@@ -20,6 +20,7 @@ use crate::topics::Log;
 use crate::writer::{LogKeys, MAX_RUN_ENTRIES, Need, Writer};
 
 const RETENTION_MS: i64 = 100;
+const DAY_MS: i64 = 86_400_000;
 
 /// A compacted topic and its table.
 struct Compacted {
@@ -85,6 +86,31 @@ impl Compacted {
         self.compact();
     }
 
+    /// The service describes the topic again, with this `delete.retention.ms`.
+    fn describe_after(&mut self, ms: u64, retention_ms: Option<i64>) {
+        let previous = self.world.topic.clone();
+        self.wait(ms);
+        self.world.topic.tombstone_retention_ms = retention_ms;
+        self.world.topic.follow(&previous, Duration::from_secs(1));
+    }
+
+    /// Replaces the topic with an empty one, and resumes the table.
+    async fn recreate(&mut self, id: u8) {
+        let partitions = self.logs.len();
+        self.grow(0);
+        self.grow(partitions);
+        self.world.topic.id = Uuid::from_bytes([id; 16]);
+        self.resume().await;
+    }
+
+    async fn resume(&self) {
+        let table = self.world.table().await.unwrap();
+        let progress = Progress::of(&table).unwrap().unwrap();
+        let mut resumed = progress.resumed(&self.world.topic, self.world.lake.clock.now_ms());
+        resumed.date_lost_rows(&table).await.unwrap();
+        self.world.lake.commit(&table, iceberg::Change::default(), Some(&resumed)).await.unwrap();
+    }
+
     async fn open(&self) -> Result<Writer> {
         self.world.open(&self.state).await
     }
@@ -147,6 +173,10 @@ impl Compacted {
 /// Returns the number of scans.
 async fn run(seed: u64, mode: Mode) -> usize {
     let mut topic = Compacted::new(seed, mode, 1).await;
+    if seed % 2 == 1 {
+        // The keys that the writer sees never let a tombstone expire.
+        topic.world.topic.tombstone_retention_ms = (mode == Mode::Upsert).then_some(DAY_MS);
+    }
     let random = Random::seeded(!seed);
     let pick = |count: usize| random.next_u64() as usize % count;
     // By key, the last value and its time.
@@ -162,7 +192,10 @@ async fn run(seed: u64, mode: Mode) -> usize {
             truth.insert(number.to_string(), (value, topic.world.lake.clock.now_ms() - 1));
         }
         if pick(6) == 0 {
+            let shown_ms = topic.world.topic.tombstone_retention_ms;
+            topic.world.topic.tombstone_retention_ms = Some(RETENTION_MS);
             topic.expire_tombstones();
+            topic.describe_after(1, shown_ms);
         }
         topic.world.store.set_faults(Faults { corrupt: 0, truncate: 0, ..Faults::all() });
         let work = async {
@@ -259,6 +292,96 @@ async fn expired_tombstone_removes_its_row_but_rows_of_lost_records_stay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn tombstone_that_expired_under_earlier_settings_removes_its_row() {
+    for (retention_ms, is_trimmed) in [(Some(DAY_MS), false), (None, false), (Some(DAY_MS), true), (None, true)] {
+        let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+        topic.world.topic.tombstone_retention_ms = retention_ms;
+        topic.produce(0, "old", Some(json!(1)));
+        topic.produce(0, "deleted", Some(json!(2)));
+        topic.catch_up().await;
+        if is_trimmed {
+            topic.logs[0].remove(0);
+            topic.bounds(0).start = 1;
+        }
+        // A transaction marker during a restart is no reason for a condition.
+        topic.bounds(0).end += 1;
+        topic.describe_after(10_000, retention_ms);
+        assert_eq!(topic.catch_up().await.difference, None);
+        topic.produce(0, "deleted", None);
+        topic.expire_tombstones();
+        topic.describe_after(10_000, retention_ms);
+        assert_eq!(topic.catch_up().await.difference.is_some(), is_trimmed);
+        assert_eq!(json!(topic.values().await), json!({"old": 1}), "{retention_ms:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn suspended_writer_doubts_a_gap_that_it_reads_before_the_next_description() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+    topic.world.topic.tombstone_retention_ms = Some(DAY_MS);
+    topic.produce(0, "deleted", Some(json!(1)));
+    topic.catch_up().await;
+    let mut writer = topic.open().await.unwrap();
+    topic.produce(0, "deleted", None);
+    topic.expire_tombstones();
+    topic.describe_after(10_000, Some(DAY_MS));
+    writer.skip_to(0, Position(2, Some(0)));
+    writer.commit().await.unwrap();
+    writer.observe(Arc::new(topic.world.topic.clone()));
+    writer.commit().await.unwrap();
+    topic.catch_up().await;
+    assert_eq!(json!(topic.values().await), json!({}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_markers_cause_no_scan_in_a_new_table_and_one_after_a_restart() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+    topic.world.topic.tombstone_retention_ms = Some(DAY_MS);
+    for (downtime_ms, expected) in [(0, 0), (10_000, 1)] {
+        topic.bounds(0).end += 1;
+        topic.describe_after(downtime_ms, Some(DAY_MS));
+        let mut writer = topic.open().await.unwrap();
+        let mut scans = 0;
+        for round in 0..5 {
+            topic.read(&mut writer, 0, usize::MAX).await.unwrap();
+            writer.commit().await.unwrap();
+            if let Some(keys) = topic.scan(&mut writer).await {
+                scans += 1;
+                writer.end_scan(keys);
+            }
+            topic.produce(0, "a", Some(json!(round)));
+            topic.bounds(0).end += 1;
+            topic.describe_after(1000, Some(DAY_MS));
+        }
+        assert_eq!(scans, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_key_of_a_recreated_topic_is_removed_below_the_old_end() {
+    let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
+    let mut kept = BTreeMap::new();
+    for id in [8, 9] {
+        // The tests' reader needs each kept row at an offset of its own.
+        topic.bounds(0).end = 10 * i64::from(id);
+        for key in ["a", "b", "c"].map(|name| format!("{name}{id}")) {
+            topic.produce(0, &key, Some(json!(1)));
+            kept.insert(key, json!(1));
+        }
+        topic.catch_up().await;
+        topic.recreate(id).await;
+        topic.produce(0, "deleted", Some(json!(2)));
+        topic.catch_up().await;
+        // Accepting a difference does not make the new rows look like old ones.
+        topic.resume().await;
+        topic.produce(0, "deleted", None);
+        topic.expire_tombstones();
+        topic.catch_up().await;
+        assert_eq!(topic.values().await, kept);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn gap_needs_a_scan_only_after_a_delay_in_which_a_tombstone_can_expire() {
     for (retention_ms, delay_ms, scans) in [(100, 90, false), (100, 110, true), (86_400_000, 700_000, true)] {
         let mut topic = Compacted::new(1, Mode::Upsert, 1).await;
@@ -348,6 +471,19 @@ async fn delete_that_a_later_record_of_its_partition_replaces_removes_no_row_of_
     }
     topic.catch_up().await;
     assert_eq!(json!(topic.values().await), json!({"a": 2}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_row_does_not_return_when_the_timestamps_of_a_partition_go_back() {
+    for last in [None, Some(3)] {
+        let mut topic = Compacted::new(1, Mode::Upsert, 2).await;
+        for (partition, value, time_ms) in [(0, Some(1), 20), (1, Some(2), 30), (1, last, 10)] {
+            topic.produce(partition, "a", value.map(Value::from));
+            topic.logs[partition].last_mut().unwrap().timestamp_ms = time_ms;
+            topic.catch_up().await;
+        }
+        assert_eq!(topic.values().await.remove("a"), last.map(Value::from));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -89,6 +89,7 @@ impl World {
             is_enabled: true,
             options: Options::new(&keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()),
             tombstone_retention_ms: None,
+            watched_ms: START_MS,
             logs: vec![Some(Log { start: 0, end: 1 << 40, leader_epoch: None }); 3],
             described_ms: START_MS,
         };

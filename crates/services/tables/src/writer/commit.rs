@@ -116,7 +116,7 @@ impl Writer {
         if findings.late_ms.is_some() && findings.late_ms <= progress.newest_placeholder_ms {
             progress.difference.get_or_insert_with(|| REORDERED.to_owned());
         }
-        if findings.is_undecided {
+        if findings.is_undecided && findings.is_loss_likely {
             progress.difference.get_or_insert_with(|| UNDECIDED.to_owned());
         }
         let table = self.lake.commit(&table, change, Some(&progress)).await?;

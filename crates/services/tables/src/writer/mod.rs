@@ -77,6 +77,8 @@ pub(crate) struct Writer {
     milestone: Option<Arc<Topic>>,
     /// The doubts since the latest scan began.
     new_doubts: Doubts,
+    /// The partitions with a gap since `topic` was described. The next description shows whether its keys still applied.
+    recent_gaps: BTreeSet<i32>,
     /// The result of that scan, until a commit has applied it.
     log_keys: Option<LogKeys>,
 }
@@ -130,6 +132,7 @@ impl Writer {
             committed,
             milestone: None,
             new_doubts: Doubts::default(),
+            recent_gaps: BTreeSet::new(),
             log_keys: None,
         };
         writer.observe(topic);
@@ -138,6 +141,7 @@ impl Writer {
 
     /// Takes a newer description of the same topic.
     pub(crate) fn observe(&mut self, topic: Arc<Topic>) {
+        self.doubt_recent_gaps(&topic);
         let partitions = self.progress.positions.len().max(topic.logs.len());
         self.progress.positions.resize(partitions, Position::default());
         for candidate in [self.milestone.take(), Some(topic.clone())].into_iter().flatten() {
@@ -176,6 +180,7 @@ impl Writer {
             |retention_ms: i64| now.caught_up_ms - before.caught_up_ms > (retention_ms / 2).max(3_600_000);
         now.positions != before.positions
             || now.difference != before.difference
+            || now.doubts != before.doubts
             || now.topic_id != before.topic_id
             || target.has_rows()
             || self.due_log_keys().is_some()

@@ -35,7 +35,7 @@ use crate::values::{Decoder, Value};
 
 /// The rows that are looked up together.
 const MAX_LOOKUP_ROWS: usize = 1 << 16;
-/// `delete.retention.ms` may have been lower for a while. So a gap is doubted after this time, whatever it is now.
+/// `delete.retention.ms` may have been lower between two descriptions. So a gap is doubted after this time in any case.
 const MAX_TRUSTED_DELAY_MS: i64 = 600_000;
 /// For a writer that is less behind, a gap before a placeholder is taken for a transaction marker.
 const MIN_COMPACTION_DELAY_MS: i64 = 30_000;
@@ -61,6 +61,9 @@ pub(crate) struct LogKeys {
     positions: Vec<Position>,
     /// By partition, the offset from which each row's record was in the scanned log, unless compaction had removed it.
     starts: BTreeMap<i32, i64>,
+    /// As in the progress. These rows may be from another log.
+    lost_below: BTreeMap<i32, i64>,
+    newest_lost_ms: Option<i64>,
     /// A key may be missing because a record below these offsets has replaced the scanned one. So the table must have
     /// those records first.
     ends: Vec<i64>,
@@ -88,10 +91,18 @@ impl From<Row> for Entry {
 }
 
 impl Writer {
-    /// Notes offsets without records. They may be transaction markers, or tombstones that have expired.
+    /// Notes offsets without records. They may be transaction markers, or tombstones that have expired. The topic's keys
+    /// rule the latter out only if they have been watched since the writer last caught up.
     pub(super) fn doubt_gap(&mut self, partition: i32) {
         let mode = self.target.as_ref().map_or(Mode::Append, |target| target.mode);
-        let Some(retention_ms) = self.topic.tombstone_retention_ms.filter(|_| mode != Mode::Append) else { return };
+        if mode == Mode::Append {
+            return;
+        }
+        self.recent_gaps.insert(partition);
+        if self.topic.watched_ms > self.progress.caught_up_ms {
+            self.add_gap(partition, false);
+        }
+        let Some(retention_ms) = self.topic.tombstone_retention_ms else { return };
         let log = self.topic.logs.get(partition as usize).copied().flatten();
         let delay_ms = self.lake.clock.now_ms() - self.progress.caught_up_ms;
         if mode.has_change_events() && delay_ms > MIN_COMPACTION_DELAY_MS {
@@ -100,9 +111,24 @@ impl Writer {
         // Without the whole log, a doubt can end in a condition, so a mere possibility is not enough.
         let is_whole = log.is_some_and(|log| log.start == 0) && !self.progress.lost_below.contains_key(&partition);
         if delay_ms > if is_whole { retention_ms.min(MAX_TRUSTED_DELAY_MS) } else { retention_ms } {
-            self.progress.doubts.gaps.insert(partition);
-            self.new_doubts.gaps.insert(partition);
+            self.add_gap(partition, true);
         }
+    }
+
+    /// Takes the next description, before it moves the time at which the writer has caught up.
+    pub(super) fn doubt_recent_gaps(&mut self, next: &Topic) {
+        let partitions = std::mem::take(&mut self.recent_gaps);
+        let retention_ms = |topic: &Topic| topic.tombstone_retention_ms.unwrap_or(i64::MAX);
+        if next.watched_ms > self.topic.described_ms || retention_ms(next) < retention_ms(&self.topic) {
+            for partition in partitions {
+                self.add_gap(partition, false);
+            }
+        }
+    }
+
+    fn add_gap(&mut self, partition: i32, is_likely: bool) {
+        self.progress.doubts.add_gap(partition, is_likely);
+        self.new_doubts.add_gap(partition, is_likely);
     }
 
     /// The value for which a placeholder stands may have been in an event that the writer has not read.
@@ -139,7 +165,9 @@ impl Writer {
         doubts.gaps.retain(|partition| (*partition as usize) < positions.len());
         let keys = LogKeys {
             doubts,
-            starts: self.progress.lost_below.clone(),
+            starts: BTreeMap::new(),
+            lost_below: self.progress.lost_below.clone(),
+            newest_lost_ms: self.progress.newest_lost_ms,
             ends: positions.iter().map(|position| position.0).collect(),
             positions,
             local: RunFile::new(self.lake.state_dir.clone()),
@@ -336,15 +364,26 @@ impl LogKeys {
                 _ if !self.doubts.gaps.contains(&row.partition) => false,
                 Some(true) => false,
                 // A replica that compacts later can have a tombstone that the writer has not seen.
-                Some(false) | None if row.offset >= self.starts[&row.partition] => true,
+                Some(false) | None if self.had_record_of(&row) => {
+                    findings.is_loss_likely = true;
+                    true
+                }
                 Some(false) | None => {
                     findings.is_undecided = true;
+                    findings.is_loss_likely |= !self.doubts.unlikely_gaps.contains(&row.partition);
                     false
                 }
             };
             stale.extend(is_stale.then_some(number_of(row.entry)));
         }
         Ok(())
+    }
+
+    /// Whether only compaction can have removed the row's record from the scanned log.
+    fn had_record_of(&self, row: &Row) -> bool {
+        let may_be_lost = self.lost_below.get(&row.partition).is_some_and(|below| row.offset < *below)
+            && self.newest_lost_ms.is_none_or(|newest_ms| row.time_ms <= newest_ms);
+        row.offset >= self.starts[&row.partition] && !may_be_lost
     }
 
     fn delete_time(&self, number: u32) -> io::Result<i64> {

@@ -49,6 +49,8 @@ pub(super) struct Findings {
     pub(super) stale_rows: usize,
     /// Whether it has kept rows about which the log says nothing.
     pub(super) is_undecided: bool,
+    /// Whether tombstones have expired unread, or the topic's keys allow it. Otherwise those rows are no sign of a fault.
+    pub(super) is_loss_likely: bool,
 }
 
 pub(super) struct Upserts {
