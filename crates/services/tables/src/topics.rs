@@ -71,7 +71,8 @@ impl Topic {
     /// Continues the watch of the `previous` description, which is usually one `interval` older.
     pub(crate) fn follow(&mut self, previous: &Topic, interval: Duration) {
         let retention_ms = |topic: &Topic| topic.tombstone_retention_ms.unwrap_or(i64::MAX);
-        let is_late = self.described_ms - previous.described_ms > (2 * interval + MAX_LOOK_DELAY).as_millis() as i64;
+        let late_by_ms = self.described_ms - previous.described_ms - interval.as_millis() as i64;
+        let is_late = late_by_ms > (interval + MAX_LOOK_DELAY).as_millis() as i64;
         let continues = self.id == previous.id && !is_late && retention_ms(previous) >= retention_ms(self);
         self.watched_ms = if continues { previous.watched_ms } else { self.described_ms };
     }
