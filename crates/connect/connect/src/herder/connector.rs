@@ -73,6 +73,10 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         tracing::warn!(connector = job.connector, key, warning, "check the connector's configuration");
         status.add_warning(&key, &warning);
     }
+    if target == TargetState::Stopped {
+        // The status lists no tasks from now on, so only the connector's state can show that they still run.
+        herder.wait_for_end_of_tasks(&job.connector).await;
+    }
     if target == TargetState::Stopped || (target == TargetState::Paused && !has_tasks) {
         herder.report(job, healthy, &status);
         return keep_stored(herder, &job.connector, &[]).await;

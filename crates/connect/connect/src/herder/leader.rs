@@ -20,7 +20,7 @@ use crate::tasks::Client;
 
 /// How long a request waits for the end of a rebalance.
 const REBALANCE_WAIT: Duration = Duration::from_secs(30);
-/// How often the leader looks whether the tasks of a stopped connector have ended.
+/// How often a worker checks whether the tasks of a stopped connector have ended.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a new configuration does to an existing connector of its name.
@@ -258,10 +258,7 @@ impl Herder {
         self.check_is_leader().await?;
         self.check_is_stopped(name)?;
         // A stopping task commits once more, which would overwrite the new offsets.
-        let deadline = Instant::now() + self.config.values.millis("task.shutdown.graceful.timeout.ms") * 2;
-        while self.statuses.has_running_task(name) && Instant::now() < deadline {
-            sleep(STOP_POLL_INTERVAL).await;
-        }
+        self.wait_for_end_of_tasks(name).await;
         let (config, secrets) = self.resolved(name).await?;
         if self.environment.settings.exactly_once && self.catalog.connector_type(&config) == Some(ConnectorType::Source)
         {
@@ -274,6 +271,15 @@ impl Herder {
             None => offset_admin::reset(&self.environment, name, &config).await,
         };
         outcome.map_err(|error| offsets_error(error, &secrets))
+    }
+
+    /// Waits until the tasks of a stopped connector have ended. The wait has a limit, because the task of a killed
+    /// worker keeps its status.
+    pub(super) async fn wait_for_end_of_tasks(&self, name: &str) {
+        let deadline = Instant::now() + self.config.values.millis("task.shutdown.graceful.timeout.ms") * 2;
+        while self.statuses.has_running_task(name) && Instant::now() < deadline {
+            sleep(STOP_POLL_INTERVAL).await;
+        }
     }
 
     fn check_is_stopped(&self, name: &str) -> ApiResult<()> {

@@ -9,4 +9,5 @@ mod harness;
 mod keys;
 mod rest;
 mod security;
+mod stopping;
 mod takeover;
