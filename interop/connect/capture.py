@@ -150,13 +150,18 @@ def wait_for_round(side: Side, number: int) -> None:
     wait_for(f"the end of round {number} of {side.tag}", lambda: ended_rounds() >= number)
 
 
-def change(side: Side, number: int) -> None:
-    side.postgres.sql(f"{changes(10 * number)} INSERT INTO zz_rounds VALUES ({number});", side.tag)
+def change(side: Side, number: int) -> int:
+    """Runs a round of changes, and returns the LSN before the row that ends it."""
+    side.postgres.sql(changes(10 * number), side.tag)
+    lsn = side.postgres.wal_position()
+    side.postgres.sql(f"INSERT INTO zz_rounds VALUES ({number})", side.tag)
+    return lsn
 
 
-def records(side: Side) -> Observations:
+def records(side: Side, lsn: int) -> Observations:
     seen: Observations = {}
     for mode in MODES:
+        side.wait_for_lsn(f"{side.tag}_{mode}", lsn)
         counts: dict[str, int] = {}
         for record in side.read(f"{side.tag}_{mode}."):
             topic = record.topic.partition(".")[2]
@@ -180,6 +185,6 @@ def observe(side: Side) -> Observations:
     # Debezium reads the tables' definitions again when it starts to stream.
     streaming = f"SELECT count(*) FROM pg_replication_slots WHERE active AND database = '{side.tag}'"
     wait_for("the connectors to stream", lambda: side.postgres.sql(streaming) == [str(len(MODES))])
-    change(side, 1)
+    lsn = change(side, 1)
     wait_for_round(side, 1)
-    return records(side)
+    return records(side, lsn)

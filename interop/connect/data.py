@@ -100,6 +100,8 @@ SINK_STAGES = {
 }
 # These describe a Java exception.
 EXCEPTION_HEADERS = "__connect.errors.exception."
+# No sink of these tests can convert this record.
+INVALID = Record(b"{", b"{", [], 0)
 
 
 def prefixed(prefix: str, config: Config) -> dict[str, object]:
@@ -135,12 +137,16 @@ def replay(side: Side, name: str, config: Config, cases: dict[str, dict[str, Any
 def dump(side: Side, name: str, config: Config, cases: dict[str, Record]) -> Iterator[Observations]:
     """Starts a sink that gets one record for each case. Yields once when it has started, then what it has received."""
     file = side.worker.folder / f"{name}.jsonl"
-    side.write(name, [it._replace(timestamp=FIRST_TIMESTAMP + index) for index, it in enumerate(cases.values())])
+    records = [it._replace(timestamp=FIRST_TIMESTAMP + index) for index, it in enumerate([*cases.values(), INVALID])]
+    side.write(name, records)
     queue = {"topic.name": f"{name}.dead", "topic.replication.factor": 1, "context.headers.enable": True}
     side.worker.create(name, {"connector.class": "Probe$Dump", "file": str(file), "topics": name, **config,
                               "errors.tolerance": "all", **prefixed("errors.deadletterqueue", queue)})
     yield {}
-    side.wait_for_offset(name, {"kafka_offset": len(cases)})
+    side.wait_for_offset(name, {"kafka_offset": len(records)})
+    # Apache's worker commits the offset of a record that it cannot convert without waiting for the dead letter.
+    side.worker.catch_up(f"the last dead letter of {name}",
+                         lambda: any(it.timestamp == records[-1].timestamp for it in side.read(f"{name}.dead")))
     lines = [json.loads(line) for line in file.read_bytes().replace(side.tag.encode(), b"side").splitlines()]
     outcomes = {line["timestamp"]: line for line in lines}
     for record in side.read(f"{name}.dead"):

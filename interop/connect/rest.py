@@ -5,7 +5,6 @@ from typing import Any
 from urllib.parse import quote
 
 from connect.sides import Observations, Record, Side
-from harness.waiting import wait_for
 
 CONNECT = "org.apache.kafka.connect"
 SOURCE, SINK = (f"{CONNECT}.file.FileStream{kind}Connector" for kind in ["Source", "Sink"])
@@ -134,6 +133,9 @@ class Session:
         for path in ["", "/config", "/status", "/tasks", "/tasks/0/status", "/offsets"]:
             self.call("GET", f"/connectors/{name}{path}", note=note)
 
+    def active_topics(self, name: str) -> Any:
+        return self.worker.call("GET", f"/connectors/{name}/topics")[name]["topics"]
+
     def life_cycle(self, name: str, config: dict[str, str], partition: dict[str, Any], field: str, end: int) -> None:
         path, running = f"/connectors/{name}", ["RUNNING"] * 2
         # Whether the response already lists the task depends on timing.
@@ -143,10 +145,11 @@ class Session:
         self.describe(name, "running", *running)
         self.call("POST", "/connectors", {"name": name, "config": config}, "exists")
         self.call("GET", "/connectors?expand=status&expand=info&expand=other")
+        self.worker.catch_up("the active topic", lambda: self.active_topics(name))
         for route in ["/topics", "/tasks/1/status", "/tasks/x/status"]:
             self.call("GET", path + route)
         self.call("PUT", f"{path}/topics/reset")
-        wait_for("the reset of the topics", lambda: not self.worker.call("GET", f"{path}/topics")[name]["topics"])
+        self.worker.catch_up("the reset of the topics", lambda: not self.active_topics(name))
         self.call("DELETE", f"{path}/offsets", note="running")
         for route in ["/restart?onlyFailed=true", "/restart", "/tasks/1/restart", "/tasks/0/restart"]:
             self.call("POST", path + route)

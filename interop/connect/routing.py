@@ -42,7 +42,6 @@ CHANGES = "".join([
           SELECT '{name}', 'key', unnest(ARRAY[{", ".join(f"'{it}'" for it in PAYLOADS)}, NULL]);
           UPDATE {name} SET version = 3; DELETE FROM {name};""" for name in OUTBOXES),
     *(f"INSERT INTO {name} VALUES (1, 'a'); UPDATE {name} SET v = NULL; DELETE FROM {name};" for name in SHARDS),
-    f"INSERT INTO signals VALUES ('1', 'execute-snapshot', '{json.dumps(SIGNAL)}');",
 ])
 
 
@@ -76,7 +75,10 @@ def observe(side: Side) -> Observations:
 
     wait_for(f"{name} to stream", is_streaming)
     side.postgres.sql(CHANGES, name)
+    lsn = side.postgres.wal_position()
+    side.postgres.sql(f"INSERT INTO signals VALUES ('1', 'execute-snapshot', '{json.dumps(SIGNAL)}')", name)
     wait_for(f"the snapshot of {name}", lambda: is_streaming() and len(side.read(f"{name}.public.backfill")) >= 7)
+    side.wait_for_lsn(name, lsn)
     side.worker.call("DELETE", f"/connectors/{name}")
     seen: Observations = {}
     counts: dict[str, int] = {}

@@ -9,7 +9,7 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -103,6 +103,10 @@ class Worker(Server):
         except CheckError as error:
             raise CheckError(f"{error}: {self.request('GET', f'/connectors/{name}/status').body}") from None
 
+    def catch_up(self, what: str, is_visible: Callable[[], object]) -> None:
+        """For an effect that Vltava shows as soon as its cause is complete. Only Apache's worker gets time for it."""
+        expect(is_visible(), f"{self.name} does not show {what}")
+
 
 class ApacheWorker(Worker):
     """Apache's distributed worker with the same properties, and with Debezium's PostgreSQL connector."""
@@ -113,6 +117,17 @@ class ApacheWorker(Worker):
         self.command = ["java", *flags, "-Duser.timezone=UTC", "-Dfile.encoding=UTF-8",
                         f"-Dlog4j2.configurationFile={SERVER_LOGGING}", "-cp", f"{APACHE}/libs/*",
                         "org.apache.kafka.connect.cli.ConnectDistributed", str(self.properties)]
+
+    def request(self, method: str, path: str, body: object = None, media_type: str = "application/json") -> Response:
+        response = super().request(method, path, body, media_type)
+        if method != "GET" and path.endswith("/offsets") and response.status == 200:
+            # A listing or a reset takes a source's partitions from a cache. A listing then reads the offsets topic to
+            # its end, so the request after it sees this change.
+            super().request("GET", path)
+        return response
+
+    def catch_up(self, what: str, is_visible: Callable[[], object]) -> None:
+        wait_for(what, is_visible)
 
 
 class Postgres(Server):
@@ -161,6 +176,10 @@ class Postgres(Server):
         if result.returncode != 0:
             raise CheckError(f"psql failed: {result.stderr}")
         return result.stdout.split("\n")[:-1]
+
+    def wal_position(self) -> int:
+        """An LSN that is above those of all earlier changes, and not above that of any later one."""
+        return int(self.sql("SELECT pg_current_wal_insert_lsn() - '0/0'")[0])
 
     def connector(self, prefix: str, database: str = "postgres") -> dict[str, object]:
         """A configuration that both Debezium and Vltava accept. `prefix` also names the slot and the publication."""

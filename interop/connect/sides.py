@@ -1,6 +1,6 @@
 """One side of the comparison: a worker, with names of its own on the common node."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -70,12 +70,22 @@ class Observer:
 
     def wait_for_offset(self, connector: str, offset: dict[str, int]) -> None:
         """Waits until a connector has stored this offset."""
+        self.wait_until_stored(connector, str(offset), lambda stored: offset.items() <= stored.items())
+
+    def wait_for_lsn(self, connector: str, lsn: int) -> None:
+        """Waits until Kafka has the records of all changes before this LSN. A later one must have a record.
+
+        A later record in another topic does not show that, because a producer keeps the order only within a partition.
+        """
+        self.wait_until_stored(connector, f"the LSN {lsn}", lambda stored: stored.get("lsn", 0) >= lsn)
+
+    def wait_until_stored(self, connector: str, what: str, matches: Callable[[dict[str, Any]], bool]) -> None:
         def is_stored() -> bool:
             self.check_has_not_failed(connector)
             stored = self.worker.call("GET", f"/connectors/{connector}/offsets")["offsets"]
-            return any(offset.items() <= (entry["offset"] or {}).items() for entry in stored)
+            return any(matches(entry["offset"] or {}) for entry in stored)
 
-        wait_for(f"{connector} to store {offset}", is_stored)
+        wait_for(f"{connector} to store {what}", is_stored)
 
     def check_has_not_failed(self, connector: str) -> None:
         if "FAILED" in self.worker.states(connector):

@@ -21,6 +21,14 @@ def wait_for_copy(side: Side, number: int) -> list[str]:
     return file.read_text().splitlines()
 
 
+def wait_for_task(worker: Worker, name: str) -> None:
+    """Waits until this worker runs the task. Until it starts the task, it may report the former worker's RUNNING."""
+    running = {"state": "RUNNING", "worker_id": worker.address}
+    wait_for(f"{worker} to run {name}", lambda: worker.request("GET", f"/connectors/{name}/tasks/0/status").body,
+             until=lambda status: running.items() <= status.items())
+    worker.wait_for_states(name, "RUNNING", "RUNNING")
+
+
 def prepare(side: Side) -> Observations:
     """Starts to copy a file through a topic, and leaves a paused and a stopped connector."""
     tag, worker = side.tag, side.worker
@@ -40,15 +48,15 @@ def observe(side: Side, successor: Worker | None, number: int) -> Observations:
     if successor:
         side.worker.stop()
     append(side, number)
-    capture.change(side, number)
+    lsn = capture.change(side, number)
     if successor:
         side.worker = successor
         successor.start()
         # On Apache's worker, a task fails until its connector has generated a configuration with `task.class`.
         for mode in capture.MODES:
-            successor.wait_for_states(f"{side.tag}_{mode}", "RUNNING", "RUNNING")
+            wait_for_task(successor, f"{side.tag}_{mode}")
     capture.wait_for_round(side, number)
-    seen = {"files: copy": wait_for_copy(side, number), **capture.records(side)}
+    seen = {"files: copy": wait_for_copy(side, number), **capture.records(side, lsn)}
     side.worker.wait_for_states(f"{side.tag}-STOPPED", "STOPPED")
     wait_for("the paused connector", lambda: set(side.worker.states(f"{side.tag}-PAUSED")) == {"PAUSED"})
     seen["connectors: names"] = sorted(it.replace(side.tag, "side") for it in side.worker.call("GET", "/connectors"))

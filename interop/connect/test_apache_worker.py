@@ -20,8 +20,11 @@ from harness.environment import INTEROP, IS_LONG, LOGS
 from harness.node import SingleNode
 
 PROBE = INTEROP / "connect/probe"
+# The defaults are 3 to 10 s. When one expires on a busy machine, a request fails or a task repeats its records.
+TIMEOUTS = {f"{name}.timeout.ms": 60000
+            for name in ["session", "worker.sync", "task.shutdown.graceful", "offset.flush"]}
 # A failed task stays failed, so that its status does not depend on timing.
-SETTINGS = {"vltava.connector.manifests": PROBE, "vltava.task.restart.max.attempts": 0}
+SETTINGS = {**TIMEOUTS, "vltava.connector.manifests": PROBE, "vltava.task.restart.max.attempts": 0}
 
 
 def compile_probe(folder: Path) -> dict[str, object]:
@@ -42,7 +45,7 @@ def sides(module_folder):
     folder = module_folder
     # The samples have old timestamps.
     with SingleNode(folder, {"log.retention.ms": -1, "vltava.durability": "kafka"}) as node, Postgres() as postgres:
-        apache = ApacheWorker(folder, node, "side1", compile_probe(folder))
+        apache = ApacheWorker(folder, node, "side1", TIMEOUTS | compile_probe(folder))
         with apache, Worker(folder, node, "side2", SETTINGS) as vltava:
             yield Side("side1", apache, node, postgres), Side("side2", vltava, node, postgres)
 
