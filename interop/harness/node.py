@@ -21,6 +21,10 @@ CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 STORAGE_TOOL = "kafka.tools.StorageTool"
 # The base offset and the length at the start of a record batch.
 BATCH_PREFIX = struct.Struct(">qi")
+# For clusters that do not test the failover from a silent node. By default, a stall of 0.8 s fences a broker or elects
+# a new controller, and a repeated CreateTopics can then fail with TOPIC_ALREADY_EXISTS. Kills are noticed at once.
+SLOW_FAILOVER = {"vltava.failure.detection.timeout.ms": 4000, "vltava.fitness.timeout.ms": 10000,
+                 "controller.quorum.fetch.timeout.ms": 5000}
 
 # Keys and values, or the lines of a server.properties. The value None removes a key.
 Settings = Mapping[str, object] | str

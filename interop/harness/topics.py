@@ -80,7 +80,13 @@ class Reader:
 
     def read_to_end(self) -> list[Record]:
         """All records of a topic that has no writer any more."""
-        ends = {it: self.consumer.get_watermark_offsets(position(self.topic, it), 30)[1] for it in self.next_offsets}
+
+        def log_ends() -> dict[int, int]:
+            return {it: self.consumer.get_watermark_offsets(position(self.topic, it), 30)[1]
+                    for it in self.next_offsets}
+
+        # librdkafka does not repeat the query when a leader has moved.
+        ends = wait_for(f"the end offsets of {self.topic}", log_ends, transient=(confluent_kafka.KafkaException,))
 
         def is_at_end() -> bool:
             self.read()

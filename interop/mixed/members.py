@@ -9,6 +9,7 @@ from typing import Any
 from harness.environment import VLTAVA, Kind
 from harness.expectations import CheckError
 from harness.kafka_tools import KafkaTools
+from harness.node import SLOW_FAILOVER
 from harness.ports import reserve_address
 from harness.waiting import TIMEOUT_SECONDS
 from kerberos.realm import SERVICE, Realm
@@ -34,8 +35,6 @@ group.share.delivery.count.limit=10
 broker.heartbeat.interval.ms=500
 # An Apache Kafka controller lets a restarted broker register only after its old session has expired.
 broker.session.timeout.ms=5000
-# A JVM that starts on a busy machine must not cause an election.
-controller.quorum.fetch.timeout.ms=5000
 # Each program starts from snapshots that the other has written.
 metadata.log.max.record.bytes.between.snapshots=4096
 log.cleaner.dedupe.buffer.size=4194304
@@ -105,7 +104,7 @@ class Member(MixedNode):
 
     def prepare(self, tools: KafkaTools, settings: str, flags: list[str]) -> None:
         """Writes the node's file, and formats its directory with Apache Kafka's tool."""
-        self.configure(settings)
+        self.configure(SLOW_FAILOVER, settings)
         self.format(*flags, by=Kind.KAFKA, tools=tools)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.cluster import Cluster, replicated_topics
 from harness.environment import Kind
-from harness.node import Node
+from harness.node import SLOW_FAILOVER, Node
 
 SMALL_INTERNAL_TOPICS = {
     "offsets.topic.num.partitions": 5,
@@ -26,7 +26,7 @@ def common_broker(kind: Kind, binary: Path, nodes: int, settings: Mapping[str, o
         for broker in brokers:
             broker.binary = binary
         cluster = Cluster("common", Path(name), brokers)
-        cluster.format(replicated_topics(nodes), SMALL_INTERNAL_TOPICS, settings)
+        cluster.format(replicated_topics(nodes), SMALL_INTERNAL_TOPICS, SLOW_FAILOVER, settings)
         with cluster:
             yield cluster
             cluster.expect_running()
