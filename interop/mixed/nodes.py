@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.environment import AGAINST, INTEROP, IS_LONG, Kind
 from harness.java import kafka_java
 from harness.kafka_tools import KafkaTools
-from harness.node import Node
+from harness.node import SLOW_FAILOVER, Node
 from harness.server import log_tail
 
 LOG_LINES = 12
@@ -34,8 +34,8 @@ broker.session.timeout.ms=8000
 broker.heartbeat.interval.ms=500
 replica.fetch.wait.max.ms=200
 replica.fetch.backoff.ms=100
-# A JVM that starts on a busy machine must not cause an election.
-controller.quorum.fetch.timeout.ms=5000
+# A paused follower can still get the response to one fetch.
+replica.fetch.max.bytes=4096
 metadata.log.max.record.bytes.between.snapshots=4096
 log.cleaner.dedupe.buffer.size=4194304
 """
@@ -63,7 +63,7 @@ class MixedNode(Node):
 
     def prepare(self, tools: KafkaTools, quorum: str, flags: list[str]) -> None:
         """Formats an empty directory with the node's own program. `quorum` is the line that names the controllers."""
-        self.configure(quorum, SETTINGS, {"advertised.listeners": ",".join(self.listeners())})
+        self.configure(quorum, SLOW_FAILOVER, SETTINGS, {"advertised.listeners": ",".join(self.listeners())})
         self.format(*flags, tools=tools)
 
     def has_snapshot(self) -> bool:

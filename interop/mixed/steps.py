@@ -1,7 +1,6 @@
 """What every mixed cluster must do. Each has one Apache Kafka broker and one Vltava broker."""
 
 import itertools
-import time
 from functools import partial
 
 from confluent_kafka import TopicPartition
@@ -15,13 +14,16 @@ from harness.waiting import TIMEOUT_SECONDS, eventually
 from mixed.clients import Writer, committed_offsets, consumer, expect_records, value_of
 from mixed.nodes import METADATA_PARTITION, MixedNode
 
-# Longer than replica.fetch.wait.max.ms, so the leader has responded to the last fetch of a paused follower.
-LAST_FETCH_SECONDS = 0.5
 INTERNAL_TOPICS = {protocol.GROUP: "__consumer_offsets", protocol.TRANSACTION: "__transaction_state"}
 
 
 def numbered(prefix: str, count: int = 100) -> list[str]:
     return [f"{prefix}-{number}" for number in range(count)]
+
+
+def beyond_one_fetch(prefix: str) -> list[str]:
+    """100 values, of which at most 40 fit into replica.fetch.max.bytes."""
+    return [value.ljust(100, ".") for value in numbered(prefix)]
 
 
 class Steps:
@@ -201,8 +203,7 @@ class Steps:
             expect_equal("the follower's batches", follower.batches(f"{topic}-0"), leader.batches(f"{topic}-0"))
         with self.step(f"{leader} removes a paused follower from the ISR and adds it again"):
             follower.pause()
-            time.sleep(LAST_FETCH_SECONDS)
-            unsafe.write(trimmed, 0, numbered("second"))
+            unsafe.write(trimmed, 0, beyond_one_fetch("second"))
             writer.write(topic, 0, numbered("second"))
             for name in [topic, trimmed]:
                 self.await_partitions([leader], name, [Partition(leader.id, {leader.id})])
@@ -225,19 +226,22 @@ class Steps:
         """Kills a leader that has records which its follower lacks."""
         new, topic = self.other(old), self.topic("diverging", old)
         partition = f"{topic}-0"
+        lost = beyond_one_fetch("lost")
         with self.step(f"{new} takes over from {old}, which is killed with unreplicated records"):
             Writer(self.brokers).write(topic, 0, numbered("before"))
             unsafe = Writer([old], {"acks": 1})
             unsafe.write(topic, 0, ["connected"])
             self.await_equal_replicas(partition)
             new.pause()
-            time.sleep(LAST_FETCH_SECONDS)
-            unsafe.write(topic, 0, numbered("lost"))
+            unsafe.write(topic, 0, lost)
             old.kill()
             new.resume()
             self.await_partitions([new], topic, [Partition(new.id, {new.id})])
             Writer([new]).write(topic, 0, numbered("after", 150))
-            wanted = [*numbered("before"), "connected", *numbered("after", 150)]
+            # The response to the last fetch before the pause may have carried the first of those records.
+            fetched = b"".join(new.batches(partition)).count(b"lost-")
+            expect_equal("the new leader lacks records", fetched < len(lost), True)
+            wanted = [*numbered("before"), "connected", *lost[:fetched], *numbered("after", 150)]
             expect_records([new], topic, 0, wanted)
             self.offsets_survive(new)
         with self.step(f"{old} truncates its diverging records and joins the ISR"):
