@@ -7,15 +7,27 @@ The scripts in `bin` stand in for ssh, systemd and the change of users. All othe
 import os
 import re
 import shutil
+import sys
 from pathlib import Path
 
 from harness.environment import INTEROP, ROOT, VLTAVA
+from harness.node import SLOW_FAILOVER
 from harness.pages import Shell, Step, steps, with_ports
 from harness.ports import reserve_port
 from harness.server import log_tail
 
 WORKSTATION = 0
 NETWORK = "127.0.9."
+# A script can reach a broker that has not applied the preceding change yet. A reader's next command comes later.
+AWAIT_METADATA = f"PYTHONPATH='{INTEROP}' '{sys.executable}' -BSm harness.metadata"
+WAITING_VLTAVA = f"""\
+vltava() {{
+  command vltava "$@" || return
+  case $1 in acls | cluster | configs | partitions | topics | users)
+    {AWAIT_METADATA} node-1.example:9644 node-2.example:9644 node-3.example:9644 node-4.example:9644
+  esac
+}}
+"""
 
 
 class Machines:
@@ -31,6 +43,7 @@ class Machines:
             "VLTAVA_CONNECT_URL": f"http://localhost:{self.ports[8083]}",
         }
         self.shells = [Shell(self.install(machine), environment, self.adapt) for machine in range(5)]
+        self.shells[WORKSTATION].run(Step(WAITING_VLTAVA))
 
     def root(self, machine: int) -> Path:
         return self.folder / f"{NETWORK}{machine}"
@@ -50,6 +63,8 @@ class Machines:
         text = re.sub(r"/(?=(?:etc|var/lib)/vltava)", "", text)
         # The workstation's shell changes its directory.
         text = re.sub(r"(?=/etc/prometheus|/usr/share/vltava)", str(self.root(WORKSTATION)), text)
+        settings = "".join(f"{key}={value}\n" for key, value in SLOW_FAILOVER.items())
+        text = text.replace("\nlog.dirs=", f"\n{settings}log.dirs=")
         text = text.replace("scrape_interval: 15s", "scrape_interval: 1s")
         text = text.replace("connect serve", "connect serve --set listeners=http://localhost:8083")
         return with_ports(text, self.ports)

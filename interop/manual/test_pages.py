@@ -8,13 +8,14 @@ import pytest
 
 from connect.lake import ACCESS_KEY, BUCKET, SECRET_KEY, Minio
 from harness.expectations import CheckError
+from harness.node import SLOW_FAILOVER
 from harness.pages import Shell, Step, missing_line, steps
-from manual.machines import Machines
+from manual.machines import AWAIT_METADATA, Machines
 
 TO_PRODUCTION = ["cluster.md", "security.md", "monitor.md", "back-up.md#connect-the-bucket",
                  "resize-and-restart.md#restart", "back-up.md#choose-the-topics"]
 MAINTENANCE = ["repair-the-quorum.md", "resize-and-restart.md#add-a-broker", "resize-and-restart.md#remove-a-node",
-               "resize-and-restart.md#changing-the-voters", "size-and-tune.md", "run-connect.md"]
+               "size-and-tune.md", "run-connect.md", "resize-and-restart.md#changing-the-voters"]
 
 
 def test_operator(rebalance_folder, checks):
@@ -62,8 +63,13 @@ def first_of_free_ports():
 def test_first_cluster(folder):
     port = first_of_free_ports()
     start = f"dev cluster 3 --port {port} --set vltava.registry.listener= --set vltava.console.listener="
-    brokers = {"VLTAVA_BROKERS": f"localhost:{port}"}
-    with closing(Shell(folder, brokers, lambda text: text.replace("dev cluster 3", start))) as shell:
+    start += "".join(f" --set {key}={value}" for key, value in SLOW_FAILOVER.items())
+    metrics = " ".join(f"localhost:{port + 552 + node}" for node in range(3))
+
+    def adapt(text):
+        return text.replace("dev cluster 3", start).replace("\nseq ", f"\n{AWAIT_METADATA} {metrics}\nseq ")
+
+    with closing(Shell(folder, {"VLTAVA_BROKERS": f"localhost:{port}"}, adapt)) as shell:
         shell.follow("tutorials/first-cluster.md")
 
 
