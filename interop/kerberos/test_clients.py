@@ -10,7 +10,7 @@ from harness import protocol
 from harness.cluster import HEALTH, Cluster, replicated_topics
 from harness.environment import INTEROP, VLTAVA
 from harness.java import client_java
-from harness.node import Node, SingleNode
+from harness.node import SLOW_FAILOVER, Node, SingleNode
 from harness.pages import Shell, with_ports
 from harness.ports import reserve_port
 from harness.server import Server, write_properties
@@ -170,17 +170,22 @@ def test_nodes_outlast_an_outage_of_the_kdc(realm, folder):
     internal = [reserve_port(), reserve_port()]
     nodes = [Member(f"member-{number}", folder, number) for number in range(2)]
     cluster = Cluster("outage", folder, nodes)
-    cluster.format(replicated_topics(2), realm.listeners("INTERNAL", "CONTROLLER"), REAUTHENTICATES, {
+    cluster.format(replicated_topics(2), realm.listeners("INTERNAL", "CONTROLLER"), REAUTHENTICATES, SLOW_FAILOVER, {
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
         "inter.broker.listener.name": "INTERNAL", "min.insync.replicas": 2})
     servers = ["-b", cluster.bootstrap]
+
+    def create(topic):
+        vltava("topics", "create", topic, "--partitions", 2, *servers)
+        wait_for(f"{topic} on both nodes", lambda: all(protocol.partitions(node.port, topic) for node in nodes))
+
     with cluster:
-        vltava("topics", "create", "before", "--partitions", 2, *servers)
+        create("before")
         vltava("produce", "before", *servers, stdin="a\n")
         realm.kill()
         # All sessions between the nodes end in this time.
         time.sleep(3)
-        vltava("topics", "create", "during", "--partitions", 2, *servers)
+        create("during")
         vltava("produce", "during", *servers, stdin="b\n")
         assert read("during", 1, *servers) == ["b"]
         nodes[1].kill()

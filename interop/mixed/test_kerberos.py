@@ -8,6 +8,7 @@ from functools import partial
 from harness import protocol
 from harness.cluster import HEALTH
 from harness.environment import Kind
+from harness.node import SLOW_FAILOVER
 from harness.server import write_properties
 from harness.waiting import TIMEOUT_SECONDS, eventually
 from kerberos.nodes import vltava
@@ -27,7 +28,7 @@ def test_nodes_change_their_program(folder, monkeypatch):
         monkeypatch.setenv("KAFKA_OPTS", options)
         client = write_properties(folder / "client.properties", realm.client("kafka", SERVICE))
         for node in nodes:
-            node.configure(settings, SETTINGS, {"controller.quorum.voters": f"1@{nodes[0].controller}"})
+            node.configure(settings, SLOW_FAILOVER, SETTINGS, {"controller.quorum.voters": f"1@{nodes[0].controller}"})
             node.format(by=Kind.VLTAVA)
         secured = ["-b", nodes[0].internal, "--command-config", client]
         written = []
@@ -40,6 +41,7 @@ def test_nodes_change_their_program(folder, monkeypatch):
                 eventually(f"the brokers that {node} lists", partial(protocol.brokers, node.port), {1, 2})
             if not written:
                 vltava("topics", "create", "t", "--partitions", 2, *secured)
+                eventually("both nodes know t", lambda: all(protocol.partitions(it.port, "t") for it in nodes), True)
                 findings = vltava("cluster", "check-migration", "--wait", TIMEOUT_SECONDS, *secured)
                 assert "listener INTERNAL uses Kerberos" in findings
             vltava(*HEALTH, "--wait", TIMEOUT_SECONDS, *secured)
