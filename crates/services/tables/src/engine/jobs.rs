@@ -22,7 +22,8 @@ impl Job {
     pub(super) async fn run(self, shared: &Shared, name: &str) -> Result<Box<Writer>> {
         match self {
             Job::Open(state) => {
-                let topic = shared.describe_whole(name).await?.ok_or(Error::Dormant)?;
+                // The list of enabled topics lags. A table that was disabled and dropped since must not be rebuilt.
+                let topic = shared.describe_whole(name).await?.filter(|it| it.is_enabled).ok_or(Error::Dormant)?;
                 if is_standby(&shared.admin, name).await? {
                     return Err(Error::Dormant);
                 }

@@ -8,8 +8,8 @@ use tempfile::TempDir;
 use testkit::{TestBroker, eventually};
 use types::TopicPartition;
 use vltava_client::{
-    Admin, AdminConfig, ClientConfig, Consumer, ConsumerConfig, Execution, NewTopic, Producer, ProducerConfig,
-    ProducerRecord,
+    Admin, AdminConfig, ClientConfig, ConfigChange, ConfigResource, Consumer, ConsumerConfig, Execution, NewTopic,
+    Producer, ProducerConfig, ProducerRecord,
 };
 
 use crate::{Tables, TablesConfig};
@@ -88,6 +88,31 @@ async fn two_processes_write_more_tables_than_their_memory_holds() {
         drop(producer.send(ProducerRecord::to(topic.as_str()).value("{}")).await.unwrap());
     }
     wait_for_rows(&second, None, 12, 301).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_that_is_dropped_right_after_it_was_disabled_stays_dropped() {
+    let broker = TestBroker::in_memory_with(&QUICK_GROUPS).await;
+    let directory = tempfile::tempdir().unwrap();
+    let servers = broker.address().to_string();
+    let topics = ["orders".to_owned()];
+    fill(servers.as_str().into(), &topics, 5).await;
+    // Each topic lengthens the pause between two listings, in which the service takes `orders` for enabled.
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    admin.create_topics((0..50).map(|n| NewTopic::new(format!("other-{n}"), 1, 1)), Execution::Apply).await;
+    let tables = start(&directory, &[("bootstrap.servers", servers.as_str()), ("topics", "orders")]).await;
+    wait_for_rows(&tables, None, 1, 5).await;
+
+    let disable = [(ConfigResource::topic("orders"), vec![ConfigChange::set("vltava.table.enable", "false")])];
+    admin.alter_configs(disable, Execution::Apply).await.into_values().for_each(|changed| changed.unwrap());
+    assert_eq!(call(&tables, None, "DELETE /tables/orders", "").await.0, 200);
+    let client = http_client::Builder::new(None).build().unwrap();
+    eventually("the writer has ended", async || {
+        let metrics = client.get(format!("{}/metrics", tables.urls()[0])).send().await.unwrap();
+        !metrics.text().await.unwrap().contains("\"orders\"")
+    })
+    .await;
+    assert_eq!(call(&tables, None, "GET /v1/namespaces/kafka/tables/orders", "").await.0, 404);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
