@@ -63,7 +63,10 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
         let mut scan = Scan::new(source.clone(), matcher, ranges.collect(), Direction::Older, MAX_RECORDS_PER_ROUND);
         scan.failures = extent.failures;
         let has_news = scan.unread() > 0;
-        scan.run(MAX_ROUND_DURATION).await;
+        if !scan.run(MAX_ROUND_DURATION).await {
+            // The time may have ended during a fetch. Its records are here now, and must not count as skipped.
+            scan.run(Duration::ZERO).await;
+        }
         let round = Round { view: &query.view, rows: scan.rows().await, skipped_offsets: scan.remaining() };
         scan.failures.check_access()?;
         seen.extend(extent.ranges.iter().map(|(partition, offsets)| (*partition, offsets.end)));

@@ -17,4 +17,5 @@ mod records;
 mod schemas;
 mod security;
 mod sessions;
+mod slow_tail;
 mod topics;
