@@ -7,7 +7,7 @@ from typing import Any
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
 
 from harness.waiting import wait_for
-from proxy import requests_v2, requests_v3
+from proxy import journeys, requests_v2, requests_v3
 from proxy.callers import Caller
 from proxy.observer import Observer
 from proxy.samples import SCHEMAS
@@ -17,6 +17,7 @@ SETTINGS = {"auto.create.topics.enable": "false", "allow.everyone.if.no.acl.foun
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS"}
 # A proxy waits this long for a topic or a partition that does not exist.
+# A busy machine can need longer for one that exists, so the tests call `journeys.await_producer` first.
 PROXY_SETTINGS = {"producer.max.block.ms": 1000}
 SCHEMA_TYPES = {"avro": "AVRO", "jsonschema": "JSON", "protobuf": "PROTOBUF"}
 TOPICS = requests_v2.TOPICS | requests_v3.TOPICS
@@ -53,6 +54,8 @@ def shorten(name: str, observed: dict[str, Any]) -> None:
 def observe(address: str, bootstrap: str, registry: str) -> dict[str, Any]:
     prepare(bootstrap, registry)
     with Caller(address) as caller:
+        for topic in TOPICS:
+            journeys.await_producer(caller, topic)
         observer = Observer(caller, bootstrap)
         try:
             requests_v2.play(observer)

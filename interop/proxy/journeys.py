@@ -9,12 +9,22 @@ from typing import Any
 from harness.expectations import expect_equal
 from harness.waiting import wait_for
 from proxy.applications import events
-from proxy.callers import Caller
+from proxy.callers import Caller, media
+
+MAX_REQUEST_BYTES = 1 << 20
+RETRIABLE = 50003
 
 
 def produce(caller: Caller, topic: str, *values: object) -> None:
     results = caller.call("POST", f"/topics/{topic}", {"records": [{"value": it} for it in values]})["offsets"]
     expect_equal("the errors of the records", [it["error"] for it in results], [None] * len(values))
+
+
+def await_producer(caller: Caller, topic: str) -> None:
+    """Waits until the proxy's producer knows a topic. A record that is too large shows that, and is not stored."""
+    body = {"records": [{"value": "a" * MAX_REQUEST_BYTES}]}
+    wait_for(f"the metadata of {topic}", lambda: caller.call("POST", f"/topics/{topic}", body, media("json")),
+             until=lambda it: it["offsets"][0]["error_code"] != RETRIABLE)
 
 
 def subscribe(caller: Caller, group: str, topic: str, settings: Mapping[str, object] | None = None) -> str:

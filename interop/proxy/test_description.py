@@ -95,6 +95,7 @@ def test_responses_fit_the_description(proxy):
     with proxy.caller() as caller, requests.Session() as session:
         session.trust_env = False
         session.hooks["response"].append(end_stream)
+        journeys.await_producer(caller, "orders")
         journeys.produce(caller, "orders", 1, 2, 3)
         names = existing_names(caller)
         for operation in operations:

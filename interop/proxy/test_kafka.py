@@ -16,8 +16,11 @@ from registry.registries import Registry
 def test_proxy_of_apache_kafka(folder, checks):
     with (cluster("apache", folder, workers.settings(1), kind=Kind.KAFKA) as nodes,
           Registry(folder, nodes.bootstrap) as registry,
-          Proxy("apache-proxy", folder, nodes.bootstrap, {"schema.registry.url": registry.url}) as proxy,
+          Proxy("apache-proxy", folder, nodes.bootstrap,
+                {"schema.registry.url": registry.url, "producer.max.block.ms": 60_000}) as proxy,
           proxy.caller() as caller):
+        # The broker applies this after its response, but before it leads the topics that are created next.
+        command(nodes.brokers[0], "configs", "alter", "--group", "workers", "--set", "share.auto.offset.reset=earliest")
         with checks.step("API v3 creates topics and changes a configuration"):
             base = f"/v3/clusters/{caller.call('GET', '/v3/clusters')['data'][0]['cluster_id']}"
             for topic in ("orders", "typed"):
@@ -40,8 +43,6 @@ def test_proxy_of_apache_kafka(folder, checks):
                         media("avro"))
             assert journeys.read(caller, journeys.subscribe(caller, "avro", "typed", {"format": "avro"})) == [2**62 + 1]
         with checks.step("a job is renewed, released and acknowledged"):
-            command(nodes.brokers[0], "configs", "alter", "--group", "workers", "--set",
-                    "share.auto.offset.reset=earliest")
             job = journeys.receive(caller, "workers", "orders")
             assert [journeys.settle(caller, "workers", it, job) for it in ("renew", "release")] == [None, None]
             job = journeys.receive(caller, "workers", "orders")

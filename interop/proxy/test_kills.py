@@ -5,6 +5,7 @@ from contextlib import ExitStack
 
 from harness.cluster import cluster
 from harness.environment import IS_LONG
+from harness.node import SLOW_FAILOVER
 from harness.topics import Reader, command, create_topic
 from harness.waiting import wait_for
 from proxy.applications import Follower, GroupMember, QueueWorker, Writer
@@ -12,7 +13,7 @@ from proxy.servers import Proxy
 from queues import workers
 
 PARTITIONS = 3
-SETTINGS = workers.settings(3) | {
+SETTINGS = workers.settings(3) | SLOW_FAILOVER | {
     "broker.session.timeout.ms": 6000,
     "broker.heartbeat.interval.ms": 500,
     "group.min.session.timeout.ms": 3000,

@@ -12,7 +12,8 @@ from proxy.servers import Proxy
 def abandon_read(proxy, instance):
     """Closes the connection when the response has arrived, without reading it, as after a client's timeout."""
     with socket.create_connection(("127.0.0.1", proxy.port)) as connection:
-        connection.sendall(f"GET {instance}/records?max_bytes=1 HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        target = f"{instance}/records?max_bytes=1&timeout=60000"
+        connection.sendall(f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         assert select.select([connection], [], [], TIMEOUT_SECONDS)[0]
         assert b'"value":2' in connection.recv(4096, socket.MSG_PEEK)
 
