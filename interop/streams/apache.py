@@ -112,7 +112,8 @@ def check_broker(folder: Path, report: Callable[[str], None]) -> None:
 
 
 def check_takeover(folder: Path, report: Callable[[str], None]) -> None:
-    with cluster("takeover", folder, SHORT_SESSIONS) as nodes:
+    # An instance whose session expires restores its stores again, which `take_over` would count.
+    with cluster("takeover", folder, SHORT_SESSIONS | {"group.streams.session.timeout.ms": 45000}) as nodes:
         for protocol in ["classic", "streams"] if IS_LONG else ["classic"]:
             report(take_over(nodes, protocol))
         if IS_LONG:

@@ -25,7 +25,9 @@ SHORT_SESSIONS = {
 def create_topics(nodes: Cluster, application: str, *suffixes: str) -> None:
     topics = [NewTopic(f"{application}.{suffix}", PARTITIONS) for suffix in suffixes]
     for created in nodes.admin.create_topics(topics, request_timeout=TIMEOUT_SECONDS).values():
-        created.result()
+        # A request is repeated if the active controller changes, and then finds the topic that it has created.
+        if (error := created.exception()) and error.args[0].code() != confluent_kafka.KafkaError.TOPIC_ALREADY_EXISTS:
+            raise error
     # Until a partition is ready, Apache Kafka can reject a producer's first batch and accept a later one.
     # librdkafka then reports both as written.
     for suffix in suffixes:
