@@ -115,7 +115,7 @@ def check(work: Path, values: str, admin: list[str]) -> None:
     manifests = render(work, "-f", f"{CHART}/ci/apache-values.yaml", settings)
     files = of_kind(manifests, "ConfigMap")[0]["data"]
     [deployment] = of_kind(manifests, "Deployment")
-    run(vltava(), "topics", "create", "routed", *admin)
+    run(vltava(), "topics", "create", "routed", "--if-not-exists", *admin)
     run(vltava(), "acls", "add", f"--principal=User:{USER}", "--operation=read,write", "--topic=routed", *admin)
     try:
         check_chart(work, files, deployment["spec"]["template"]["spec"])

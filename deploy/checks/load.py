@@ -4,7 +4,7 @@ import json
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from harness.expectations import expect
@@ -16,10 +16,11 @@ def stored(topic: str, connection: list[str]) -> list[int]:
 
 
 @contextmanager
-def load(topic: str, connection: list[str]) -> Iterator[None]:
+def load(topic: str, connection: list[str], after_creation: Callable[[], None] = lambda: None) -> Iterator[None]:
     """Writes numbers with acks=all meanwhile. Each must be consumed and stored exactly once, and on all replicas."""
     binary, options = str(vltava()), ["--timeout-ms", "120000", *connection]
-    run(binary, "topics", "create", topic, "--partitions", "3", *options)
+    run(binary, "topics", "create", topic, "--partitions", "3", "--if-not-exists", *options)
+    after_creation()
     produce = [binary, "produce", topic, "--key-separator", ":", "--set", "acks=all", *options]
     consume = [binary, "consume", topic, "--follow", "--from", "earliest", *options]
     producer = subprocess.Popen(produce, stdin=subprocess.PIPE, text=True, bufsize=1)

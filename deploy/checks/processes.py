@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness.expectations import CheckError, expect
+from harness.metadata import await_metadata
 from programs import http_get, vltava, wait_until
 from rendering import DOMAIN, mount, of_kind, render
 
@@ -23,6 +24,11 @@ def servers(port: int) -> str:
 
 def passes(ordinal: int, path: str = "/ready?in-sync") -> bool:
     return http_get(HOSTS[ordinal], 9644 + SHIFT, path) is not None
+
+
+def await_brokers() -> None:
+    """Waits until the last change has reached all brokers."""
+    await_metadata([f"{host}:{9644 + SHIFT}" for host in HOSTS])
 
 
 class Pods:

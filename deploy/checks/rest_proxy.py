@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.expectations import CheckError, expect
 from harness.ports import reserve_port
-from processes import SHIFT
+from processes import SHIFT, await_brokers
 from programs import ROOT, error_of, http_get, run, vltava, wait_until
 from rendering import of_kind, render
 from workers import POD_ADDRESSES, responds, start
@@ -23,8 +23,9 @@ def check_pods(work: Path, values: str, admin: list[str]) -> None:
     manifests = render(work, "--set", values, own)
     [deployment] = of_kind(manifests, "Deployment")
     files = of_kind(manifests, "ConfigMap")[0]["data"]
-    run(vltava(), "topics", "create", "http", *admin)
+    run(vltava(), "topics", "create", "http", "--if-not-exists", *admin)
     run(vltava(), "acls", "add", "--principal=User:alice", "--operation=read", "--group=http", *admin)
+    await_brokers()
     named, unnamed = POD_ADDRESSES
     try:
         with ExitStack() as stack:

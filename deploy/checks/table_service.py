@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.expectations import CheckError, expect
-from processes import HOSTS, SHIFT
+from processes import HOSTS, SHIFT, await_brokers
 from programs import run, vltava, wait_until
 from rendering import of_kind, render
 from workers import responds, start
@@ -22,9 +22,10 @@ def check(work: Path, values: str, admin: list[str]) -> None:
     [deployment] = of_kind(manifests, "Deployment")
     files = of_kind(manifests, "ConfigMap")[0]["data"]
     configs = ["--config=vltava.table.enable=true", "--config=vltava.table.commit.interval.ms=1000"]
-    run(vltava(), "topics", "create", "table", *configs, *admin)
+    run(vltava(), "topics", "create", "table", "--if-not-exists", *configs, *admin)
     run(vltava(), "acls", "add", "--principal=User:tables", "--operation=read,describe-configs", "--topic=table",
         *admin)
+    await_brokers()
     subprocess.run([vltava(), "produce", "table", *admin], input=b'{"id": 1}\n', check=True)
     try:
         with ExitStack() as stack:
