@@ -18,6 +18,7 @@ use wire::{Api, FetchRequest, FetchResponse, Records, fetch_response};
 use super::copy::{Assigned, Cursor, Round, Stop};
 use super::settings::MirrorSettings;
 use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
+use super::view::is_paused;
 use super::{Mirrors, Result, Running, configs, gaps, tombstones};
 
 const MAX_WAIT: Duration = Duration::from_millis(500);
@@ -132,6 +133,13 @@ impl Fetcher {
             let response = response.map_err(|error| source::failure(&self.address, &error))?;
             responded_at = self.now();
             if response.error_code != 0 && request.session_epoch != 0 {
+                self.session.reset();
+                continue;
+            }
+            // `assign` stops this fetcher only later, because it may be waiting for the source.
+            if is_paused(&self.mirrors.image(), &self.running.name) {
+                drop(response);
+                self.mirrors.parts.logs.cluster.wait_for(|image| !is_paused(image, &self.running.name)).await;
                 self.session.reset();
                 continue;
             }

@@ -23,6 +23,11 @@ pub(super) const REWOUND_MS: &str = "rewound.ms";
 pub(super) const FAILED_MS: &str = "failed.ms";
 pub(super) const PAUSED_MS: &str = "state.paused.ms";
 
+/// Unlike a [`View`], this does not list the mirror's topics.
+pub(super) fn is_paused(image: &ClusterImage, name: &str) -> bool {
+    image.config(&settings_resource(name), key::STATE).is_some_and(|state| state.as_str() == PAUSED)
+}
+
 /// A mirror. One that does not exist has version 0.
 pub(super) struct View {
     pub(super) image: Arc<ClusterImage>,

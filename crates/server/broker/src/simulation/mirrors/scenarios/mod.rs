@@ -262,6 +262,30 @@ fn copy_starts_at_the_log_start_offset_of_the_source_and_follows_it() {
 }
 
 #[test]
+fn pause_stops_the_copy_while_a_metadata_request_waits_for_the_source() {
+    let pair = pair_of(&shape(1), &single(), &[]);
+    pair.source().reassign(&[A, B]);
+    // If B leads, this makes A the leader.
+    pair.source().stop(B);
+    pair.source().restart(B);
+    let pair = pair.copy(&[]);
+    assert_eq!(pair.source().registration().leader, A);
+    for broker in [B, C] {
+        pair.source().network.cut(FOREIGN_HOST, broker, std::time::Duration::from_mins(1));
+    }
+    // The mirror refreshes its metadata after 10 s, and waits as long for each of the two brokers.
+    pair.source().run_for(15_000);
+    pair.run("pause");
+    pair.source().append_each(&["d"]);
+    pair.source().run_for(2_000);
+    assert_eq!(pair.target().values(), ["a", "b", "c"]);
+    pair.source().network.heal();
+    pair.run("resume");
+    pair.target().until_copied(FORTH, 4);
+    pair.assert_same(TOPIC, 0, 4);
+}
+
+#[test]
 fn copied_offsets_do_not_expire_while_the_source_is_gone() {
     let settings = vec![("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "5000")];
     let pair = pair_of(&single(), &Shape { settings, ..single() }, &[]).copy(&[]);
