@@ -8,10 +8,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
+from harness import protocol
 from harness.cluster import Cluster
 from harness.environment import VLTAVA
 from harness.expectations import CheckError
-from harness.node import Node, Settings
+from harness.node import SLOW_FAILOVER, Node, Settings
 from harness.ports import reserve_address
 from harness.waiting import wait_for
 
@@ -19,10 +20,15 @@ from harness.waiting import wait_for
 MARKUP = "<img src=x class=injected onerror=alert(1)>\"'/.."
 TOPICS = {"orders": 6, "payments": 3, "page-views": 3, "customers": 1}
 ORDERS = 300
+# A slow machine must not turn a page into a partial one, or into an error.
+COMPLETE_PAGES = {"vltava.console.page.timeout.ms": 15_000}
 
 
 class Member(Node):
-    """A broker and controller with a console. The first also has the registry and a Connect worker."""
+    """A broker and controller with a console. The first also has the registry and a Connect worker.
+
+    Only the first has the default page timeout, for the pages that are opened while a node is down.
+    """
 
     def __init__(self, folder: Path, number: int, services: tuple[str, str]) -> None:
         super().__init__(f"member-{number}", folder, number)
@@ -38,6 +44,7 @@ class Member(Node):
             "vltava.connect.status.storage.partitions": 1,
         }
         services_of_first = {
+            **COMPLETE_PAGES,
             "vltava.console.registry.url": f"http://{self.registry}",
             "vltava.console.connect.url": f"http://{self.connect}",
         }
@@ -58,7 +65,7 @@ class Shop(Cluster):
         self.members = [Member(folder, number, services) for number in (1, 2, 3)]
         super().__init__("shop", folder, self.members)
         self.registry = f"--registry=http://{self.members[0].registry}"
-        self.format({
+        self.format(SLOW_FAILOVER, {
             "default.replication.factor": 3,
             "min.insync.replicas": 2,
             "offsets.topic.num.partitions": 3,
@@ -84,8 +91,16 @@ class Shop(Cluster):
     def produce(self, topic: str, records: list[dict[str, object]]) -> None:
         self.vltava("produce", topic, "--json-lines", text="".join(json.dumps(record) + "\n" for record in records))
 
+    def await_same_metadata(self) -> None:
+        """Only the broker that has reported a change is known to have applied it."""
+        wait_for("equal metadata", lambda: [protocol.metadata(it.port) for it in self.members],
+                 until=lambda found: all(it == found[0] for it in found))
+
     def fill(self) -> None:
         """Creates topics with JSON, Avro and markup in them, two versions of a schema, and a group without members."""
+        # A broker that has the topics also has these earlier changes.
+        for group in ("packers", "couriers"):
+            self.vltava("configs", "alter", f"--group={group}", "--set=share.auto.offset.reset=earliest")
         for name, partitions in TOPICS.items():
             self.vltava("topics", "create", name, "--partitions", str(partitions))
         self.produce("orders", [order(number) for number in range(ORDERS)])

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 from playwright.sync_api import Page, Route, expect
 
 from console.browser import FAST_TIMERS, NARROW, WIDE, BrowserTest
-from console.nodes import MARKUP, ORDERS, Shop, shop
+from console.nodes import COMPLETE_PAGES, MARKUP, ORDERS, Shop, shop
 from harness.environment import VLTAVA
 from harness.node import SingleNode
 from harness.ports import reserve_address
@@ -227,7 +227,6 @@ class ConsoleTest(BrowserTest):
 
     def test_4_share_group(self) -> None:
         self.context.add_init_script(FAST_TIMERS)
-        self.cluster.vltava("configs", "alter", "--group=packers", "--set=share.auto.offset.reset=earliest")
         self.cluster.vltava("consume", "orders", "--share", "--group=packers", "--count=20", "--raw")
         self.open("groups/packers")
         self.see("Start offset")
@@ -235,13 +234,15 @@ class ConsoleTest(BrowserTest):
 
     def test_4_dead_letters_are_redriven(self) -> None:
         self.context.add_init_script(FAST_TIMERS)
-        self.cluster.vltava("topics", "create", "dlq.orders", "--config=errors.deadletterqueue.group.enable=true")
-        self.cluster.vltava("configs", "alter", "--group=couriers", "--set=share.auto.offset.reset=earliest",
+        self.cluster.vltava("configs", "alter", "--group=couriers",
                             "--set=errors.deadletterqueue.topic.name=dlq.orders")
+        self.cluster.vltava("topics", "create", "dlq.orders", "--config=errors.deadletterqueue.group.enable=true")
+        self.cluster.await_same_metadata()
         self.cluster.vltava("consume", "customers", "--share", "--group=couriers", "--count=1", "--ack=reject", "--raw")
         self.open("groups/couriers")
         self.follow("dlq.orders")
-        self.see("waiting")
+        state = self.page.locator("#letters td:last-child")
+        expect(state).to_have_text(["waiting"])
         self.press("Count")
         self.see("would be sent back")
         self.save("dead-letters")
@@ -254,7 +255,7 @@ class ConsoleTest(BrowserTest):
         self.fill({"confirm": "couriers"})
         self.press("Redrive")
         self.see("1 record was sent back.")
-        self.see("handled")
+        expect(state).to_have_text(["handled"])
 
     def test_5_schemas(self) -> None:
         self.open("schemas/customers-value/diff")
@@ -309,9 +310,10 @@ class ConsoleTest(BrowserTest):
         self.save("failed-connector")
         self.context.grant_permissions(["clipboard-read", "clipboard-write"])
         self.open("")
-        row = self.page.get_by_label("Problems").locator("tr", has_text="archive")
+        row = self.page.get_by_label("Problems").locator("tr", has_text="Connector archive")
         row.get_by_role("button").click()
-        self.assertRegex(self.page.evaluate("navigator.clipboard.readText()"), "^vltava connect .*archive")
+        copied = wait_for("the copied command", lambda: self.page.evaluate("navigator.clipboard.readText()"))
+        self.assertRegex(copied, "^vltava connect .*archive")
         self.save("overview-with-problems")
         row.get_by_role("link", name="Connector archive").click()
         self.save("failed-task")
@@ -349,6 +351,7 @@ class ConsoleTest(BrowserTest):
         self.follow("Preview a rebalance")
         self.press("Start")
         self.see("Rebalance the cluster done")
+        self.cluster.await_same_metadata()
         self.open("topics/payments/manage")
         self.fill({"factor": "2"})
         self.press("Preview")
@@ -399,7 +402,7 @@ class ConsoleTest(BrowserTest):
         self.see("No table service")
         console = reserve_address()
         settings = {"vltava.store.url": (self.cluster.folder / "lake").as_uri(), "vltava.console.listener": console,
-                    "vltava.tables.listener": reserve_address()}
+                    "vltava.tables.listener": reserve_address(), **COMPLETE_PAGES}
         node = self.enterClassContext(SingleNode(self.cluster.folder, settings, name="tables"))
         for words in (["topics", "create", "clicks", "--config=vltava.table.enable=true"], ["produce", "clicks"]):
             subprocess.run([VLTAVA, *words, "-b", node.address], input=json.dumps({MARKUP: 1}).encode(), check=True)
@@ -434,7 +437,7 @@ class ConsoleTest(BrowserTest):
         self.context.add_init_script(FAST_TIMERS)
         victim, its_page = self.cluster.members[2], self.new_page()
         self.open("topics", 3, its_page)
-        self.open("")
+        self.open("", 1)
         # The first sentence depends on the machine's free disk space, so the test reads the count of brokers.
         expect(self.page.locator(".stats")).to_contain_text("3 of 3")
         victim.kill()
@@ -443,9 +446,9 @@ class ConsoleTest(BrowserTest):
         expect(self.page.get_by_label("Problems")).to_contain_text("Broker 3 is down")
         self.save("node-down")
         for path in ("operations", "topics/orders", "records/orders", "groups"):
-            self.open(path)
+            self.open(path, 1)
             self.save(f"node-down-{path}")
-        self.open("topics/orders")
+        self.open("topics/orders", 1)
         self.see("3 not in ISR")
         victim.start()
         expect(its_page.locator("#offline")).to_be_hidden()

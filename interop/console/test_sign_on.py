@@ -12,6 +12,7 @@ from pathlib import Path
 from playwright.sync_api import expect
 
 from console.browser import BrowserTest
+from console.nodes import COMPLETE_PAGES
 from harness.environment import VLTAVA
 from harness.node import SingleNode
 from harness.ports import reserve_address
@@ -30,6 +31,7 @@ class SignOnTest(BrowserTest):
         cls.provider.command = ["node", str(Path(__file__).with_name("provider.js")), str(cls.provider.port), callback]
         cls.enterClassContext(cls.provider)
         cls.node = SingleNode(folder, {
+            **COMPLETE_PAGES,
             "sasl.enabled.mechanisms": "OAUTHBEARER",
             "sasl.oauthbearer.clock.skew.seconds": 0,
             "sasl.oauthbearer.jwks.endpoint.url": f"{issuer}/jwks",
