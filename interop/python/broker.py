@@ -16,7 +16,8 @@ PATIENCE = 30.0
 SESSION_TIMEOUT_MS = 6_000
 HEARTBEAT_MS = 500
 
-_run = format(time.time_ns() // 1_000_000, "x")
+# Suites that run side by side can start in the same millisecond.
+_run = f"{time.time_ns() // 1_000_000:x}-{os.getpid()}"
 _serial = itertools.count(1)
 
 

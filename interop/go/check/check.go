@@ -23,7 +23,8 @@ const (
 )
 
 var (
-	run    = fmt.Sprintf("%x", time.Now().UnixMilli())
+	// Suites that run side by side can start in the same millisecond.
+	run    = fmt.Sprintf("%x-%d", time.Now().UnixMilli(), os.Getpid())
 	serial atomic.Int64
 )
 
