@@ -49,6 +49,8 @@ export const kafka = new Kafka({
   clientId: 'interop',
   brokers: process.env.BOOTSTRAP.split(','),
   logLevel: logLevel.NOTHING,
+  // The default is one second, which includes the ApiVersions request.
+  connectionTimeout: PATIENCE,
   retry: { initialRetryTime: 50, retries: 10 },
 })
 

@@ -14,7 +14,9 @@ import (
 
 func client(t *testing.T, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	it, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(check.Bootstrap(t))}, options...)...)
+	// A broker may learn of a new topic later than the one that created it.
+	defaults := []kgo.Opt{kgo.SeedBrokers(check.Bootstrap(t)), kgo.UnknownTopicRetries(-1)}
+	it, err := kgo.NewClient(append(defaults, options...)...)
 	check.OK(t, err)
 	t.Cleanup(it.Close)
 	return it

@@ -18,7 +18,7 @@ func TestTopicsAreCreatedDescribedAndDeleted(t *testing.T) {
 	if err := it.CreateTopic(name, wanted, false); !errors.Is(err, sarama.ErrTopicAlreadyExists) {
 		t.Fatalf("a second creation: %v", err)
 	}
-	awaitLeaders(t, it, name, 3)
+	awaitLeaders(t, name, 3)
 	topics, err := it.ListTopics()
 	check.OK(t, err)
 	check.Same(t, "partitions", 3, topics[name].NumPartitions)
@@ -43,7 +43,7 @@ func TestPartitionsAreAdded(t *testing.T) {
 	check.Start(t)
 	it, name := admin(t), topic(t, 1)
 	check.OK(t, it.CreatePartitions(name, 4, nil, false))
-	awaitLeaders(t, it, name, 4)
+	awaitLeaders(t, name, 4)
 	produce(t, config(), name, 3, 5)
 	read(t, config(), name, 3, sarama.OffsetOldest, 5)
 }

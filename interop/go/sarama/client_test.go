@@ -43,34 +43,37 @@ func admin(t *testing.T) sarama.ClusterAdmin {
 	return it
 }
 
-// topic creates one and returns its name once every partition has a leader.
+// topic creates one and returns its name once every broker knows its leaders.
 func topic(t *testing.T, partitions int32) string {
 	t.Helper()
 	name := check.Fresh("topic")
-	it := admin(t)
-	check.OK(t, it.CreateTopic(name, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: check.ReplicationFactor(t)}, false))
-	awaitLeaders(t, it, name, int(partitions))
+	check.OK(t, admin(t).CreateTopic(name, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: check.ReplicationFactor(t)}, false))
+	awaitLeaders(t, name, int(partitions))
 	return name
 }
 
-func awaitLeaders(t *testing.T, it sarama.ClusterAdmin, name string, partitions int) {
+// awaitLeaders queries every broker, because Sarama retries UNKNOWN_TOPIC_OR_PARTITION for less than a second.
+func awaitLeaders(t *testing.T, name string, partitions int) {
 	t.Helper()
-	check.Eventually(t, name+" has leaders", func() string {
-		topics, err := it.DescribeTopics([]string{name})
-		if err != nil {
-			return err.Error()
-		}
-		led := 0
-		for _, partition := range topics[0].Partitions {
-			if partition.Err == sarama.ErrNoError && partition.Leader >= 0 {
-				led++
+	it := client(t)
+	for _, listed := range it.Brokers() {
+		broker, err := it.Broker(listed.ID())
+		check.OK(t, err)
+		check.Eventually(t, name+" has leaders at "+broker.Addr(), func() string {
+			response, err := broker.GetMetadata(sarama.NewMetadataRequest(sarama.MaxVersion, []string{name}))
+			check.OK(t, err)
+			led := 0
+			for _, partition := range response.Topics[0].Partitions {
+				if partition.Err == sarama.ErrNoError && partition.Leader >= 0 {
+					led++
+				}
 			}
-		}
-		if led != partitions {
-			return fmt.Sprintf("%d of %d, %v", led, partitions, topics[0].Err)
-		}
-		return ""
-	})
+			if led != partitions {
+				return fmt.Sprintf("%d of %d, %v", led, partitions, response.Topics[0].Err)
+			}
+			return ""
+		})
+	}
 }
 
 // produce sends value-0, value-1, … to one partition and waits for every acknowledgement.
