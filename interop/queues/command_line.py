@@ -162,7 +162,7 @@ def check_tools(nodes: Cluster, both: compare.Comparison) -> None:
                  for verbose in ("", "--verbose")))
         # The order is unspecified: Java's depends on hash collisions of the random group names.
         for flags in ([], ["--state", "empty"]):
-            both.same("kafka-share-groups", "--list", *flags, sort=True)
+            both.same("kafka-share-groups", "--list", *flags, sort=True, live=True)
         groups("--delete --group tools --group none",
                "--reset-offsets --group tools --all-topics --to-latest --execute",
                "--delete-offsets --group tools --topic tools", "--describe --group none")

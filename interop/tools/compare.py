@@ -97,7 +97,8 @@ class Comparison:
              unordered=None, live=False):
         """Both sides print the same: all lines, or the first ones; in order, or sorted. `hide` are patterns that are replaced;
         what `unordered` matches may stand in any order within its line; `{own}` in a word is a name for each side.
-        A `live` step reads the whole broker, where the sessions and transactions of earlier suites still expire."""
+        A `live` step reads what changes by itself: the whole broker, where the sessions and transactions of earlier suites
+        still expire, or the files of a log that the broker may close."""
         where = ["--bootstrap-server", self.servers] if servers else []
 
         def result(side, run):
@@ -437,6 +438,8 @@ def console(it):
             "--property", "print.timestamp=true")
     it.same("kafka-consumer-groups", "--describe", "--group", "console-{own}", hide=[r" +"])
     it.same("kafka-console-consumer", "--topic", f"read-{RUN}", "--partition", "0", "--offset", "soon")
+    # This partition is empty, so the output does not depend on what arrives before the timeout.
+    it.same("kafka-console-consumer", "--topic", f"read-{RUN}", "--partition", "2", "--timeout-ms", "1000")
 
 
 def coordinators(it):
@@ -447,9 +450,14 @@ def coordinators(it):
         code = (31 * code + ord(letter)) & 0xFFFFFFFF
     # Java's numbers have a sign.
     partition = min(code, 2**32 - code) % int(re.search(r"PartitionCount: (\d+)", described).group(1))
+    source = ["--partition", str(partition)]
+    listing = ["__consumer_offsets", *source, "--format", r"%o\n", "--bootstrap-server", it.servers]
+    count = len(it.ours("consume", listing)[1].splitlines())
+    it.holds("the group's partition has records", count > 0)
+    read = ["kafka-console-consumer", "--topic", "__consumer_offsets", *source, "--offset", "earliest"]
     for formatter in ("OffsetsMessageFormatter", "GroupMetadataMessageFormatter"):
-        it.same("kafka-console-consumer", "--topic", "__consumer_offsets", "--partition", str(partition), "--offset", "earliest", "--timeout-ms",
-                "3000", "--formatter", f"org.apache.kafka.tools.consumer.{formatter}", live=True)
+        it.same(*read, "--max-messages", str(count), "--timeout-ms", "30000", "--formatter",
+                f"org.apache.kafka.tools.consumer.{formatter}")
 
 
 def performance(it):
@@ -527,7 +535,7 @@ def files(it):
     partition = Path(data, f"read-{RUN}-0").resolve()
     segment = next(iter(sorted(partition.glob("*.log"))))
     for more in ([], ["--deep-iteration"], ["--print-data-log"], ["--print-data-log", "--skip-record-metadata"], ["--max-bytes", "500"]):
-        it.same("kafka-dump-log", "--files", str(segment), *more, servers=False)
+        it.same("kafka-dump-log", "--files", str(segment), *more, servers=False, live=True)
     offsets = [path for path in sorted(Path(data).resolve().glob("__consumer_offsets-*/*.log")) if path.stat().st_size > 0]
     for path in offsets:
         it.same("kafka-dump-log", "--files", str(path), "--offsets-decoder", servers=False, live=True)
@@ -537,12 +545,12 @@ def files(it):
     metadata.parent.mkdir()
     metadata.write_bytes(growing.read_bytes())
     it.same("kafka-dump-log", "--files", str(metadata), "--cluster-metadata-decoder", servers=False)
-    it.same("kafka-dump-log", "--files", f"{metadata},{segment}", "--deep-iteration", servers=False)
+    it.same("kafka-dump-log", "--files", f"{metadata},{segment}", "--deep-iteration", servers=False, live=True)
     for path in sorted(Path(data).resolve().glob("**/*.checkpoint")):
         it.same("kafka-dump-log", "--files", str(path), "--cluster-metadata-decoder", servers=False)
     for pattern in ("*.index", "*.timeindex"):
         for path in sorted(partition.glob(pattern)):
-            it.same("kafka-dump-log", "--files", str(path), servers=False)
+            it.same("kafka-dump-log", "--files", str(path), servers=False, live=True)
     it.write("notes.txt", "nothing of Kafka's")
     it.same("kafka-dump-log", "--files", "notes.txt", servers=False)
 
