@@ -201,6 +201,25 @@ def test_reset_offsets_beside_old_state_cause_a_warning(new_app, kafka_broker, c
     assert "offsets have expired or were reset" in caplog.text
 
 
+def test_close_waits_for_the_messages_that_are_being_logged(new_app, caplog, monkeypatch):
+    caplog.set_level(logging.INFO)
+    app = new_app()
+    app.stream("in").to("out")
+    taken = []
+
+    def delay_first(record):
+        if not taken and threading.current_thread().name == "streams-logging":
+            taken.append(record)
+            wait_until(lambda: app.state == "stopped")
+            time.sleep(0.2)
+        return True
+
+    monkeypatch.setattr(logging.getLogger("vltava_streams"), "filters", [delay_first])
+    with app:
+        wait_until(lambda: taken)
+    assert taken[0] in caplog.records
+
+
 def test_stop_in_a_function_leaves_the_later_records_for_the_next_start(new_app):
     app, seen = new_app(), []
     app.stream("in").for_each(lambda value: seen.append(value) or app.stop())

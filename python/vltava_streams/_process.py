@@ -19,7 +19,10 @@ logger = logging.getLogger("vltava_streams")
 
 _LOG_INTERVAL_SECONDS = 0.1
 _ABORT_TIMEOUT_SECONDS = 1
+# A signal handler can close an application while its thread holds a lock of `logging`, so this wait has a limit.
+_FORWARD_TIMEOUT_SECONDS = 5
 _lock = threading.Lock()
+_forwarding = threading.RLock()
 # How to close each application that has been started. This also keeps it alive.
 _running: dict[object, Callable[[], None]] = {}
 _aborted: list[_native.Instance] = []
@@ -28,11 +31,18 @@ _was_forked_while_running = False
 
 
 def forward_logs() -> None:
-    events, lost = _native.take_logs()
-    for level, message in events:
-        logger.log(level, "%s", message)
-    if lost:
-        logger.warning("%d log messages were dropped because logging was too slow", lost)
+    """Logs the queued events, after those that another thread has taken and is still logging."""
+    lock = _forwarding
+    is_locked = lock.acquire(timeout=_FORWARD_TIMEOUT_SECONDS)
+    try:
+        events, lost = _native.take_logs()
+        for level, message in events:
+            logger.log(level, "%s", message)
+        if lost:
+            logger.warning("%d log messages were dropped because logging was too slow", lost)
+    finally:
+        if is_locked:
+            lock.release()
 
 
 def _forward_while_running() -> None:
@@ -86,10 +96,11 @@ def check_not_forked() -> None:
 
 
 def _after_fork() -> None:
-    global _lock, _log_thread, _was_forked_while_running
+    global _lock, _forwarding, _log_thread, _was_forked_while_running
     _was_forked_while_running |= bool(_running)
     _aborted.clear()
     _lock, _log_thread = threading.Lock(), None
+    _forwarding = threading.RLock()
 
 
 def _close_all() -> None:
