@@ -18,10 +18,12 @@ from harness.expectations import CheckError, expect
 from harness.java import QUICK_JVM, SERVER_LOGGING
 from harness.node import Node
 from harness.server import Server, write_properties
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, becomes_true, wait_for
 
 # `interop/run --fetch-connect` downloads Apache's jars and Debezium's plug-in into this directory.
 APACHE = CACHE / "connect-4.3.1"
+# A shutdown of Apache's worker usually takes 3 s.
+APACHE_STOP_SECONDS = 30
 
 
 class Response(NamedTuple):
@@ -128,6 +130,14 @@ class ApacheWorker(Worker):
 
     def catch_up(self, what: str, is_visible: Callable[[], object]) -> None:
         wait_for(what, is_visible)
+
+    def stop(self) -> None:
+        """Kills the worker if its shutdown hangs, as it sometimes does. Its tasks have stored their offsets by then."""
+        if process := self.process:
+            process.send_signal(self.stop_signal)
+            if not becomes_true(lambda: process.poll() is not None, APACHE_STOP_SECONDS):
+                print(f"{self} has not stopped within {APACHE_STOP_SECONDS} s; killing it", flush=True)
+        self.kill()
 
 
 class Postgres(Server):
