@@ -66,7 +66,11 @@ def types_without_names(it: Pipeline) -> None:
 def rollbacks(it: Pipeline) -> None:
     """Only committed rows arrive, with savepoints and XA, in small and large transactions."""
     def prepare(number: int, sql: str) -> None:
-        it.sql(f"XA START 'x{number}'; {sql}; XA END 'x{number}'; XA PREPARE 'x{number}'")
+        with Session(it.server.port, it.name) as session:
+            [(connection,)] = session("SELECT CONNECTION_ID()")
+            session(f"XA START 'x{number}'; {sql}; XA END 'x{number}'; XA PREPARE 'x{number}'")
+        # MariaDB lets another session commit the transaction only when this one has ended.
+        wait_for("the end of the session", lambda: all(row[0] != connection for row in it.sql("SHOW PROCESSLIST")))
 
     def insert(first: int, count: int = 1) -> str:
         return f"INSERT INTO t SELECT n, 0, REPEAT('x', 60000) FROM {numbers(first, first + count - 1)}"

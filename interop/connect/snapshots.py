@@ -15,7 +15,8 @@ from connect.crashes import NODE_SETTINGS, POSTGRES_SETTINGS, QUICK_RECOVERY, SC
 from connect.servers import Postgres, Worker
 from harness.environment import VLTAVA
 from harness.expectations import expect
-from harness.node import Node, SingleNode
+from harness.node import Node, SingleNode, as_mapping
+from harness.server import write_properties
 from harness.topics import Reader, client_settings, create_topic
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 
@@ -52,6 +53,11 @@ class Copy:
                     expect(self.name != "once" or self.rows[row] >= earlier, f"row {row} went back: {event}")
         return self
 
+    def lengthen_session(self) -> None:
+        """Applies from the worker's next start. A worker that loses its group also loses the details of its task."""
+        keys = as_mapping(self.worker.properties.read_text())
+        write_properties(self.worker.properties, {**keys, "session.timeout.ms": 45_000})
+
     def details(self) -> Any:
         tasks = self.worker.call("GET", "/connectors/source/status")["tasks"]
         return tasks[0].get("details", {}) if tasks else {}
@@ -71,6 +77,8 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
                          SELECT setval('gate', 200)""")
         once, least = copies = [Copy(stack, folder, node, name) for name in ("once", "least")]
         for copy in copies:
+            # Only the process that is killed needs a short session.
+            copy.lengthen_session()
             copy.worker.create("source", postgres.connector(copy.name) | {
                 "database.user": "capture", "publication.name": "accounts", "table.include.list": "public.accounts",
                 "snapshot.mode": "no_data", "incremental.snapshot.chunk.size": 40,

@@ -106,8 +106,11 @@ def rotated_unique_values_converge_and_a_lasting_duplicate_changes_nothing(rig: 
     rig.wait_for_copy("seats", "seats")
     expect("FAILED" not in rig.status("seats-sink"), rig.status("seats-sink"))
     before = rig.mongo.dump("copy", "seats")
+    # Without the stop, a task with the former configuration could still get the next record.
+    stop(rig.worker, "seats-sink")
     rig.worker.call("PATCH", "/connectors/seats-sink/config",
                     {"duplicate.key.timeout.ms": 2000, "errors.tolerance": "all"})
+    rig.worker.call("PUT", "/connectors/seats-sink/resume")
     rig.worker.wait_for_states("seats-sink", "RUNNING", "RUNNING", "RUNNING")
     seats.update_one({"_id": 0}, {"$set": {"seat": 5}})
     rig.wait_for_status("seats-sink", "skipped_records")

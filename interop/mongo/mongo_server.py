@@ -60,6 +60,8 @@ class Mongod(Server):
                         "--quiet", "--wiredTigerCacheSizeGB=0.25",
                         "--wiredTigerEngineConfigString=log=(file_max=4MB,prealloc=false)",
                         "--setParameter=diagnosticDataCollectionEnabled=false", "--setParameter=enableTestCommands=1",
+                        # By default, a transaction aborts if it waits 5 ms for a lock.
+                        "--setParameter=maxTransactionLockRequestTimeoutMillis=60000",
                         "--setParameter=indexBuildMinAvailableDiskSpaceMB=0", *options]
 
     def close(self) -> None:
