@@ -15,7 +15,7 @@ from harness.cluster import Cluster, cluster
 from harness.environment import KAFKA_LIBS, Kind
 from harness.expectations import expect_equal, expect_in
 from harness.java import QUICK_JVM
-from harness.node import Node
+from harness.node import SLOW_FAILOVER, Node
 from harness.server import Server, write_properties
 from harness.topics import await_leaders
 from harness.waiting import TIMEOUT_SECONDS, wait_for
@@ -26,7 +26,7 @@ PARTITIONS = 3
 CODECS = ["lz4", "zstd", "gzip", "snappy", "none"]
 SOURCE = {"log.cleaner.backoff.ms": 100, "log.cleaner.dedupe.buffer.size": 4 << 20, "broker.session.timeout.ms": 6000}
 # The target does not compact, so that its batches stay comparable.
-TARGET = {"log.cleaner.threads": 0, "broker.session.timeout.ms": 9000}
+TARGET = {"log.cleaner.threads": 0, "broker.session.timeout.ms": 9000, **SLOW_FAILOVER}
 
 
 @contextlib.contextmanager
