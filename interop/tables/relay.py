@@ -8,7 +8,7 @@ from enum import Enum, auto
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 
 class Fate(Enum):
@@ -32,6 +32,19 @@ class Relay(ThreadingHTTPServer):
         self.release = threading.Event()
         # The fate and the target's status of each request that was not simply passed on.
         self.outcomes: list[tuple[Fate, int]] = []
+        self.connections: set[object] = set()
+
+    def verify_request(self, request: Any, _address: Any) -> bool:
+        self.connections.add(request)
+        return True
+
+    def close_request(self, request: Any) -> None:
+        super().close_request(request)
+        self.connections.discard(request)
+
+    def await_idle(self) -> None:
+        """Waits for the requests of clients that have ended, which can still take effect."""
+        wait_for("the end of the relay's connections", lambda: not self.connections)
 
     def heal(self) -> None:
         self.decide = lambda _method, _path: Fate.PASS

@@ -176,6 +176,7 @@ def unreferenced_files(table):
 def check_maintenance(run):
     def restart(settings):
         run.writer.stop()
+        run.relay.await_idle()
         run.writer.settings |= settings
         run.writer.start()
 

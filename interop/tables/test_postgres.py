@@ -69,9 +69,20 @@ def verify(lake, topic, orders):
                    for one, other in pairs]
         return [*errors, *unequal, *([f"{len(rows)} rows for {len(wanted)}"] if len(rows) != len(wanted) else [])]
 
+    def snapshot():
+        return lake.engines.table(topic.name).metadata.current_snapshot_id
+
+    def compare():
+        before = snapshot()
+        if found := differences(lake.engines.pyiceberg_rows):
+            return found
+        found = differences(lake.engines.duckdb_rows)
+        # A restarted task repeats the events since its last offset commit, so an equal table can change again.
+        assert not found or snapshot() != before, found
+        return found
+
     wait_for("the first commit", lambda: lake.describe(topic.name).get("committed_ms"))
-    wait_for("an equal table", lambda: differences(lake.engines.pyiceberg_rows), until=lambda it: not it, max_delay=1)
-    assert not differences(lake.engines.duckdb_rows)
+    wait_for("an equal table", compare, until=lambda it: not it, max_delay=1)
 
 
 @pytest.mark.parametrize("converter", ["json", "avro"] if IS_LONG else ["json"])

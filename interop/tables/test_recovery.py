@@ -48,7 +48,9 @@ def test_restore(folder):
         # The new log grows beyond the table's old offsets.
         fill(lake, topics, sources, 30)
         lake.verify(*topics)
-        assert not lake.conditions(topics[1]) and not lake.conditions(topics[2])
+        # A stall is reported for a moment after its end. A difference stays until its remedy.
+        for topic in topics[1:]:
+            lake.await_no_condition(topic)
         lake.apply_remedy(topics[0], "table-differs", "resume")
 
 
@@ -87,11 +89,11 @@ def test_mirror(folder, switch):
         standby.vltava(f"mirrors {switch} primary")
         fill(standby, topics, sources, 30)
         standby.verify(*topics)
-        assert not standby.conditions(topics[1])
+        standby.await_no_condition(topics[1])
         if switch == "promote":
             # The former primary must not change the table any more.
             assert call(f"{primary.url}/tables/events/resume", method="POST")[0] == 409
             assert call(f"{primary.url}/tables/events?discard-rows=true", method="DELETE")[0] == 409
         if switch == "failover":
             standby.apply_remedy(topics[0], "table-differs", "resume")
-        assert not standby.conditions(topics[0])
+        standby.await_no_condition(topics[0])

@@ -62,6 +62,7 @@ def lake(module_folder):
         "vltava.console.page.timeout.ms": 60_000,
     })
     with nodes:
+        wait_for("the node's services", lambda: "Stop with Ctrl-C." in node.log.read_text())
         opened = Lake(nodes, f"http://{address}", None)
         for user, acls in ACLS.items():
             for acl in acls:
