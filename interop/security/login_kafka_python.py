@@ -1,5 +1,6 @@
 """kafka-python logs in: see `logins.py`."""
 
+import contextlib
 import logging
 
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
@@ -8,8 +9,8 @@ from kafka.net.sasl.oauth import AbstractTokenProvider
 
 from security.login import PATIENCE, Refused, play
 
-# How long it tries to connect where it is to be refused: it never gives up before.
-REFUSAL_MS = 3000
+# kafka-python retries a rejected connection until its timeout. The next timeout is used if it has logged no reason.
+REFUSAL_TIMEOUTS_MS = [2000, 8000, 30_000]
 
 
 class Given(AbstractTokenProvider):
@@ -38,8 +39,7 @@ REASONS = Reasons()
 
 
 def settings(login):
-    all = {"bootstrap_servers": login["server"], "security_protocol": login["protocol"], "ssl_cafile": login["authority"],
-           "bootstrap_timeout_ms": PATIENCE * 1000 if login["expected"] == "ok" else REFUSAL_MS}
+    all = {"bootstrap_servers": login["server"], "security_protocol": login["protocol"], "ssl_cafile": login["authority"]}
     if login["certificate"]:
         all |= {"ssl_certfile": login["certificate"], "ssl_keyfile": login["key"]}
     if login["mechanism"] == "OAUTHBEARER":
@@ -49,18 +49,24 @@ def settings(login):
     return all
 
 
+def connect(login):
+    """A producer that is connected."""
+    REASONS.seen.clear()
+    for timeout_ms in [PATIENCE * 1000] if login["expected"] == "ok" else REFUSAL_TIMEOUTS_MS:
+        with contextlib.suppress(KafkaTimeoutError):
+            return KafkaProducer(**settings(login), bootstrap_timeout_ms=timeout_ms)
+        if any("[SSL" in str(reason) for reason in REASONS.seen):
+            raise Refused("tls")
+        # Brokers close a connection behind their refusal, and at times kafka-python notices only that.
+        rejections = (SaslAuthenticationFailedError, KafkaConnectionError)
+        if login["expected"] != "tls" and any(isinstance(reason, rejections) for reason in REASONS.seen):
+            raise Refused("authentication")
+    raise TimeoutError(f"cannot connect: {REASONS.seen}")
+
+
 class Client:
     def __init__(self, login):
-        REASONS.seen.clear()
-        try:
-            self.producer = KafkaProducer(**settings(login))
-        except KafkaTimeoutError:
-            if any("[SSL" in str(reason) for reason in REASONS.seen):
-                raise Refused("tls") from None
-            # Brokers close a connection behind their refusal, and at times kafka-python notices only that.
-            if any(isinstance(reason, (SaslAuthenticationFailedError, KafkaConnectionError)) for reason in REASONS.seen):
-                raise Refused("authentication") from None
-            raise
+        self.producer = connect(login)
         self.topic = login["topic"]
         self.consumer = KafkaConsumer(**settings(login), auto_offset_reset="earliest", consumer_timeout_ms=PATIENCE * 1000)
         self.consumer.assign([TopicPartition(self.topic, 0)])

@@ -21,6 +21,8 @@ def settings(login):
 class Client:
     def __init__(self, login):
         self.topic, self.errors = login["topic"], []
+        # A connection that closes during a re-authentication is reported like a rejection. librdkafka then reconnects.
+        self.ignores_errors = bool(login["until"])
         self.producer = Producer({**settings(login), "message.timeout.ms": PATIENCE * 1000}, error_cb=self.errors.append)
         self.consumer = Consumer({**settings(login), "group.id": login["name"], "enable.auto.commit": False})
         self.consumer.assign([TopicPartition(self.topic, 0, OFFSET_BEGINNING)])
@@ -30,7 +32,8 @@ class Client:
         self.producer.produce(self.topic, value, callback=lambda error, _: answers.append(error))
         while not answers:
             self.producer.poll(0.1)
-            self.look_for_refusals()
+            if not self.ignores_errors:
+                self.look_for_refusals()
         if answers[0]:
             raise KafkaException(answers[0])
         deadline = time.monotonic() + PATIENCE

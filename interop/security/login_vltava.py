@@ -33,8 +33,8 @@ class Client:
 
     def failure(self):
         """Why the consumer has ended."""
-        self.errors.seek(0)
-        told = self.errors.read()
+        # The producer may still write, at the file position that it shares with this process.
+        told = os.pread(self.errors.fileno(), 1 << 20, 0).decode()
         return next((Refused(what) for words, what in REFUSALS.items() if words in told), ChildProcessError(told))
 
     def close(self):

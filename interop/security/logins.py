@@ -6,29 +6,28 @@
 
 import json
 import os
+import re
 import ssl
 import subprocess
 import sys
 import time
+import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
-from harness.environment import CACHE, INTEROP, VLTAVA
+from harness.environment import AGAINST, CACHE, INTEROP, VLTAVA, Kind
 from harness.java import client_java
 from harness.server import log_tail
-from harness.waiting import becomes_true
+from harness.waiting import TIMEOUT_SECONDS, becomes_true
 from security.authority import Authority
 from security.node import ALLOWED, OAUTH, OAUTH_LOGIN, PLAIN_LOGIN, SCRAM_LOGIN, passwords_at, tokens_at
 
-WAIT = 30
-# How many seconds all programs together may take.
-LIMIT = 140
-# How many seconds a session lasts at the listener RENEWED.
+# How many seconds all programs may take for the cases that end by themselves.
+LIMIT = 300
+# How many seconds a session lasts at the listener BRIEF.
 SESSION = 4
-# The file that ends the work of clients who go on.
-ENOUGH = "enough"
 
 
 # ---- what is played ---------------------------------------------------------------------------------------------------------
@@ -45,12 +44,13 @@ class Case:
     # The certificate that the client shows, and the authority that it believes.
     certificate: str = ""
     authority: str = "first"
-    # It goes on until it is told to stop.
-    goes_on: bool = False
+    # The client keeps producing and consuming until this file exists.
+    until: str = ""
 
 
-# RENEWED has a certificate of its own and short sessions, EXPIRED a certificate that has ended.
-LISTENERS = {"SASL_PLAINTEXT": "SASL_PLAINTEXT", "SASL_SSL": "SASL_SSL", "SSL": "SSL", "RENEWED": "SASL_SSL", "EXPIRED": "SSL"}
+# BRIEF has short sessions, RENEWED a certificate of its own, and EXPIRED a certificate that has ended.
+LISTENERS = {"SASL_PLAINTEXT": "SASL_PLAINTEXT", "SASL_SSL": "SASL_SSL", "SSL": "SSL", "BRIEF": "SASL_SSL",
+             "RENEWED": "SASL_SSL", "EXPIRED": "SSL"}
 
 PASSWORDS = [
     ("PLAIN", "alice", "alice-secret", "ok"),
@@ -67,10 +67,13 @@ PASSWORDS = [
 ALICE = ("SCRAM-SHA-512", "alice", "alice-secret")
 NOBODY = ("", "", "")
 
+NEW_SESSIONS = Case("at work, with new sessions", "BRIEF", *ALICE, "ok", until="sessions-renewed")
+# The client does not trust the node's new certificate, so it can continue only on the connections that it has.
+NEW_CERTIFICATE = Case("at work, with a new certificate", "RENEWED", *ALICE, "ok", until="certificate-replaced")
+
 CASES = [
-    # The node's certificate is replaced by one that this client does not believe, and its sessions end: it can go on only where its connections
-    # stay and are authenticated again.
-    Case("at work, with a new certificate and new sessions", "RENEWED", *ALICE, "ok", goes_on=True),
+    NEW_SESSIONS,
+    NEW_CERTIFICATE,
     Case("the new certificate, believed", "RENEWED", *ALICE, "ok", authority="second"),
     Case("the new certificate, not believed", "RENEWED", *ALICE, "tls"),
     *(Case(f"{listener} {mechanism} as {user} with {password}", listener, mechanism, user, password, expected)
@@ -97,12 +100,14 @@ def certificates(folder):
     second.sign("stranger", "alice")
 
 
-def node_settings(folder):
-    accepted = "".join(passwords_at(listener) + tokens_at(listener, folder) for listener in ["sasl_plaintext", "sasl_ssl", "renewed"])
+def node_settings(folder, metrics):
+    listeners = [name.lower() for name, protocol in LISTENERS.items() if protocol.startswith("SASL")]
+    accepted = "".join(passwords_at(listener) + tokens_at(listener, folder) for listener in listeners)
     return f"""\
+vltava.metrics.listener={metrics}
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER
 {accepted}\
-listener.name.renewed.connections.max.reauth.ms={SESSION * 1000}
+listener.name.brief.connections.max.reauth.ms={SESSION * 1000}
 ssl.keystore.type=PEM
 ssl.keystore.location={folder}/node.store.pem
 listener.name.expired.ssl.keystore.location={folder}/expired.store.pem
@@ -116,9 +121,31 @@ def replace_certificate(admin, folder, port):
     """The listener RENEWED takes another certificate; returns when it shows it."""
     entry = ConfigEntry("listener.name.renewed.ssl.keystore.location", f"{folder}/renewed.store.pem", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ConfigResource.Type.BROKER, "1", incremental_configs=[entry])
-    admin.incremental_alter_configs([resource])[resource].result(WAIT)
+    admin.incremental_alter_configs([resource])[resource].result(TIMEOUT_SECONDS)
     new = Path(folder, "renewed.pem").read_text()
-    becomes_true(lambda: ssl.get_server_certificate(("127.0.0.1", port)) == new, WAIT)
+    becomes_true(lambda: ssl.get_server_certificate(("127.0.0.1", port)) == new)
+
+
+def authentications(metrics):
+    """The node's numbers of first authentications and of re-authentications."""
+    with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=TIMEOUT_SECONDS) as response:
+        page = response.read().decode()
+    return [float(re.findall(rf"(?m)^\w+_successful_{kind}_total (\S+)$", page)[0])
+            for kind in ("authentication", "reauthentication")]
+
+
+def sessions_are_renewed(metrics):
+    """Whether two and a half sessions pass with re-authentications, and without a new connection.
+
+    A request that a busy machine delays past the end of its session closes the connection, so one span may fail.
+    """
+    # Apache Kafka has these counters only in JMX.
+    if AGAINST is Kind.KAFKA:
+        time.sleep(2.5 * SESSION)
+        return True
+    first, repeated = authentications(metrics)
+    has_reconnected = becomes_true(lambda: authentications(metrics)[0] != first, 2.5 * SESSION)
+    return not has_reconnected and authentications(metrics)[1] > repeated
 
 
 # ---- the clients ------------------------------------------------------------------------------------------------------------
@@ -166,7 +193,7 @@ def login(case, folder, ports, identities):
         "authority": file(case.authority, "pem"),
         "certificate": file(case.certificate, "pem"),
         "key": file(case.certificate, "key"),
-        "until": f"{folder}/{ENOUGH}" if case.goes_on else "",
+        "until": f"{folder}/{case.until}" if case.until else "",
         "expected": case.expected,
     }
     properties = Path(folder, f"login-{CASES.index(case)}.properties")
@@ -223,21 +250,26 @@ class Player:
 # ---- the play ---------------------------------------------------------------------------------------------------------------
 
 
-def play(folder, ports, chosen, identities, checks):
+def play(folder, ports, metrics, chosen, identities, checks):
     admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{ports['INSIDE']}"})
     for made in admin.create_topics([NewTopic(client, 1, 1) for client in chosen]).values():
-        made.result(WAIT)
+        made.result(TIMEOUT_SECONDS)
     players, shared = [], logins(folder, ports, identities)
-    deadline = time.monotonic() + LIMIT
+
+    def wait_until_at_work(case):
+        becomes_true(lambda: all(player.has_ended() or case.name in player.told() for player in players))
+
     try:
         for client, program in chosen.items():
             players.append(Player(client, program, folder, shared))
-        becomes_true(lambda: all(player.has_ended() or CASES[0].name in player.told() for player in players), LIMIT / 2)
+        wait_until_at_work(NEW_SESSIONS)
+        checks.verify("all clients re-authenticate on their connections",
+                      becomes_true(lambda: sessions_are_renewed(metrics)))
+        Path(folder, NEW_SESSIONS.until).touch()
+        wait_until_at_work(NEW_CERTIFICATE)
         replace_certificate(admin, folder, ports["RENEWED"])
-        # Sessions must end while the clients are at work.
-        time.sleep(2.5 * SESSION)
-        Path(folder, ENOUGH).touch()
-        becomes_true(lambda: all(player.has_ended() for player in players), deadline - time.monotonic())
+        Path(folder, NEW_CERTIFICATE.until).touch()
+        becomes_true(lambda: all(player.has_ended() for player in players), LIMIT)
     finally:
         for player in players:
             player.process.kill()

@@ -4,6 +4,7 @@
 """
 
 from harness.environment import AGAINST, chosen
+from harness.ports import reserve_address
 from security import logins
 from security.node import serving
 from security.provider import Provider
@@ -16,5 +17,6 @@ def test_clients_authenticate(folder, checks):
     programs = logins.programs(provider.url)
     clients = {client: programs[client] for client in chosen("LOGINS_CLIENTS", programs)}
     logins.certificates(folder)
-    with serving(AGAINST, folder, logins.LISTENERS, logins.node_settings(folder), CREDENTIALS) as ports:
-        logins.play(folder, ports, clients, provider, checks)
+    metrics = reserve_address()
+    with serving(AGAINST, folder, logins.LISTENERS, logins.node_settings(folder, metrics), CREDENTIALS) as ports:
+        logins.play(folder, ports, metrics, clients, provider, checks)
