@@ -35,7 +35,7 @@ public class Copier implements Runnable {
     static final int KEYS = 30;
     static final int RECORDS = 3_000;
     static final int RECORDS_OF_A_TRANSACTION = 20;
-    static final int SECONDS = 120;
+    static final int SECONDS = 400;
 
     static String servers;
     static boolean failed;
