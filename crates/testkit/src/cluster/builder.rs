@@ -46,6 +46,9 @@ impl ClusterBuilder {
             .set("group.streams.initial.rebalance.delay.ms", "0")
             .set("group.streams.assignment.interval.ms", "0")
             .set("broker.heartbeat.interval.ms", "200")
+            // A stall of a busy machine must not move leaders. A killed node is noticed by its closed connections.
+            .set("vltava.failure.detection.timeout.ms", "5000")
+            .set("vltava.fitness.timeout.ms", "30000")
             // The records of `produce_request` have old timestamps.
             .set("log.retention.ms", "-1")
     }

@@ -140,7 +140,8 @@ async fn no_node_is_safe_to_stop_while_topics_are_hidden() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
-    let mut cluster = TestCluster::combined(3).start().await;
+    // The leader's lease lasts for twice this time.
+    let mut cluster = TestCluster::combined(3).set("vltava.failure.detection.timeout.ms", "2000").start().await;
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
     create(&admin, "orders", &[2, 3, 1], "2").await;
     create(&admin, "local", &[1], "1").await;
