@@ -47,4 +47,4 @@ pub use signing_key::{SigningKey, jwk_set};
 pub use skipped::skipped;
 pub use small_disk::SmallDisk;
 pub use terminal::on_terminal;
-pub use transactions::{TransactionalProducer, Trouble, Versions};
+pub use transactions::{MARKER_WAIT, TransactionalProducer, Trouble, Versions};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use batch::BatchBuilder;
 use runtime::Clock;
+use tokio::time::Instant;
 use types::ErrorCode;
 use wire::produce_request::{PartitionData, TopicData};
 use wire::{
@@ -17,6 +18,9 @@ use crate::Client;
 
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The coordinator delays a request for a second while the markers of the previous transaction are written. Only then
+/// may it return CONCURRENT_TRANSACTIONS.
+pub const MARKER_WAIT: Duration = Duration::from_millis(990);
 
 /// Why something did not work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,6 +134,25 @@ impl TransactionalProducer {
         self.client.try_ask(version, request).await.map_err(|_| Trouble::Lost)
     }
 
+    /// Sends a request that may wait for markers, and repeats it if they took longer than [`MARKER_WAIT`].
+    async fn ask_after_markers<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+        error_code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Trouble> {
+        let deadline = Instant::now() + LOAD_TIMEOUT;
+        loop {
+            let sent = Instant::now();
+            let response = self.ask(version, request).await?;
+            let result = Trouble::of(error_code(&response));
+            let is_concurrent = result == Err(Trouble::Refused(ErrorCode::ConcurrentTransactions));
+            if !is_concurrent || sent.elapsed() < MARKER_WAIT || sent > deadline {
+                return result.map(|()| response);
+            }
+        }
+    }
+
     /// Looks for the coordinator.
     pub async fn find(&mut self) -> Result<(), Trouble> {
         let request = FindCoordinatorRequest { key: self.id.as_str().into(), key_type: 1, ..Default::default() };
@@ -150,8 +173,7 @@ impl TransactionalProducer {
             producer_epoch,
             ..Default::default()
         };
-        let answer = self.ask(self.versions.init, &request).await?;
-        Trouble::of(answer.error_code)?;
+        let answer = self.ask_after_markers(self.versions.init, &request, |it| it.error_code).await?;
         self.take_over((answer.producer_id, answer.producer_epoch));
         Ok(())
     }
@@ -176,8 +198,11 @@ impl TransactionalProducer {
             }],
             ..Default::default()
         };
-        let answer = self.ask(self.versions.add, &request).await?;
-        Trouble::of(answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
+        self.ask_after_markers(self.versions.add, &request, |it| {
+            it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        })
+        .await
+        .map(drop)
     }
 
     /// Writes values to a partition in the open transaction; says where they begin.
@@ -200,9 +225,10 @@ impl TransactionalProducer {
             topic_data: vec![topic_data],
             ..Default::default()
         };
-        let answer = self.ask(self.versions.produce, &request).await?;
+        let answer = self
+            .ask_after_markers(self.versions.produce, &request, |it| it.responses[0].partition_responses[0].error_code)
+            .await?;
         let told = &answer.responses[0].partition_responses[0];
-        Trouble::of(told.error_code)?;
         self.sequences.insert((topic.to_owned(), partition), sequence + values.len() as i32);
         Ok(told.base_offset)
     }
@@ -224,7 +250,7 @@ impl TransactionalProducer {
             group_id: group.into(),
             ..Default::default()
         };
-        Trouble::of(self.ask(self.versions.add_offsets, &request).await?.error_code)
+        self.ask_after_markers(self.versions.add_offsets, &request, |it| it.error_code).await.map(drop)
     }
 
     /// Commits an offset in the open transaction.
@@ -252,8 +278,9 @@ impl TransactionalProducer {
             }],
             ..Default::default()
         };
-        let answer = self.ask(self.versions.commit_offsets, &request).await?;
-        Trouble::of(answer.topics[0].partitions[0].error_code)
+        self.ask_after_markers(self.versions.commit_offsets, &request, |it| it.topics[0].partitions[0].error_code)
+            .await
+            .map(drop)
     }
 
     /// Adds the group first where the version asks for it, and commits.
@@ -273,8 +300,7 @@ impl TransactionalProducer {
             committed,
             ..Default::default()
         };
-        let answer = self.ask(self.versions.end, &request).await?;
-        Trouble::of(answer.error_code)?;
+        let answer = self.ask_after_markers(self.versions.end, &request, |it| it.error_code).await?;
         if self.versions.end >= 5 {
             self.take_over((answer.producer_id, answer.producer_epoch));
         }

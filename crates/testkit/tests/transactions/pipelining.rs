@@ -37,15 +37,23 @@ async fn writes_do_not_overtake_one_that_waits_for_the_coordinator() {
     let (broker, mut client) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "id", Versions::TWO).await;
     for transaction in 0..200 {
+        let sent = tokio::time::Instant::now();
         for sequence in 0..IN_FLIGHT {
             let write = transactional_write(producer.producer, sequence);
             client.send_raw(&frame(sequence, PRODUCE_VERSION, &write)).await;
             tokio::task::yield_now().await;
         }
+        let mut codes = Vec::new();
         for sequence in 0..IN_FLIGHT {
             let response = client.receive::<ProduceRequest>(PRODUCE_VERSION, sequence).await.unwrap();
-            let code = response.responses[0].partition_responses[0].error_code;
-            assert_eq!(code, 0, "transaction {transaction}, sequence {sequence}");
+            codes.push(response.responses[0].partition_responses[0].error_code);
+        }
+        // After a stall of the markers, the first write is rejected, and so all behind it must be.
+        if codes[0] == types::ErrorCode::ConcurrentTransactions.code() && sent.elapsed() >= testkit::MARKER_WAIT {
+            assert!(!codes.contains(&0), "transaction {transaction}: {codes:?}");
+            producer.write("t", 0, &["value"]).await.unwrap();
+        } else {
+            assert_eq!(codes, [0; IN_FLIGHT as usize], "transaction {transaction}");
         }
         producer.end(true).await.unwrap();
     }
