@@ -165,7 +165,7 @@ async fn transaction_codes(client: &mut Client) -> Vec<(&'static str, ErrorCode)
     let mut told = vec![("FindCoordinator", client.ask(3, &find).await.error_code)];
     let init = wire::InitProducerIdRequest {
         transactional_id: Some(id.into()),
-        transaction_timeout_ms: 1_000,
+        transaction_timeout_ms: 60_000,
         producer_id: -1,
         producer_epoch: -1,
         ..Default::default()

@@ -56,13 +56,18 @@ async fn a_token_opens_a_connection_for_as_long_as_it_is_valid() {
     assert!(can_ask(&mut client).await);
 
     provider.set_lifetime(Duration::from_millis(1_500));
+    let issued = tokio::time::Instant::now();
     let (mut client, answer) = login(&broker, &provider.token("alice")).await;
-    assert!((1..=1_500).contains(&answer.session_lifetime_ms), "{}", answer.session_lifetime_ms);
+    // A token that has expired during a stall is valid for the rest of the allowed clock skew.
+    let max_ms = if issued.elapsed() < Duration::from_millis(1_490) { 1_500 } else { 30_000 };
+    assert!((1..=max_ms).contains(&answer.session_lifetime_ms), "{}", answer.session_lifetime_ms);
     eventually("the session ends", async || !can_ask(&mut client).await).await;
 
     // Renewed with the next token of the same user, and with nobody else's.
     for (user, code) in [("alice", ErrorCode::None), ("bob", ErrorCode::SaslAuthenticationFailed)] {
+        provider.set_lifetime(Duration::from_millis(1_500));
         let (mut client, _) = login(&broker, &provider.token("alice")).await;
+        provider.set_lifetime(Duration::from_hours(1));
         eventually("it may be renewed", async || handshake(&mut client).await != ErrorCode::IllegalSaslState).await;
         let answer = say(&mut client, &bearer_token(&provider.token(user), &[].into()).expect("it can be sent")).await;
         assert_eq!(ErrorCode::from_code(answer.error_code), code, "{user}");

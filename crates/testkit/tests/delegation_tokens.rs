@@ -68,7 +68,8 @@ async fn a_token_stands_for_its_owner_until_it_ends() {
     assert_eq!(code(refused.error_code), ErrorCode::DelegationTokenRequestNotAllowed);
 
     let mut bob = Client::login(broker.sasl_address(), "bob").await;
-    let renew = RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: 1_000, ..Default::default() };
+    let renew =
+        RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: 600_000, ..Default::default() };
     let renewed = bob.ask(2, &renew).await;
     assert!(renewed.error_code == 0 && renewed.expiry_timestamp_ms < token.expiry_timestamp_ms);
     assert_eq!(described(&mut bob).await.len(), 1, "renewers see it");

@@ -1,6 +1,7 @@
 //! Replicas move between the directories of a broker, while producers write to them and consumers read: nothing is lost, doubled, or out of
 //! order, and everybody is told where a replica is.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -188,20 +189,41 @@ async fn deleted_topic_leaves_no_copy() {
     check(&mut client, 1).await;
 }
 
-/// What a killed process would leave: the files as they are at some moment.
-fn copy_of(disk: &Disk, roots: &[&str]) -> Disk {
-    let copy = Disk::memory();
+/// The paths below these roots, and the content of those that are files.
+fn contents(disk: &Disk, roots: &[&str]) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let mut found = BTreeMap::new();
     let mut waiting: Vec<PathBuf> = roots.iter().map(PathBuf::from).collect();
-    while let Some(path) = waiting.pop() {
-        copy.create_dir_all(&path).expect("a copy");
-        // What is renamed in between is seen in neither place, as it may be after a crash.
-        for entry in disk.list(&path).unwrap_or_default() {
-            let path = path.join(&entry.name);
+    while let Some(directory) = waiting.pop() {
+        for entry in disk.list(&directory).unwrap_or_default() {
+            let path = directory.join(&entry.name);
             if entry.is_dir {
                 waiting.push(path);
             } else if let Ok(content) = disk.read(&path) {
-                copy.write_durably(&path, &content).expect("a copy");
+                found.insert(path, Some(content));
             }
+        }
+        found.insert(directory, None);
+    }
+    found
+}
+
+/// What a killed process would leave: the files as they are at some moment.
+fn copy_of(disk: &Disk, roots: &[&str]) -> Disk {
+    // One pass can miss a directory that is being renamed, which a kill would not lose. The next pass then finds
+    // other paths.
+    let mut found = contents(disk, roots);
+    loop {
+        let next = contents(disk, roots);
+        if next.keys().eq(found.keys()) {
+            break;
+        }
+        found = next;
+    }
+    let copy = Disk::memory();
+    for (path, content) in found {
+        match content {
+            Some(content) => copy.write_durably(&path, &content).expect("a copy"),
+            None => copy.create_dir_all(&path).expect("a copy"),
         }
     }
     copy

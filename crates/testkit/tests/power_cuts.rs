@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use runtime::{Fault, SimulatedDisk};
-use testkit::{Client, TestBroker, committed_values, produce_request};
+use testkit::{Client, TestBroker, committed_values, eventually, produce_request};
 use wire::create_topics_request::Topic as NewTopic;
 use wire::offset_commit_request::{Partition as CommitPartition, Topic as CommitTopic};
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
 use wire::{CreateTopicsRequest, FindCoordinatorRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest};
 
-/// After so long without an answer the power has gone.
+/// How long a client waits for responses after the power cut.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// What a client was told before the power went.
@@ -54,6 +54,18 @@ async fn work(client: &mut Client, told: &mut Told) -> Option<()> {
     None
 }
 
+/// Runs `requests` until one fails or the broker has been without power for [`SILENCE`].
+async fn until_power_cut(disk: &SimulatedDisk, requests: impl Future<Output = Option<()>>) {
+    let silence = async {
+        eventually("the power is cut", async || !disk.is_powered()).await;
+        tokio::time::sleep(SILENCE).await;
+    };
+    tokio::select! {
+        _ = requests => {}
+        () = silence => {}
+    }
+}
+
 async fn committed(client: &mut Client) -> i64 {
     let topic = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
     let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
@@ -82,8 +94,7 @@ async fn acknowledged_records_offsets_and_topics_survive_power_cuts() {
         committed(&mut client).await;
         simulated.fail_after(20 + 7 * seed, Fault::PowerCut);
         let mut told = Told::default();
-        // Whether it is refused or hears nothing, it is over.
-        let _ = tokio::time::timeout(SILENCE, work(&mut client, &mut told)).await;
+        until_power_cut(&simulated, work(&mut client, &mut told)).await;
         assert!(!simulated.is_powered());
         drop(broker);
         simulated.restore_power();
@@ -139,7 +150,7 @@ async fn request_to_many_partitions_takes_one_fsync_and_survives_power_cuts() {
         assert!(matches!(&fsyncs[..], [only] if only.contains("vltava-journal")), "{fsyncs:?}");
 
         simulated.fail_after(10 + 53 * seed, Fault::PowerCut);
-        let _ = tokio::time::timeout(SILENCE, write_to_all_partitions(&mut client, &mut acknowledged, 1000)).await;
+        until_power_cut(&simulated, write_to_all_partitions(&mut client, &mut acknowledged, 1000)).await;
         drop(broker);
         simulated.restore_power();
         let broker = TestBroker::on(simulated.disk(), &[]).await;

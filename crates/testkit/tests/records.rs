@@ -227,7 +227,10 @@ async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
     // The node learns that writes to this partition take long.
     disk.hold_writes_to("/busy-0/");
     let sent = client.send(9, &produce_request("busy", 0, &["second"])).await;
-    tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(50))).await.expect("slept");
+    while disk.blocked_threads() == 0 {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    std::thread::sleep(Duration::from_millis(50));
     disk.let_writes_go();
     client.receive::<ProduceRequest>(9, sent).await.expect("an answer");
 

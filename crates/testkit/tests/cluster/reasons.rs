@@ -33,7 +33,7 @@ async fn rebalances_of_both_protocols_are_logged() {
         ..Default::default()
     };
     assert_eq!(client.ask(1, &heartbeat).await.error_code, 0);
-    assert!(has_line(&["INFO", " groups:", r#"group="two\nlines" epoch=2 member="m" reason="the member joined""#]));
+    wait_for_line(&["INFO", " groups:", r#"group="two\nlines" epoch=2 member="m" reason="the member joined""#]).await;
 
     let join = JoinGroupRequest {
         group_id: "logged".into(),
@@ -47,7 +47,7 @@ async fn rebalances_of_both_protocols_are_logged() {
     let members = vec![Member { member_id, reason: Some("poll timeout".into()), ..Default::default() }];
     client.ask(5, &LeaveGroupRequest { group_id: "logged".into(), members, ..Default::default() }).await;
     for part in ["the member joined", "generation=1 members=1", "the member left", r#"client_reason="poll timeout""#] {
-        assert!(has_line(&["INFO", " groups:", r#"group="logged""#, part]), "{part}");
+        wait_for_line(&["INFO", " groups:", r#"group="logged""#, part]).await;
     }
 }
 
@@ -59,7 +59,7 @@ async fn quorum_role_changes_are_logged() {
     let mut cluster = separate(3, 0).start().await;
     let first = active_controller(&cluster).await;
     cluster.stop(first).await;
-    assert!(has_line(&[" quorum:", "from=Leader to=Resigned", "shutting down"]));
+    wait_for_line(&[" quorum:", "from=Leader to=Resigned", "shutting down"]).await;
     wait_for_line(&[" quorum:", "to=Leader", "voted for this node"]).await;
 }
 
@@ -75,12 +75,12 @@ async fn failover_of_many_partitions_is_logged_in_few_lines() {
 
     cluster.stop(1).await;
     wait_for_line(&[" metadata:", "fenced a broker", "controlled shutdown of broker 1"]).await;
-    assert!(has_line(&[" metadata:", "elected a leader", "many-", "controlled shutdown of broker 1"]));
-    assert!(has_line(&[" metadata:", "more partitions"]));
+    wait_for_line(&[" metadata:", "elected a leader", "many-", "controlled shutdown of broker 1"]).await;
+    wait_for_line(&[" metadata:", "more partitions"]).await;
     cluster.start(&[1]).await;
     let under_replicated = || cluster.metric(2, "kafka_server_replicamanager_underreplicatedpartitions");
     eventually("broker 1 is in every ISR", async || under_replicated() == Some(0.0)).await;
-    assert!(has_line(&[&cluster.thread_name(2), " replication:", "expanded the ISR", "many-", "reason="]));
+    wait_for_line(&[&cluster.thread_name(2), " replication:", "expanded the ISR", "many-", "reason="]).await;
     // The limit is 100 lines a minute, and the test may span two minutes of the clock.
     assert!(count_lines(&["expanded the ISR", "many-"]) <= 200);
     assert!(count_lines(&["changed an ISR", "many-"]) <= 200);
