@@ -10,6 +10,8 @@ use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig, ConnectFailure
 use crate::subject::Subject;
 
 const SHORT: Duration = Duration::from_millis(500);
+/// The error names the reason only if a connection attempt has ended within this time, also on a busy machine.
+const API_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What listing the topics fails with.
 async fn failure(config: AdminConfig) -> AdminError {
@@ -42,7 +44,7 @@ async fn port_that_says(bytes: &'static [u8]) -> String {
 async fn an_address_where_nobody_listens_is_named_when_the_time_is_over() {
     let port = testkit::ClosedPort::bind();
     let address = port.to_string();
-    let error = failure(AdminConfig::new(address.as_str()).api_timeout(SHORT)).await;
+    let error = failure(AdminConfig::new(address.as_str()).api_timeout(API_TIMEOUT)).await;
     assert_eq!(reason(&error), &ConnectFailure::Refused);
     assert!(error.to_string().contains(&address), "{error}");
 }
@@ -64,7 +66,7 @@ async fn a_port_that_stays_silent_is_named() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let address = listener.local_addr().expect("bound").to_string();
     let client = ClientConfig::new(&address).request_timeout(SHORT);
-    let error = failure(AdminConfig::new(client).api_timeout(4 * SHORT)).await;
+    let error = failure(AdminConfig::new(client).api_timeout(API_TIMEOUT)).await;
     assert_eq!(reason(&error), &ConnectFailure::Silent(SHORT));
 }
 

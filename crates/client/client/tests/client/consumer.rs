@@ -14,7 +14,7 @@ use crate::subject::{Subject, eventually, unique};
 use crate::unreliable::Proxy;
 
 /// How long a test waits for records.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(90);
 /// How long a poll may take.
 const POLL: Duration = Duration::from_millis(500);
 

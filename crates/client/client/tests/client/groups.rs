@@ -18,7 +18,7 @@ use crate::subject::{Subject, unique};
 /// The shortest that brokers allow.
 const SESSION: Duration = Duration::from_secs(6);
 /// How long a group may take to come to rest.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 /// How long a poll may take.
 pub(crate) const POLL: Duration = Duration::from_millis(100);
 
@@ -172,9 +172,11 @@ async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
     write(&subject.servers, &topic, 0, ["old".to_owned()]).await;
     let mut consumer = member(config(&subject, &unique("group")), &[&topic]);
     poll_records(&mut consumer, 1).await;
+    let old_id = admin.describe_topics([&topic]).await[&topic].as_ref().expect("described").id;
     admin.delete_topics([&topic]).await[&topic].as_ref().expect("deleted");
     let create = async || admin.create_topics([NewTopic::new(&topic, 1, 1)], Execution::Apply).await[&topic].is_ok();
     crate::subject::eventually("the topic is created again", create).await;
+    subject.wait_for_leaders(&topic, |it| it.id != old_id).await;
     write(&subject.servers, &topic, 0, ["new".to_owned()]).await;
     let result = consumer.commit_sync().await;
     assert!(result.is_err(), "{result:?}");

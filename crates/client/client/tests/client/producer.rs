@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use testkit::TestBroker;
 use vltava_client::{
-    Acks, ClientConfig, CompressionType, ConfigChange, ConfigResource, ErrorCode, Execution, Partitioner, Producer,
-    ProducerConfig, ProducerRecord, SendError,
+    Acks, ClientConfig, CompressionType, ErrorCode, Execution, Partitioner, Producer, ProducerConfig, ProducerRecord,
+    SendError,
 };
 
 use crate::reading::{read, values};
@@ -146,6 +146,9 @@ async fn what_cannot_be_written_is_said() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let producer = producer(config(&subject).max_block(Duration::from_secs(1)).max_request_size(10_000usize));
+    // On a busy machine, the first Metadata response takes longer than `max.block.ms`.
+    eventually("the producer knows the topic", async || producer.send(ProducerRecord::to(&topic)).await.is_ok()).await;
+    producer.flush().await;
     let large = vec![0; 10_001];
     let refused = producer.send(ProducerRecord::to(&topic).value(&large)).await.expect_err("too large");
     assert!(matches!(refused, SendError::TooLarge { limit: 10_000, key: "max.request.size", .. }), "{refused}");
@@ -160,10 +163,8 @@ async fn what_cannot_be_written_is_said() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let change = vec![ConfigChange::set("max.message.bytes", "1000")];
-    let altered = subject.admin().alter_configs([(ConfigResource::topic(&topic), change)], Execution::Apply).await;
-    assert!(altered.values().all(Result::is_ok), "{altered:?}");
+    let topic = unique("topic");
+    subject.create(vltava_client::NewTopic::new(&topic, 1, 1).config("max.message.bytes", "1000")).await;
     let producer =
         producer(config(&subject).linger(Duration::from_secs(60)).delivery_timeout(Duration::from_secs(100)));
     let mut deliveries = Vec::new();

@@ -2,7 +2,9 @@
 
 use testkit::TestBroker;
 pub(crate) use testkit::eventually;
-use vltava_client::{Admin, AdminConfig, Execution, NewTopic};
+use vltava_client::{
+    Admin, AdminConfig, Execution, IsolationLevel, NewTopic, OffsetSpec, TopicDescription, TopicPartition,
+};
 
 /// A broker that the tests talk to.
 pub(crate) struct Subject {
@@ -36,17 +38,30 @@ impl Subject {
     /// A topic that nobody else uses, on which writing and reading work.
     pub(crate) async fn topic(&self, partitions: i32) -> String {
         let name = unique("topic");
-        let created = self.admin().create_topics([NewTopic::new(&name, partitions, 1)], Execution::Apply).await;
-        created[&name].as_ref().expect("created");
+        self.create(NewTopic::new(&name, partitions, 1)).await;
+        name
+    }
+
+    /// Creates a topic, and waits until its leaders serve it.
+    pub(crate) async fn create(&self, topic: NewTopic) {
+        let (admin, name) = (self.admin(), topic.name.clone());
+        admin.create_topics([topic], Execution::Apply).await[&name].as_ref().expect("created");
+        self.wait_for_leaders(&name, |_| true).await;
+    }
+
+    /// Waits until the leaders serve the topic that has this name and passes the test.
+    pub(crate) async fn wait_for_leaders(&self, name: &str, is_wanted: impl Fn(&TopicDescription) -> bool) {
         let admin = self.admin();
         eventually("the topic has leaders", async || {
-            let described = admin.describe_topics([&name]).await;
-            described[&name].as_ref().is_ok_and(|topic| {
-                topic.partitions.len() == partitions as usize && topic.partitions.iter().all(|it| it.leader.is_some())
-            })
+            let Some(Ok(topic)) = admin.describe_topics([name]).await.remove(name) else { return false };
+            // Apache Kafka names a leader in Metadata before that broker has opened the partition.
+            let ends = (0..topic.partitions.len() as i32).map(|it| (TopicPartition::new(name, it), OffsetSpec::Latest));
+            is_wanted(&topic)
+                && !topic.partitions.is_empty()
+                && topic.partitions.iter().all(|it| it.leader.is_some())
+                && admin.list_offsets(ends, IsolationLevel::ReadUncommitted).await.values().all(Result::is_ok)
         })
         .await;
-        name
     }
 }
 
