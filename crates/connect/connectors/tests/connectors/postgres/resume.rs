@@ -169,10 +169,10 @@ async fn task_continues_at_an_offset_of_debezium() {
 #[tokio::test]
 async fn slot_follows_stored_offsets_and_survives_a_pause() {
     let Some(mut fixture) = Fixture::new(TABLE, &[("max.batch.size", "10")]).await else { return };
+    fixture.db.execute(&format!("ALTER DATABASE {} SET wal_sender_timeout = '4s'", fixture.db.name)).await;
     fixture.stream().await;
     let stored = fixture.host.stored().offsets[0].1["lsn_commit"].to_string();
     fixture.db.execute("INSERT INTO t SELECT generate_series(1, 100)").await;
-    // The server's wal_sender_timeout is four seconds.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(fixture.slot("confirmed_flush_lsn - '0/0', active").await, format!("{stored}|t"));
     assert!(fixture.host.stored().details["slot"]["retained_wal_bytes"].as_u64() > Some(0));
