@@ -200,7 +200,7 @@ async fn registry_that_cannot_read_or_write_its_topic_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_names_a_configured_service_that_cannot_start() {
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
     let listener = taken.local_addr().unwrap().to_string();
     let mut node = start_node(&[("vltava.registry.listener", &listener)]).await;
     let operator = Operator::of(node.address());
