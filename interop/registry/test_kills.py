@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.cluster import Cluster
-from harness.node import Node, Settings
+from harness.node import SLOW_FAILOVER, Node, Settings
 from harness.ports import reserve_address
 from harness.waiting import wait_for
 from registry.registries import call
@@ -47,7 +47,7 @@ class Kills(unittest.TestCase):
         folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="registry-")))
         self.members = [Member(folder, number) for number in (1, 2, 3)]
         self.cluster = Cluster("kills", folder, self.members)
-        self.cluster.format(SETTINGS)
+        self.cluster.format(SLOW_FAILOVER, SETTINGS)
         self.enterContext(self.cluster)
         for member in self.members:
             wait_for("a registry", lambda member=member: member.call("/subjects")[0] == 200)
@@ -92,4 +92,7 @@ class Kills(unittest.TestCase):
             client.result()
         self.assertEqual(len(dict(self.acknowledged)), len(self.acknowledged), "an id was given out twice")
         for member, (number, schema) in itertools.product(self.members, self.acknowledged):
-            self.assertEqual(member.call(f"/schemas/ids/{number}")[1]["schema"], schema, member.name)
+            # A restarted registry responds with a server error until it has read its topic.
+            _, found = wait_for("a response", partial(member.call, f"/schemas/ids/{number}"),
+                                until=lambda it: it[0] < 500)
+            self.assertEqual(found.get("schema"), schema, f"{member.name}: {found}")

@@ -3,11 +3,13 @@ package registry
 
 import (
 	"encoding/json"
+	"net/http"
 	"os"
 	"os/exec"
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
@@ -16,7 +18,8 @@ import (
 )
 
 func client(t *testing.T) *sr.Client {
-	registry, err := sr.NewClient(sr.URLs(os.Getenv("REGISTRY")))
+	// The default timeout of five seconds is too short for a write on a busy machine.
+	registry, err := sr.NewClient(sr.URLs(os.Getenv("REGISTRY")), sr.HTTPClient(&http.Client{Timeout: time.Minute}))
 	check.OK(t, err)
 	return registry
 }
