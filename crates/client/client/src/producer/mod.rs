@@ -93,7 +93,8 @@ impl Producer {
         config.check()?;
         let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, true);
         let limits = Limits {
-            batch_size: config.batch_size,
+            // Only a record that opens a batch is checked against `max.request.size`.
+            batch_size: config.batch_size.min(config.max_request_size),
             max_request_size: config.max_request_size,
             compression: config.compression_of_batches(),
             transactional: config.transactional_id.is_some(),

@@ -161,6 +161,20 @@ async fn what_cannot_be_written_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn record_above_max_request_size_is_rejected_although_an_open_batch_has_room() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(1).await;
+    let lingering = config(&subject).linger(Duration::from_secs(600)).delivery_timeout(Duration::from_secs(900));
+    let producer = producer(lingering.batch_size(100_000usize).max_request_size(10_000usize));
+    let first = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("taken");
+    let large = vec![0; 10_001];
+    let rejected = producer.send(ProducerRecord::to(&topic).value(&large)).await.expect_err("too large");
+    assert!(matches!(rejected, SendError::TooLarge { limit: 10_000, key: "max.request.size", .. }), "{rejected}");
+    producer.flush().await;
+    first.await.expect("written");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     let subject = Subject::start().await;
     let topic = unique("topic");
