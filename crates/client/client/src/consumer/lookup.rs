@@ -178,10 +178,15 @@ impl Consumer {
         positions
     }
 
+    /// When the next automatic commit is due. It waits for the previous one, so that a slow coordinator builds no queue.
+    pub(super) fn auto_commit_time(&self) -> Option<Instant> {
+        (self.commits_by_itself() && !self.is_auto_commit_pending).then_some(self.next_auto_commit)
+    }
+
     /// Commits when it is time. What has been handed out counts as read, because the program polls again.
     pub(super) fn commit_by_itself(&mut self) {
         let now = Instant::now();
-        if !self.commits_by_itself() || now < self.next_auto_commit {
+        if self.auto_commit_time().is_none_or(|due| now < due) {
             return;
         }
         self.next_auto_commit = now + self.config.auto_commit_interval;
@@ -190,6 +195,7 @@ impl Consumer {
             return;
         }
         let Ok(pending) = self.commit(offsets.clone()) else { return };
+        self.is_auto_commit_pending = true;
         let events = self.sender.clone();
         tokio::spawn(async move {
             let outcome = pending.await;
@@ -199,6 +205,7 @@ impl Consumer {
     }
 
     pub(super) fn committed_by_itself(&mut self, offsets: &Offsets, outcome: Result<(), CommitError>) {
+        self.is_auto_commit_pending = false;
         match outcome {
             Ok(()) => {
                 for (partition, committed) in offsets {

@@ -164,6 +164,7 @@ pub struct Consumer {
     serial: u64,
     metadata_seen: u64,
     next_auto_commit: Instant,
+    is_auto_commit_pending: bool,
     handed_out: usize,
     /// How many records were handed out the last time.
     usual: usize,
@@ -217,6 +218,7 @@ impl Consumer {
         Ok(Consumer {
             fetcher: Fetcher::new(cluster.clone(), config.clone(), answered, sender.clone()),
             next_auto_commit: Instant::now() + config.auto_commit_interval,
+            is_auto_commit_pending: false,
             config,
             cluster,
             admin,

@@ -128,8 +128,7 @@ impl Consumer {
             }
             self.watch_topics();
             self.commit_by_itself();
-            let auto_commit = Some(self.next_auto_commit).filter(|_| self.commits_by_itself());
-            if self.go_on(context, auto_commit) {
+            if self.go_on(context, self.auto_commit_time()) {
                 return;
             }
         }

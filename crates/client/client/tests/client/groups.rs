@@ -282,6 +282,19 @@ async fn what_the_program_still_works_on_is_not_committed() {
     assert_ne!(committed.get(&partition).map(|committed| committed.offset), Some(10));
 }
 
+#[tokio::test(start_paused = true)]
+async fn automatic_commits_do_not_pile_up_behind_a_slow_one() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let servers = silent.local_addr().expect("bound").to_string();
+    let config = ConsumerConfig::new(servers.as_str()).in_group("group");
+    let mut consumer = Consumer::new(config.auto_commit_interval(Duration::from_millis(1))).expect("valid");
+    let partition = TopicPartition::new("topic", 0);
+    consumer.assign([partition.clone()]).expect("not subscribed");
+    consumer.seek(&partition, 5).expect("assigned");
+    assert!(consumer.poll(Duration::from_secs(5)).await.expect("polled").is_empty());
+    consumer.commit_async().expect("the queue of commits has room");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_for_a_topic_that_is_gone_is_refused_soon_and_the_others_are_made() {
     let subject = Subject::start().await;
