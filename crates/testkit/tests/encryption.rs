@@ -143,34 +143,52 @@ async fn large_answers_arrive_whole() {
     assert_eq!(write(&mut client, "t", "small").await, ErrorCode::None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_certificates_are_for_new_connections() {
-    let (old, new) = (Authority::default(), Authority::default());
-    let broker = broker(&old, &[("super.users", "User:admin;User:ANONYMOUS")]).await;
-    topic(&broker, "t").await;
-    let mut before = ssl(&broker, old.client(None)).await.expect("the old certificate");
-    let (key, chain) = new.issue("localhost");
+async fn replace_certificate(broker: &TestBroker, listener: &str, authority: &Authority) {
+    let (key, chain) = authority.issue("localhost");
     let mut admin = Client::login(broker.address_of("SASL_PLAINTEXT"), "admin").await;
     let config = |name: &str, value: &str| wire::incremental_alter_configs_request::Config {
-        name: name.into(),
+        name: format!("listener.name.{listener}.{name}").into(),
         value: Some(value.into()),
         ..Default::default()
     };
     let resource = wire::incremental_alter_configs_request::Resource {
         resource_type: 4,
         resource_name: "1".into(),
-        configs: vec![
-            config("listener.name.ssl.ssl.keystore.key", &key),
-            config("listener.name.ssl.ssl.keystore.certificate.chain", &chain),
-        ],
+        configs: vec![config("ssl.keystore.key", &key), config("ssl.keystore.certificate.chain", &chain)],
         ..Default::default()
     };
     let request = wire::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     let answer = admin.ask(1, &request).await;
     assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_certificates_are_for_new_connections() {
+    let (old, new) = (Authority::default(), Authority::default());
+    let broker = broker(&old, &[("super.users", "User:admin;User:ANONYMOUS")]).await;
+    topic(&broker, "t").await;
+    let mut before = ssl(&broker, old.client(None)).await.expect("the old certificate");
+    replace_certificate(&broker, "ssl", &new).await;
     assert!(ssl(&broker, new.client(None)).await.is_some());
     assert!(ssl(&broker, old.client(None)).await.is_none());
     assert_eq!(write(&mut before, "t", "x").await, ErrorCode::None, "what was open stays open");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_connection_reauthenticates_after_a_new_certificate() {
+    let (old, new) = (Authority::default(), Authority::default());
+    let settings = [("super.users", "User:admin;User:alice"), ("connections.max.reauth.ms", "600000")];
+    let broker = broker(&old, &settings).await;
+    topic(&broker, "t").await;
+    let connect = async || Client::connect_tls(broker.address_of("SASL_SSL"), old.client(None)).await;
+    let client = connect().await.expect("the old certificate").authenticated("alice").await;
+    replace_certificate(&broker, "sasl_ssl", &new).await;
+    eventually("new connections get the new certificate", async || connect().await.is_err()).await;
+    // A node rejects a re-authentication in the first second of a session.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    let mut client = client.authenticated("alice").await;
+    assert_eq!(write(&mut client, "t", "x").await, ErrorCode::None);
+    assert_eq!(broker.metric("kafka_server_socket_server_metrics_successful_reauthentication_total"), Some(1.0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
