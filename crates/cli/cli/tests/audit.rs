@@ -21,7 +21,9 @@ async fn a_denial_is_told_once_with_how_often_its_thing_was_named() {
     let mut process = BrokerProcess::prepare_with(program, &listeners, &set).keeping_log();
     process.format();
     process.start().await;
-    let mut alice = Client::login(process.address_of("SASL_PLAINTEXT"), "alice").await;
+    let address = process.address_of("SASL_PLAINTEXT");
+    eventually("the second listener is bound", async || Client::try_connect(address).await.is_some()).await;
+    let mut alice = Client::login(address, "alice").await;
 
     // Records for two partitions.
     let mut records = produce_request("orders", 0, &["x"]);

@@ -50,7 +50,8 @@ async fn produce(address: std::net::SocketAddr, partition: i32, stop: Arc<Atomic
         }
     };
     let mut next = 0i64;
-    while !stop.load(Ordering::Relaxed) {
+    // On a busy machine, every kill can come before the first acknowledgement.
+    while !stop.load(Ordering::Relaxed) || next == 0 {
         let value = next.to_string();
         let mut builder = BatchBuilder::new(0).producer(producer_id, 0, next as i32);
         builder.append(now_ms(), None, Some(value.as_bytes()), &[]);
@@ -82,7 +83,8 @@ async fn produce(address: std::net::SocketAddr, partition: i32, stop: Arc<Atomic
 async fn commit(address: std::net::SocketAddr, acknowledged: Arc<AtomicI64>, stop: Arc<AtomicBool>) {
     let mut client = connect(&address).await;
     let mut offset = 1;
-    while !stop.load(Ordering::Relaxed) {
+    // Every kill can come before the first commit, too.
+    while !stop.load(Ordering::Relaxed) || offset == 1 {
         let partition = CommitPartition {
             partition_index: 0,
             committed_offset: offset,

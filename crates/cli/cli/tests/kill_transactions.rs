@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use testkit::{BrokerProcess, Client, TransactionalProducer, Trouble, Versions, committed_values, produce_request};
+use testkit::{
+    BrokerProcess, Client, TransactionalProducer, Trouble, Versions, committed_values, eventually, produce_request,
+};
 use types::ErrorCode;
 use wire::offset_fetch_request::{Group, GroupTopic};
 use wire::{CreateTopicsRequest, FindCoordinatorRequest, OffsetFetchRequest};
@@ -25,19 +27,6 @@ async fn connect(address: SocketAddr) -> Client {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-}
-
-/// A producer that is ready, however often the broker is killed meanwhile.
-async fn producer(address: SocketAddr, id: &str, versions: Versions) -> TransactionalProducer {
-    connect(address).await;
-    let mut producer = loop {
-        if let Some(client) = Client::try_connect(address).await {
-            drop(client);
-            break TransactionalProducer::connect(address, id, versions).await;
-        }
-    };
-    recover(&mut producer).await;
-    producer
 }
 
 /// Connects again and takes the id over, as a producer that starts: what it left open is aborted.
@@ -86,13 +75,8 @@ enum Known {
 
 /// Writes one value to each partition in each transaction, and ends it: two commits, one abort, and so on. A lost answer to the
 /// end is asked for again with the same request, as client libraries do, before anything else is done.
-async fn transact(
-    address: SocketAddr,
-    name: &'static str,
-    versions: Versions,
-    load: Arc<Load>,
-) -> Vec<(String, Known)> {
-    let mut producer = producer(address, name, versions).await;
+async fn transact(mut producer: TransactionalProducer, name: &'static str, load: Arc<Load>) -> Vec<(String, Known)> {
+    recover(&mut producer).await;
     let mut history = Vec::new();
     while !load.is_over() {
         let number = history.len();
@@ -140,8 +124,8 @@ async fn end(producer: &mut TransactionalProducer, commits: bool) -> Known {
 }
 
 /// Copies "in" to "out", one record a transaction, the offset with it.
-async fn copy(address: SocketAddr, input: Vec<String>, load: Arc<Load>) {
-    let mut producer = producer(address, "copier", Versions::TWO).await;
+async fn copy(mut producer: TransactionalProducer, address: SocketAddr, input: Vec<String>, load: Arc<Load>) {
+    recover(&mut producer).await;
     'again: while !load.is_over() {
         let Some(mut next) = committed_offset(address).await else { continue };
         while let Some(value) = input.get(next as usize) {
@@ -236,9 +220,14 @@ async fn survive(durability: &str) {
     let address = process.address();
     let input = prepare(address).await;
     let load = Arc::new(Load::default());
-    let producers = [("one", Versions::ONE), ("two", Versions::TWO)]
-        .map(|(name, versions)| tokio::spawn(transact(address, name, versions, load.clone())));
-    let copier = tokio::spawn(copy(address, input.clone(), load.clone()));
+    // The first connections are made before the first kill, because `connect` does not retry.
+    let mut producers = Vec::new();
+    for (name, versions) in [("one", Versions::ONE), ("two", Versions::TWO)] {
+        let producer = TransactionalProducer::connect(address, name, versions).await;
+        producers.push(tokio::spawn(transact(producer, name, load.clone())));
+    }
+    let producer = TransactionalProducer::connect(address, "copier", Versions::TWO).await;
+    let copier = tokio::spawn(copy(producer, address, input.clone(), load.clone()));
     for round in 0..KILLS {
         // Different moments of the work are hit; the first rounds hit the start itself.
         tokio::time::sleep(Duration::from_millis(30 + 110 * round)).await;
@@ -255,7 +244,7 @@ async fn survive(durability: &str) {
     process.start().await;
     // Nobody is left who would end what the last one left open: those who come after do.
     for (name, versions) in [("one", Versions::ONE), ("two", Versions::TWO), ("copier", Versions::TWO)] {
-        producer(address, name, versions).await;
+        recover(&mut TransactionalProducer::connect(address, name, versions).await).await;
     }
 
     let first = settled(address, "t", 0).await;
@@ -279,9 +268,14 @@ async fn survive(durability: &str) {
         }
     }
     let copied = settled(address, "out", 0).await;
-    let offset = committed_offset(address).await.expect("the group's offset");
+    let mut offset = None;
+    eventually("the group coordinator has loaded", async || {
+        offset = committed_offset(address).await;
+        offset.is_some()
+    })
+    .await;
     assert_eq!(copied, input[..copied.len()], "every record of the input once, in order");
-    assert_eq!(offset, copied.len() as i64, "offsets and records went together");
+    assert_eq!(offset, Some(copied.len() as i64), "offsets and records went together");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -28,7 +28,7 @@ use builder::Quorum;
 use node::Node;
 pub use node::Role;
 
-use crate::Proxy;
+use crate::{Proxy, eventually};
 
 /// The id of the first controller-only node.
 pub const FIRST_CONTROLLER: NodeId = 101;
@@ -201,6 +201,17 @@ impl TestCluster {
     pub fn metric(&self, id: NodeId, name: &str) -> Option<f64> {
         let metrics = self.server(id).metrics();
         metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    /// Waits until every running broker has applied the metadata that any running node has applied now. A client may
+    /// query any broker.
+    pub async fn await_metadata(&self) {
+        const METRIC: &str = "kafka_server_brokermetadatametrics_last_applied_record_offset";
+        let applied = |id| self.metric(id, METRIC).expect("every node has the metric");
+        let latest = self.running(|_| true).into_iter().map(applied).fold(0.0, f64::max);
+        for id in self.brokers() {
+            eventually("the broker has the latest metadata", async || applied(id) >= latest).await;
+        }
     }
 
     /// A node's disk.

@@ -46,6 +46,7 @@ impl Operator {
             producer.send(record).await.unwrap().await.unwrap();
         }
         producer.close().await;
+        cluster.await_metadata().await;
         Operator { servers, admin }
     }
 
@@ -124,6 +125,7 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     assert_eq!(operator.json("check-migration --strict", 0).await["ready"], true);
 
     cluster.stop(3).await;
+    cluster.await_metadata().await;
     let health = operator.json("health", 3).await;
     assert_eq!(errors(&health), ["voter-behind", "broker-down", "under-replicated"]);
     assert_eq!((&health["healthy"], &health["findings"][2]["nodes"]), (&json!(false), &json!([3])));
@@ -153,6 +155,7 @@ async fn rebalance_spreads_over_racks_and_drain_removes_the_voter() {
     assert_eq!((&done["status"], &done["moves"]), (&json!("done"), &planned["moves"]));
     let even: BTreeMap<i32, (usize, usize)> = (1..=4).map(|id| (id, (4, 2))).collect();
     eventually("the load is even", async || operator.loads().await == even).await;
+    cluster.await_metadata().await;
     assert!(operator.text("rebalance", 0).await.ends_with("no replica needs to move\n"));
 
     assert_eq!(errors(&operator.json("drain 4 --exclude 3", 3).await), ["too-few-racks"]);
@@ -183,6 +186,7 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     cluster.replication_proxy(1).pause();
     operator.interrupt("drain 1 --throttle 1M --max-moves 1").await;
     eventually("the throttle is set", async || operator.throttles().await.len() == 4).await;
+    cluster.await_metadata().await;
     let throttles = operator.throttles().await;
     assert_eq!([RATE, LEADERS, FOLLOWERS].map(|key| throttles[key].as_str()), ["1048576", "0:1", "0:2"]);
     assert_eq!(operator.text("drain 1 --cancel --dry-run", 0).await.lines().last(), Some("would cancel 1 move"));
@@ -193,7 +197,9 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     // A list of all replicas is the operator's own.
     operator.alter(ConfigResource::topic(TOPIC), ConfigChange::set(LEADERS, "*")).await;
     eventually("the topic has its list", async || operator.throttles().await.len() == 1).await;
+    cluster.await_metadata().await;
     operator.interrupt("drain 1 --throttle 2M --max-moves 1").await;
+    cluster.await_metadata().await;
     let planned = operator.json("drain 1 --dry-run", 0).await;
     let lengths = ["resumed", "moves"].map(|field| planned[field].as_array().unwrap().len());
     assert_eq!((lengths, &planned["throttle"]), ([1, 2], &json!(2 << 20)));
@@ -210,11 +216,13 @@ async fn a_lost_broker_is_drained_from_the_remaining_replicas() {
     let mut cluster = TestCluster::separate(1, 3).start().await;
     let operator = Operator::with_topic(&cluster, &[&[1, 2], &[2, 1]]).await;
     cluster.stop(1).await;
+    cluster.await_metadata().await;
     assert_eq!(errors(&operator.json("drain 101", 3).await), ["needed-voter"]);
     let drained = operator.json("drain 1 --throttle 1M", 0).await;
     assert_eq!(drained["next_steps"][1], "run `vltava cluster unregister 1`");
     operator.text("unregister 1", 0).await;
     assert_eq!(operator.text("health --strict --wait 60", 0).await, "the cluster is healthy\n");
+    cluster.await_metadata().await;
     assert_eq!(operator.loads().await, BTreeMap::from([(2, (2, 1)), (3, (2, 1))]));
 }
 

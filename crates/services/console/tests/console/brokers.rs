@@ -20,13 +20,14 @@ async fn start(browser: &Browser, goal: &str, preview: &Value) -> Page {
 }
 
 /// Runs a plan, and checks that the partitions end where the preview has shown them. Returns the number of moves.
-async fn run(browser: &Browser, goal: &str) -> usize {
+async fn run(cluster: &TestCluster, browser: &Browser, goal: &str) -> usize {
     let plan = preview(browser, goal).await;
     let page = start(browser, goal, &plan).await;
     assert_eq!(page.status, 303, "{}", page.text);
     let status = async || browser.json("/operations/reassignments").await["run"].take();
     eventually(goal, async || status().await["state"] != "running").await;
     assert_eq!(status().await["state"], "done", "{}", status().await);
+    cluster.await_metadata().await;
     let moves = plan["moves"].as_array().unwrap();
     eventually("the new replicas, and no throttle", async || {
         let topic = browser.json("/topics/t").await;
@@ -43,21 +44,22 @@ async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).unwrap();
     let topic = NewTopic::assigned("t", BTreeMap::from_iter((0..3).map(|partition| (partition, vec![1]))));
     assert!(admin.create_topics([topic.config("min.insync.replicas", "2")], Execution::Apply).await["t"].is_ok());
+    cluster.await_metadata().await;
     let browser = support::start(&cluster.address(1).to_string(), &[]).await;
     eventually("the topic", async || browser.get("/records/t").await.status == 200).await;
     browser.submit("/records/t/produce", &[("value", "kept")]).await;
     let outdated = preview(&browser, "goal=drain&broker=1").await;
-    assert_eq!(run(&browser, "goal=rebalance").await, 2);
+    assert_eq!(run(&cluster, &browser, "goal=rebalance").await, 2);
     assert!(start(&browser, "goal=drain&broker=1", &outdated).await.text.contains("has changed since the preview"));
     for factor in [3, 2] {
-        assert_eq!(run(&browser, &format!("goal=factor&topic=t&factor={factor}")).await, 3);
+        assert_eq!(run(&cluster, &browser, &format!("goal=factor&topic=t&factor={factor}")).await, 3);
     }
     for (factor, check) in [(1, "under-min-isr"), (4, "too-few-brokers")] {
         let goal = format!("goal=factor&topic=t&factor={factor}");
         let plan = preview(&browser, &goal).await;
         assert_eq!((&plan["findings"][0]["check"], start(&browser, &goal, &plan).await.status), (&json!(check), 422));
     }
-    assert!(run(&browser, "goal=drain&broker=3").await > 0);
+    assert!(run(&cluster, &browser, "goal=drain&broker=3").await > 0);
     eventually("an empty broker", async || browser.json("/brokers/3").await["node"]["replicas"] == 0).await;
 
     cluster.kill(3).await;
@@ -65,8 +67,9 @@ async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
     let outdated = preview(&browser, "goal=cancel").await;
     let stuck = admin.move_partitions([(types::TopicPartition::new("t", 0), vec![1, 3])]).await;
     assert!(stuck.values().all(Result::is_ok), "{stuck:?}");
+    cluster.await_metadata().await;
     assert!(start(&browser, "goal=cancel", &outdated).await.text.contains("out of date"));
-    assert_eq!(run(&browser, "goal=cancel").await, 1);
+    assert_eq!(run(&cluster, &browser, "goal=cancel").await, 1);
     assert!(browser.html("/records/t").await.contains("kept"));
 }
 

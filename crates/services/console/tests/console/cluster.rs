@@ -26,6 +26,7 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let mut cluster = TestCluster::combined(3).start().await;
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
     create(&admin, "orders", &[3, 1, 2], "2").await;
+    cluster.await_metadata().await;
     let browser = support::start(&cluster.address(1).to_string(), &[]).await;
     eventually("the cluster is healthy", async || browser.json("/").await["health"]["tone"] == "ok").await;
     let overview = browser.json("/").await;
@@ -38,6 +39,7 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let sentence = async || browser.json("/").await["health"]["sentence"].clone();
     eventually("the cause is named", async || sentence().await == "Partitions are under-replicated: broker 3 is down.")
         .await;
+    cluster.await_metadata().await;
     let overview = browser.json("/").await;
     assert_eq!((&overview["running_brokers"], &overview["partitions"]), (&json!(2), &json!(1)));
     assert!(browser.html("/clients").await.contains("The clients of broker 3"));
@@ -145,6 +147,7 @@ async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
     create(&admin, "orders", &[2, 3, 1], "2").await;
     create(&admin, "local", &[1], "1").await;
+    cluster.await_metadata().await;
     let browser = support::start(&cluster.address(1).to_string(), &[("page.timeout.ms", "1000")]).await;
     eventually("the overview loads", async || browser.get("/").await.text.contains("3 of 3")).await;
     cluster.kill(2).await;
