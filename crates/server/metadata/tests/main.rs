@@ -12,5 +12,6 @@ mod partitions;
 mod replay;
 mod single_node;
 mod state;
+mod store_claim;
 mod support;
 mod topics;
