@@ -3,6 +3,7 @@
 mod backoff;
 pub mod canary;
 mod error_code;
+mod sort;
 #[doc(hidden)]
 pub mod test_size;
 mod text;
@@ -11,6 +12,7 @@ mod uuid;
 
 pub use backoff::Backoff;
 pub use error_code::ErrorCode;
+pub use sort::SharedSort;
 pub use text::Str;
 pub use topic::{
     CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, MAX_TOPIC_NAME_LENGTH, SHARE_GROUP_STATE, TRANSACTION_STATE,

@@ -13,6 +13,7 @@ use wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
+use crate::together::Boxed;
 
 /// Kafka's number for "any" in every part of a filter.
 const ANY: i8 = 1;
@@ -63,94 +64,112 @@ impl PatternFilter {
 impl Admin {
     /// The entries that a filter means.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, AdminError> {
-        const CALL: &str = "describe_acls";
-        let build = |_: &[()], _| {
-            let Filter {
-                resource_type_filter,
-                resource_name_filter,
-                pattern_type_filter,
-                principal_filter,
-                host_filter,
-                operation,
-                permission_type,
-                ..
-            } = raw(filter);
-            Ok(DescribeAclsRequest {
-                resource_type_filter,
-                resource_name_filter,
-                pattern_type_filter,
-                principal_filter,
-                host_filter,
-                operation,
-                permission_type,
-                ..DescribeAclsRequest::default()
-            })
-        };
-        let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-            if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                return vec![((), Err(refusal))];
-            }
-            let found = response.resources.iter().flat_map(|resource| {
-                let entries = resource.acls.iter();
-                let entry = |it: &wire::describe_acls_response::Acl| {
-                    let numbers = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
-                    acl(numbers, &resource.resource_name, &it.principal, &it.host)
-                };
-                entries.filter_map(entry).collect::<Vec<_>>()
+        self.describe_acls_boxed(filter).await
+    }
+
+    fn describe_acls_boxed<'a>(&'a self, filter: &'a AclFilter) -> Boxed<'a, Result<Vec<Acl>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "describe_acls";
+            let build = |_: &[()], _| {
+                let Filter {
+                    resource_type_filter,
+                    resource_name_filter,
+                    pattern_type_filter,
+                    principal_filter,
+                    host_filter,
+                    operation,
+                    permission_type,
+                    ..
+                } = raw(filter);
+                Ok(DescribeAclsRequest {
+                    resource_type_filter,
+                    resource_name_filter,
+                    pattern_type_filter,
+                    principal_filter,
+                    host_filter,
+                    operation,
+                    permission_type,
+                    ..DescribeAclsRequest::default()
+                })
+            };
+            let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
+                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(refusal))];
+                }
+                let found = response.resources.iter().flat_map(|resource| {
+                    let entries = resource.acls.iter();
+                    let entry = |it: &wire::describe_acls_response::Acl| {
+                        let numbers = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
+                        acl(numbers, &resource.resource_name, &it.principal, &it.host)
+                    };
+                    entries.filter_map(entry).collect::<Vec<_>>()
+                });
+                vec![((), Ok(found.collect()))]
             });
-            vec![((), Ok(found.collect()))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 
     /// Adds entries. One that is there already is a success.
     pub async fn create_acls(&self, acls: impl IntoIterator<Item = Acl>) -> Each<Acl, ()> {
-        let build = |acls: &[Acl], _| {
-            let creations = acls.iter().map(|acl| Creation {
-                resource_type: acl.kind.code(),
-                resource_name: acl.name.clone(),
-                resource_pattern_type: acl.pattern.code(),
-                principal: acl.principal.clone(),
-                host: acl.host.clone(),
-                operation: acl.operation.code(),
-                permission_type: acl.permission.code(),
-                ..Creation::default()
-            });
-            Ok(CreateAclsRequest { creations: creations.collect(), ..CreateAclsRequest::default() })
-        };
-        let call = Call::new("create_acls", controller_moves);
-        self.rounds(call, Route::Any, acls, build, |acls, response| {
-            let results = response.results.into_iter();
-            let answers = results.map(|it| answer(it.error_code, it.error_message.as_ref(), ()));
-            acls.iter().cloned().zip(answers).collect()
+        self.create_acls_boxed(acls.into_iter().collect()).await
+    }
+
+    fn create_acls_boxed(&self, acls: Vec<Acl>) -> Boxed<'_, Each<Acl, ()>> {
+        Box::pin(async move {
+            let build = |acls: &[Acl], _| {
+                let creations = acls.iter().map(|acl| Creation {
+                    resource_type: acl.kind.code(),
+                    resource_name: acl.name.clone(),
+                    resource_pattern_type: acl.pattern.code(),
+                    principal: acl.principal.clone(),
+                    host: acl.host.clone(),
+                    operation: acl.operation.code(),
+                    permission_type: acl.permission.code(),
+                    ..Creation::default()
+                });
+                Ok(CreateAclsRequest { creations: creations.collect(), ..CreateAclsRequest::default() })
+            };
+            let call = Call::new("create_acls", controller_moves);
+            self.rounds(call, Route::Any, acls, build, |acls, response| {
+                let results = response.results.into_iter();
+                let answers = results.map(|it| answer(it.error_code, it.error_message.as_ref(), ()));
+                acls.iter().cloned().zip(answers).collect()
+            })
+            .await
         })
-        .await
     }
 
     /// Removes the entries that filters mean, and says for each filter which they were.
     pub async fn delete_acls(&self, filters: impl IntoIterator<Item = AclFilter>) -> Each<AclFilter, Vec<Acl>> {
-        let build = |filters: &[AclFilter], _| {
-            Ok(DeleteAclsRequest { filters: filters.iter().map(raw).collect(), ..DeleteAclsRequest::default() })
-        };
-        let call = Call::new("delete_acls", controller_moves);
-        self.rounds(call, Route::Any, filters, build, |filters, response| {
-            let answers = response.filter_results.into_iter().map(|result| {
-                let gone = result.matching_acls.iter().filter_map(|it| {
-                    let numbers = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
-                    acl(numbers, &it.resource_name, &it.principal, &it.host)
+        self.delete_acls_boxed(filters.into_iter().collect()).await
+    }
+
+    fn delete_acls_boxed(&self, filters: Vec<AclFilter>) -> Boxed<'_, Each<AclFilter, Vec<Acl>>> {
+        Box::pin(async move {
+            let build = |filters: &[AclFilter], _| {
+                Ok(DeleteAclsRequest { filters: filters.iter().map(raw).collect(), ..DeleteAclsRequest::default() })
+            };
+            let call = Call::new("delete_acls", controller_moves);
+            self.rounds(call, Route::Any, filters, build, |filters, response| {
+                let answers = response.filter_results.into_iter().map(|result| {
+                    let gone = result.matching_acls.iter().filter_map(|it| {
+                        let numbers = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
+                        acl(numbers, &it.resource_name, &it.principal, &it.host)
+                    });
+                    let gone = gone.collect();
+                    // One that could not be removed speaks for its filter.
+                    let failed = result.matching_acls.iter().find(|it| it.error_code != 0);
+                    let (code, message) = match failed {
+                        Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
+                        _ => (result.error_code, result.error_message.as_ref()),
+                    };
+                    answer(code, message, gone)
                 });
-                let gone = gone.collect();
-                // One that could not be removed speaks for its filter.
-                let failed = result.matching_acls.iter().find(|it| it.error_code != 0);
-                let (code, message) = match failed {
-                    Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
-                    _ => (result.error_code, result.error_message.as_ref()),
-                };
-                answer(code, message, gone)
-            });
-            filters.iter().cloned().zip(answers).collect::<BTreeMap<_, _>>().into_iter().collect()
+                filters.iter().cloned().zip(answers).collect::<BTreeMap<_, _>>().into_iter().collect()
+            })
+            .await
         })
-        .await
     }
 }
 

@@ -19,12 +19,22 @@ impl Admin {
         brokers: &[NodeId],
         request: &DescribeActivityRequest,
     ) -> Each<NodeId, DescribeActivityResponse> {
-        let deadline = Instant::now() + self.timeout();
-        let attempts = brokers.iter().map(|&id| -> Boxed<'_, Result<DescribeActivityResponse, AdminError>> {
-            Box::pin(self.activity_of(id, request, deadline))
-        });
-        let responses = together(attempts.collect()).await;
-        brokers.iter().copied().zip(responses).collect_map()
+        self.describe_activity_boxed(brokers, request).await
+    }
+
+    fn describe_activity_boxed<'a>(
+        &'a self,
+        brokers: &'a [NodeId],
+        request: &'a DescribeActivityRequest,
+    ) -> Boxed<'a, Each<NodeId, DescribeActivityResponse>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.timeout();
+            let attempts = brokers.iter().map(|&id| -> Boxed<'_, Result<DescribeActivityResponse, AdminError>> {
+                Box::pin(self.activity_of(id, request, deadline))
+            });
+            let responses = together(attempts.collect()).await;
+            brokers.iter().copied().zip(responses).collect_map()
+        })
     }
 
     async fn activity_of(

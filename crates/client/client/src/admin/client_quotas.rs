@@ -11,6 +11,7 @@ use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::refusal_of;
+use crate::together::Boxed;
 
 /// What a quota can be about. The order is that in which Kafka's tools name them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -86,36 +87,46 @@ impl Admin {
         &self,
         filter: &QuotaFilter,
     ) -> Result<BTreeMap<QuotaEntity, Quotas>, AdminError> {
-        const CALL: &str = "describe_client_quotas";
-        let build = |_: &[()], _| {
-            let components = filter.parts.iter().map(|(kind, wanted)| {
-                let (match_type, name) = match wanted {
-                    QuotaMatch::Exactly(name) => (0, Some(name.into())),
-                    QuotaMatch::Default => (1, None),
-                    QuotaMatch::Any => (2, None),
-                };
-                Component { entity_type: kind.name().into(), match_type, match_: name, ..Component::default() }
+        self.describe_client_quotas_boxed(filter).await
+    }
+
+    fn describe_client_quotas_boxed<'a>(
+        &'a self,
+        filter: &'a QuotaFilter,
+    ) -> Boxed<'a, Result<BTreeMap<QuotaEntity, Quotas>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "describe_client_quotas";
+            let build = |_: &[()], _| {
+                let components = filter.parts.iter().map(|(kind, wanted)| {
+                    let (match_type, name) = match wanted {
+                        QuotaMatch::Exactly(name) => (0, Some(name.into())),
+                        QuotaMatch::Default => (1, None),
+                        QuotaMatch::Any => (2, None),
+                    };
+                    Component { entity_type: kind.name().into(), match_type, match_: name, ..Component::default() }
+                });
+                Ok(DescribeClientQuotasRequest {
+                    components: components.collect(),
+                    strict: filter.is_strict,
+                    ..DescribeClientQuotasRequest::default()
+                })
+            };
+            let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
+                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(refusal))];
+                }
+                let found = response.entries.into_iter().flatten().filter_map(|entry| {
+                    let parts = entry.entity.into_iter();
+                    let parts = parts.map(|part| {
+                        Some((QuotaEntityKind::named(&part.entity_type)?, part.entity_name.map(Into::into)))
+                    });
+                    let values = entry.values.into_iter().map(|value| (value.key.into(), value.value));
+                    Some((QuotaEntity(parts.collect::<Option<_>>()?), values.collect()))
+                });
+                vec![((), Ok(found.collect_map()))]
             });
-            Ok(DescribeClientQuotasRequest {
-                components: components.collect(),
-                strict: filter.is_strict,
-                ..DescribeClientQuotasRequest::default()
-            })
-        };
-        let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-            if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                return vec![((), Err(refusal))];
-            }
-            let found = response.entries.into_iter().flatten().filter_map(|entry| {
-                let parts = entry.entity.into_iter();
-                let parts = parts
-                    .map(|part| Some((QuotaEntityKind::named(&part.entity_type)?, part.entity_name.map(Into::into))));
-                let values = entry.values.into_iter().map(|value| (value.key.into(), value.value));
-                Some((QuotaEntity(parts.collect::<Option<_>>()?), values.collect()))
-            });
-            vec![((), Ok(found.collect_map()))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 
     /// Sets limits, and removes those without a value; what is not named stays.
@@ -124,31 +135,42 @@ impl Admin {
         changes: impl IntoIterator<Item = (QuotaEntity, Vec<(String, Option<f64>)>)>,
         execution: Execution,
     ) -> Each<QuotaEntity, ()> {
-        let changes: BTreeMap<QuotaEntity, Vec<(String, Option<f64>)>> = changes.into_iter().collect_map();
-        let build = |entities: &[QuotaEntity], _| {
-            let entries = entities.iter().map(|entity| Entry {
-                entity: entity.0.iter().map(|(kind, name)| part(*kind, name.as_deref())).collect(),
-                ops: changes[entity].iter().map(|(key, value)| op(key, *value)).collect(),
-                ..Entry::default()
-            });
-            Ok(AlterClientQuotasRequest {
-                entries: entries.collect(),
-                validate_only: execution == Execution::ValidateOnly,
-                ..AlterClientQuotasRequest::default()
+        self.alter_client_quotas_boxed(changes.into_iter().collect(), execution).await
+    }
+
+    fn alter_client_quotas_boxed(
+        &self,
+        changes: Vec<(QuotaEntity, Vec<(String, Option<f64>)>)>,
+        execution: Execution,
+    ) -> Boxed<'_, Each<QuotaEntity, ()>> {
+        Box::pin(async move {
+            let changes: BTreeMap<QuotaEntity, Vec<(String, Option<f64>)>> = changes.into_iter().collect_map();
+            let build = |entities: &[QuotaEntity], _| {
+                let entries = entities.iter().map(|entity| Entry {
+                    entity: entity.0.iter().map(|(kind, name)| part(*kind, name.as_deref())).collect(),
+                    ops: changes[entity].iter().map(|(key, value)| op(key, *value)).collect(),
+                    ..Entry::default()
+                });
+                Ok(AlterClientQuotasRequest {
+                    entries: entries.collect(),
+                    validate_only: execution == Execution::ValidateOnly,
+                    ..AlterClientQuotasRequest::default()
+                })
+            };
+            let call = Call::new("alter_client_quotas", controller_moves);
+            self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
+                let altered = response.entries.into_iter().filter_map(|entry| {
+                    let parts = entry.entity.into_iter();
+                    let parts = parts.map(|part| {
+                        Some((QuotaEntityKind::named(&part.entity_type)?, part.entity_name.map(Into::into)))
+                    });
+                    let entity = QuotaEntity(parts.collect::<Option<_>>()?);
+                    Some((entity, answer(entry.error_code, entry.error_message.as_ref(), ())))
+                });
+                altered.collect()
             })
-        };
-        let call = Call::new("alter_client_quotas", controller_moves);
-        self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
-            let altered = response.entries.into_iter().filter_map(|entry| {
-                let parts = entry.entity.into_iter();
-                let parts = parts
-                    .map(|part| Some((QuotaEntityKind::named(&part.entity_type)?, part.entity_name.map(Into::into))));
-                let entity = QuotaEntity(parts.collect::<Option<_>>()?);
-                Some((entity, answer(entry.error_code, entry.error_message.as_ref(), ())))
-            });
-            altered.collect()
+            .await
         })
-        .await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ErrorCode, Str};
+use types::{ErrorCode, SharedSort, Str};
 use wire::describe_configs_request::Resource;
 use wire::describe_configs_response::Config as DescribedConfig;
 use wire::incremental_alter_configs_request::{Config as AlteredConfig, Resource as AlteredResource};
@@ -11,6 +11,7 @@ use wire::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigRes
 use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
+use crate::together::Boxed;
 
 /// What a configuration belongs to. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -265,7 +266,15 @@ impl Admin {
         resources: impl IntoIterator<Item = ConfigResource>,
         options: DescribeConfigs,
     ) -> Each<ConfigResource, Vec<ConfigEntry>> {
-        self.describe_configs_of(resources.into_iter().collect(), options).await
+        self.describe_configs_boxed(resources.into_iter().collect(), options).await
+    }
+
+    fn describe_configs_boxed(
+        &self,
+        resources: Vec<ConfigResource>,
+        options: DescribeConfigs,
+    ) -> Boxed<'_, Each<ConfigResource, Vec<ConfigEntry>>> {
+        Box::pin(async move { self.describe_configs_of(resources.into_iter().collect(), options).await })
     }
 
     async fn describe_configs_of(
@@ -292,7 +301,7 @@ impl Admin {
             let described = response.results.into_iter().filter_map(|it| {
                 let resource = resource(it.resource_type, &it.resource_name)?;
                 let mut entries: Vec<ConfigEntry> = it.configs.into_iter().map(entry).collect();
-                entries.sort_by(|a, b| a.name.cmp(&b.name));
+                entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
                 Some((resource, answer(it.error_code, it.error_message.as_ref(), entries)))
             });
             described.collect()
@@ -306,29 +315,39 @@ impl Admin {
         changes: impl IntoIterator<Item = (ConfigResource, Vec<ConfigChange>)>,
         execution: Execution,
     ) -> Each<ConfigResource, ()> {
-        let changes: BTreeMap<ConfigResource, Vec<ConfigChange>> = changes.into_iter().collect_map();
-        let build = |resources: &[ConfigResource], _| {
-            let resources = resources.iter().map(|resource| AlteredResource {
-                resource_type: resource.kind as i8,
-                resource_name: (&resource.name).into(),
-                configs: changes[resource].iter().map(altered).collect(),
-                ..AlteredResource::default()
-            });
-            Ok(IncrementalAlterConfigsRequest {
-                resources: resources.collect(),
-                validate_only: execution == Execution::ValidateOnly,
-                ..IncrementalAlterConfigsRequest::default()
+        self.alter_configs_boxed(changes.into_iter().collect(), execution).await
+    }
+
+    fn alter_configs_boxed(
+        &self,
+        changes: Vec<(ConfigResource, Vec<ConfigChange>)>,
+        execution: Execution,
+    ) -> Boxed<'_, Each<ConfigResource, ()>> {
+        Box::pin(async move {
+            let changes: BTreeMap<ConfigResource, Vec<ConfigChange>> = changes.into_iter().collect_map();
+            let build = |resources: &[ConfigResource], _| {
+                let resources = resources.iter().map(|resource| AlteredResource {
+                    resource_type: resource.kind as i8,
+                    resource_name: (&resource.name).into(),
+                    configs: changes[resource].iter().map(altered).collect(),
+                    ..AlteredResource::default()
+                });
+                Ok(IncrementalAlterConfigsRequest {
+                    resources: resources.collect(),
+                    validate_only: execution == Execution::ValidateOnly,
+                    ..IncrementalAlterConfigsRequest::default()
+                })
+            };
+            let call = Call::new("alter_configs", controller_moves);
+            self.rounds(call, Route::Node(ConfigResource::node), changes.keys().cloned(), build, |_, response| {
+                let altered = response.responses.into_iter().filter_map(|it| {
+                    let resource = resource(it.resource_type, &it.resource_name)?;
+                    Some((resource, answer(it.error_code, it.error_message.as_ref(), ())))
+                });
+                altered.collect()
             })
-        };
-        let call = Call::new("alter_configs", controller_moves);
-        self.rounds(call, Route::Node(ConfigResource::node), changes.keys().cloned(), build, |_, response| {
-            let altered = response.responses.into_iter().filter_map(|it| {
-                let resource = resource(it.resource_type, &it.resource_name)?;
-                Some((resource, answer(it.error_code, it.error_message.as_ref(), ())))
-            });
-            altered.collect()
+            .await
         })
-        .await
     }
 
     /// The resources of these kinds that have a configuration of their own (KIP-1142); no kind means every kind. Brokers
@@ -337,22 +356,31 @@ impl Admin {
         &self,
         kinds: impl IntoIterator<Item = ConfigResourceKind>,
     ) -> Result<Vec<ConfigResource>, AdminError> {
-        const CALL: &str = "list_config_resources";
-        let kinds: Vec<i8> = kinds.into_iter().map(|kind| kind as i8).collect();
-        let build = |_: &[()], version| {
-            let only_metrics = kinds == [ConfigResourceKind::ClientMetrics as i8];
-            if version == 0 && !only_metrics {
-                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
-            }
-            let resource_types = if version == 0 { Vec::new() } else { kinds.clone() };
-            Ok(ListConfigResourcesRequest { resource_types, ..ListConfigResourcesRequest::default() })
-        };
-        let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-            let listed = response.config_resources.iter();
-            let listed = listed.filter_map(|it| resource(it.resource_type, &it.resource_name)).collect();
-            vec![((), answer(response.error_code, None, listed))]
-        });
-        only(CALL, outcome.await)
+        self.list_config_resources_boxed(kinds.into_iter().collect()).await
+    }
+
+    fn list_config_resources_boxed(
+        &self,
+        kinds: Vec<ConfigResourceKind>,
+    ) -> Boxed<'_, Result<Vec<ConfigResource>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "list_config_resources";
+            let kinds: Vec<i8> = kinds.into_iter().map(|kind| kind as i8).collect();
+            let build = |_: &[()], version| {
+                let only_metrics = kinds == [ConfigResourceKind::ClientMetrics as i8];
+                if version == 0 && !only_metrics {
+                    return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
+                }
+                let resource_types = if version == 0 { Vec::new() } else { kinds.clone() };
+                Ok(ListConfigResourcesRequest { resource_types, ..ListConfigResourcesRequest::default() })
+            };
+            let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
+                let listed = response.config_resources.iter();
+                let listed = listed.filter_map(|it| resource(it.resource_type, &it.resource_name)).collect();
+                vec![((), answer(response.error_code, None, listed))]
+            });
+            only(CALL, outcome.await)
+        })
     }
 }
 

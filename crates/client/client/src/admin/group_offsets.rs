@@ -13,6 +13,7 @@ use super::rounds::{Call, Route, answer, by_topic, coordinator_moves, key};
 use super::{Admin, AdminError, Each};
 use crate::cluster::{CoordinatorKind, refusal_of};
 use crate::group::{CommittedOffset, commit_parts};
+use crate::together::Boxed;
 
 /// The last versions of OffsetCommit and OffsetFetch that name topics; later ones use ids.
 const NAMES_UNTIL: i16 = 9;
@@ -27,96 +28,116 @@ impl Admin {
         group: &str,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError> {
-        let call = Call::new("list_group_offsets", coordinator_moves).at_most(NAMES_UNTIL).keys_per_request(1);
-        let build = |groups: &[String], version| {
-            let topics = partitions.map(by_topic);
-            let group_id: Str = groups.first().map(Into::into).unwrap_or_default();
-            if version >= GROUPS_SINCE {
+        self.list_group_offsets_boxed(group, partitions).await
+    }
+
+    fn list_group_offsets_boxed<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: Option<&'a [TopicPartition]>,
+    ) -> Boxed<'a, Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError>> {
+        Box::pin(async move {
+            let call = Call::new("list_group_offsets", coordinator_moves).at_most(NAMES_UNTIL).keys_per_request(1);
+            let build = |groups: &[String], version| {
+                let topics = partitions.map(by_topic);
+                let group_id: Str = groups.first().map(Into::into).unwrap_or_default();
+                if version >= GROUPS_SINCE {
+                    let topics = topics.map(|topics| {
+                        let topics = topics.into_iter();
+                        topics
+                            .map(|(name, partition_indexes)| GroupTopic {
+                                name,
+                                partition_indexes,
+                                ..GroupTopic::default()
+                            })
+                            .collect()
+                    });
+                    let groups = vec![Group { group_id, topics, ..Group::default() }];
+                    return Ok(OffsetFetchRequest { groups, ..OffsetFetchRequest::default() });
+                }
                 let topics = topics.map(|topics| {
                     let topics = topics.into_iter();
                     topics
-                        .map(|(name, partition_indexes)| GroupTopic {
+                        .map(|(name, partition_indexes)| OffsetFetchRequestTopic {
                             name,
                             partition_indexes,
-                            ..GroupTopic::default()
+                            ..Default::default()
                         })
                         .collect()
                 });
-                let groups = vec![Group { group_id, topics, ..Group::default() }];
-                return Ok(OffsetFetchRequest { groups, ..OffsetFetchRequest::default() });
-            }
-            let topics = topics.map(|topics| {
-                let topics = topics.into_iter();
-                topics
-                    .map(|(name, partition_indexes)| OffsetFetchRequestTopic {
-                        name,
-                        partition_indexes,
-                        ..Default::default()
-                    })
-                    .collect()
-            });
-            Ok(OffsetFetchRequest { group_id, topics, ..OffsetFetchRequest::default() })
-        };
-        self.for_group(call, group, build, |response: wire::OffsetFetchResponse| {
-            let mut found: Each<TopicPartition, Option<CommittedOffset>> = BTreeMap::new();
-            let mut refused = refusal_of(response.error_code, None);
-            let mut add = |topic: &Str, partition, offset, epoch, metadata: Option<Str>, code| {
-                let committed = CommittedOffset {
-                    offset,
-                    leader_epoch: Some(epoch).filter(|epoch| *epoch >= 0),
-                    metadata: metadata.map(Into::into).unwrap_or_default(),
-                };
-                let outcome = answer(code, None, Some(committed).filter(|it| it.offset >= 0));
-                found.insert(key(topic, partition), outcome.map_err(refused_error));
+                Ok(OffsetFetchRequest { group_id, topics, ..OffsetFetchRequest::default() })
             };
-            for topic in &response.topics {
-                for it in &topic.partitions {
-                    let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
-                    add(&topic.name, it.partition_index, offset, epoch, it.metadata.clone(), it.error_code);
-                }
-            }
-            for group in &response.groups {
-                refused = refused.or(refusal_of(group.error_code, None));
-                for topic in &group.topics {
+            self.for_group(call, group, build, |response: wire::OffsetFetchResponse| {
+                let mut found: Each<TopicPartition, Option<CommittedOffset>> = BTreeMap::new();
+                let mut refused = refusal_of(response.error_code, None);
+                let mut add = |topic: &Str, partition, offset, epoch, metadata: Option<Str>, code| {
+                    let committed = CommittedOffset {
+                        offset,
+                        leader_epoch: Some(epoch).filter(|epoch| *epoch >= 0),
+                        metadata: metadata.map(Into::into).unwrap_or_default(),
+                    };
+                    let outcome = answer(code, None, Some(committed).filter(|it| it.offset >= 0));
+                    found.insert(key(topic, partition), outcome.map_err(refused_error));
+                };
+                for topic in &response.topics {
                     for it in &topic.partitions {
                         let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
                         add(&topic.name, it.partition_index, offset, epoch, it.metadata.clone(), it.error_code);
                     }
                 }
-            }
-            match refused {
-                Some(refusal) => Err(refusal),
-                None => Ok(found),
-            }
+                for group in &response.groups {
+                    refused = refused.or(refusal_of(group.error_code, None));
+                    for topic in &group.topics {
+                        for it in &topic.partitions {
+                            let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+                            add(&topic.name, it.partition_index, offset, epoch, it.metadata.clone(), it.error_code);
+                        }
+                    }
+                }
+                match refused {
+                    Some(refusal) => Err(refusal),
+                    None => Ok(found),
+                }
+            })
+            .await
         })
-        .await
     }
 
     /// All committed offsets of several groups, with one request for each coordinator. A partition that the broker
     /// reports with an error is left out. Brokers before Apache Kafka 3.0 fail with UNSUPPORTED_VERSION.
     pub async fn list_offsets_of_groups(&self, groups: &[String]) -> Each<String, BTreeMap<TopicPartition, Offset>> {
-        let call = Call::new("list_offsets_of_groups", coordinator_moves).at_most(NAMES_UNTIL);
-        let build = |groups: &[String], version: i16| {
-            if version < GROUPS_SINCE {
-                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
-            }
-            let groups = groups.iter().map(|id| Group { group_id: id.into(), topics: None, ..Group::default() });
-            Ok(OffsetFetchRequest { groups: groups.collect(), ..OffsetFetchRequest::default() })
-        };
-        let read = |_: &[String], response: wire::OffsetFetchResponse| {
-            let mut found = Vec::new();
-            for group in &response.groups {
-                let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-                for topic in &group.topics {
-                    for it in topic.partitions.iter().filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
-                        offsets.insert(key(&topic.name, it.partition_index), it.committed_offset);
-                    }
+        self.list_offsets_of_groups_boxed(groups).await
+    }
+
+    fn list_offsets_of_groups_boxed<'a>(
+        &'a self,
+        groups: &'a [String],
+    ) -> Boxed<'a, Each<String, BTreeMap<TopicPartition, Offset>>> {
+        Box::pin(async move {
+            let call = Call::new("list_offsets_of_groups", coordinator_moves).at_most(NAMES_UNTIL);
+            let build = |groups: &[String], version: i16| {
+                if version < GROUPS_SINCE {
+                    return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
                 }
-                found.push((group.group_id.as_str().to_owned(), answer(group.error_code, None, offsets)));
-            }
-            found
-        };
-        self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups.to_vec(), build, read).await
+                let groups = groups.iter().map(|id| Group { group_id: id.into(), topics: None, ..Group::default() });
+                Ok(OffsetFetchRequest { groups: groups.collect(), ..OffsetFetchRequest::default() })
+            };
+            let read = |_: &[String], response: wire::OffsetFetchResponse| {
+                let mut found = Vec::new();
+                for group in &response.groups {
+                    let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
+                    for topic in &group.topics {
+                        for it in topic.partitions.iter().filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
+                            offsets.insert(key(&topic.name, it.partition_index), it.committed_offset);
+                        }
+                    }
+                    found.push((group.group_id.as_str().to_owned(), answer(group.error_code, None, offsets)));
+                }
+                found
+            };
+            self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups.to_vec(), build, read)
+                .await
+        })
     }
 
     /// Sets offsets of a group. While it has members they would be overwritten: UNKNOWN_MEMBER_ID.
@@ -126,16 +147,26 @@ impl Admin {
         group: &str,
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        let offsets: BTreeMap<TopicPartition, CommittedOffset> = offsets.into_iter().collect_map();
-        let offsets: Vec<(TopicPartition, CommittedOffset)> = offsets.into_iter().collect();
-        let mut outcomes = BTreeMap::new();
-        for part in commit_parts(group, &offsets, |(key, committed)| (key, committed.metadata.len())) {
-            match self.commit_part(group, part.iter().cloned().collect_map()).await {
-                Ok(done) => outcomes.extend(done),
-                Err(error) => return rest_failed(outcomes, offsets.iter().map(|(key, _)| key), error),
+        self.alter_group_offsets_boxed(group, offsets.into_iter().collect()).await
+    }
+
+    fn alter_group_offsets_boxed<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: Vec<(TopicPartition, CommittedOffset)>,
+    ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
+        Box::pin(async move {
+            let offsets: BTreeMap<TopicPartition, CommittedOffset> = offsets.into_iter().collect_map();
+            let offsets: Vec<(TopicPartition, CommittedOffset)> = offsets.into_iter().collect();
+            let mut outcomes = BTreeMap::new();
+            for part in commit_parts(group, &offsets, |(key, committed)| (key, committed.metadata.len())) {
+                match self.commit_part(group, part.iter().cloned().collect_map()).await {
+                    Ok(done) => outcomes.extend(done),
+                    Err(error) => return rest_failed(outcomes, offsets.iter().map(|(key, _)| key), error),
+                }
             }
-        }
-        Ok(outcomes)
+            Ok(outcomes)
+        })
     }
 
     async fn commit_part(
@@ -192,15 +223,25 @@ impl Admin {
         group: &str,
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-        let mut outcomes = BTreeMap::new();
-        for part in commit_parts(group, &partitions, |key| (key, 0)) {
-            match self.delete_part(group, part).await {
-                Ok(done) => outcomes.extend(done),
-                Err(error) => return rest_failed(outcomes, partitions.iter(), error),
+        self.delete_group_offsets_boxed(group, partitions.into_iter().collect()).await
+    }
+
+    fn delete_group_offsets_boxed<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: Vec<TopicPartition>,
+    ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
+        Box::pin(async move {
+            let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
+            let mut outcomes = BTreeMap::new();
+            for part in commit_parts(group, &partitions, |key| (key, 0)) {
+                match self.delete_part(group, part).await {
+                    Ok(done) => outcomes.extend(done),
+                    Err(error) => return rest_failed(outcomes, partitions.iter(), error),
+                }
             }
-        }
-        Ok(outcomes)
+            Ok(outcomes)
+        })
     }
 
     async fn delete_part(

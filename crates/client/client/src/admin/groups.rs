@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{ErrorCode, NodeId, Str, TopicPartition};
+use types::{ErrorCode, NodeId, SharedSort, Str, TopicPartition};
 use wire::consumer_group_describe_response as new_protocol;
 use wire::describe_groups_response as classic_protocol;
 use wire::{
@@ -14,6 +14,7 @@ use wire::{
 use super::rounds::{Answer, Call, Route, answer, coordinator_moves, key};
 use super::{Admin, AdminError, Each, Gathered};
 use crate::cluster::CoordinatorKind;
+use crate::together::Boxed;
 
 /// The protocol type of groups of consumers.
 const CONSUMER_PROTOCOL: &str = "consumer";
@@ -132,36 +133,45 @@ pub struct GroupMember {
 impl Admin {
     /// The groups that all brokers together know of. Each broker lists those it coordinates.
     pub async fn list_groups(&self, filter: &GroupFilter) -> Result<Gathered<GroupListing>, AdminError> {
-        let call = Call::new("list_groups", |code| code.is_retriable());
-        let build = |_: &[NodeId], version| {
-            let refused = (version < STATES_SINCE && !filter.states.is_empty())
-                || (version < TYPES_SINCE && !filter.kinds.is_empty());
-            if refused {
-                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
-            }
-            Ok(ListGroupsRequest {
-                states_filter: filter.states.iter().map(Into::into).collect(),
-                types_filter: filter.kinds.iter().map(|kind| Str::from_static(kind.name())).collect(),
-                ..ListGroupsRequest::default()
-            })
-        };
-        let nodes = self.nodes().await?.into_iter().map(|node| node.id);
-        let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
-            let listed = response.groups.into_iter().map(|group| GroupListing {
-                group_id: group.group_id.into(),
-                protocol_type: group.protocol_type.into(),
-                state: group.group_state.into(),
-                kind: GroupKind::from_name(&group.group_type),
+        self.list_groups_boxed(filter).await
+    }
+
+    fn list_groups_boxed<'a>(
+        &'a self,
+        filter: &'a GroupFilter,
+    ) -> Boxed<'a, Result<Gathered<GroupListing>, AdminError>> {
+        Box::pin(async move {
+            let call = Call::new("list_groups", |code| code.is_retriable());
+            let build = |_: &[NodeId], version| {
+                let refused = (version < STATES_SINCE && !filter.states.is_empty())
+                    || (version < TYPES_SINCE && !filter.kinds.is_empty());
+                if refused {
+                    return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
+                }
+                Ok(ListGroupsRequest {
+                    states_filter: filter.states.iter().map(Into::into).collect(),
+                    types_filter: filter.kinds.iter().map(|kind| Str::from_static(kind.name())).collect(),
+                    ..ListGroupsRequest::default()
+                })
+            };
+            let nodes = self.nodes().await?.into_iter().map(|node| node.id);
+            let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
+                let listed = response.groups.into_iter().map(|group| GroupListing {
+                    group_id: group.group_id.into(),
+                    protocol_type: group.protocol_type.into(),
+                    state: group.group_state.into(),
+                    kind: GroupKind::from_name(&group.group_type),
+                });
+                let listed: Vec<GroupListing> = listed.collect();
+                nodes.iter().map(|node| (*node, answer(response.error_code, None, listed.clone()))).collect()
             });
-            let listed: Vec<GroupListing> = listed.collect();
-            nodes.iter().map(|node| (*node, answer(response.error_code, None, listed.clone()))).collect()
-        });
-        let mut gathered = Gathered::of(outcomes.await);
-        if !filter.protocol_types.is_empty() {
-            gathered.found.retain(|group| filter.protocol_types.contains(&group.protocol_type));
-        }
-        gathered.found.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-        Ok(gathered)
+            let mut gathered = Gathered::of(outcomes.await);
+            if !filter.protocol_types.is_empty() {
+                gathered.found.retain(|group| filter.protocol_types.contains(&group.protocol_type));
+            }
+            gathered.found.shared_sort_by(|a, b| a.group_id.cmp(&b.group_id));
+            Ok(gathered)
+        })
     }
 
     /// Describes groups, whichever protocol they use. A group that does not exist is GROUP_ID_NOT_FOUND.
@@ -169,27 +179,35 @@ impl Admin {
         &self,
         groups: impl IntoIterator<Item = N>,
     ) -> Each<String, GroupDescription> {
-        let groups: Vec<String> = groups.into_iter().map(Into::into).collect();
-        let mut described = self.describe_new_groups(groups).await;
-        let classic = missing(&described);
-        if !classic.is_empty() {
-            described.extend(self.describe_classic_groups(classic).await);
-        }
-        let streams = missing(&described);
-        if !streams.is_empty() {
-            described
-                .extend(self.describe_streams_as_groups(streams).await.into_iter().filter(|(_, it)| !is_missing(it)));
-        }
-        let shares = missing(&described);
-        if !shares.is_empty() {
-            described.extend(self.describe_share_groups(&shares).await.into_iter().filter(|(_, it)| !is_missing(it)));
-        }
-        for (group, outcome) in &mut described {
-            if let Ok(description) = outcome {
-                description.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, group);
+        self.describe_groups_boxed(groups.into_iter().map(Into::into).collect()).await
+    }
+
+    fn describe_groups_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, GroupDescription>> {
+        Box::pin(async move {
+            let groups: Vec<String> = groups;
+            let mut described = self.describe_new_groups(groups).await;
+            let classic = missing(&described);
+            if !classic.is_empty() {
+                described.extend(self.describe_classic_groups(classic).await);
             }
-        }
-        described
+            let streams = missing(&described);
+            if !streams.is_empty() {
+                described.extend(
+                    self.describe_streams_as_groups(streams).await.into_iter().filter(|(_, it)| !is_missing(it)),
+                );
+            }
+            let shares = missing(&described);
+            if !shares.is_empty() {
+                described
+                    .extend(self.describe_share_groups(&shares).await.into_iter().filter(|(_, it)| !is_missing(it)));
+            }
+            for (group, outcome) in &mut described {
+                if let Ok(description) = outcome {
+                    description.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, group);
+                }
+            }
+            described
+        })
     }
 
     async fn describe_new_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
@@ -218,17 +236,29 @@ impl Admin {
 
     /// Deletes groups and their offsets. One that has members is NON_EMPTY_GROUP.
     pub async fn delete_groups<N: Into<String>>(&self, groups: impl IntoIterator<Item = N>) -> Each<String, ()> {
-        let call = Call::new("delete_groups", coordinator_moves);
-        let build = |groups: &[String], _| {
-            let groups_names = groups.iter().map(Into::into).collect();
-            Ok(DeleteGroupsRequest { groups_names, ..DeleteGroupsRequest::default() })
-        };
-        let groups = groups.into_iter().map(Into::into);
-        self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups, build, |_, response| {
-            let deleted = response.results.into_iter();
-            deleted.map(|it| (it.group_id.into(), answer(it.error_code, None, ()))).collect()
+        self.delete_groups_boxed(groups.into_iter().map(Into::into).collect()).await
+    }
+
+    fn delete_groups_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, ()>> {
+        Box::pin(async move {
+            let call = Call::new("delete_groups", coordinator_moves);
+            let build = |groups: &[String], _| {
+                let groups_names = groups.iter().map(Into::into).collect();
+                Ok(DeleteGroupsRequest { groups_names, ..DeleteGroupsRequest::default() })
+            };
+            let groups = groups;
+            self.rounds(
+                call,
+                Route::Coordinator(CoordinatorKind::Group, String::clone),
+                groups,
+                build,
+                |_, response| {
+                    let deleted = response.results.into_iter();
+                    deleted.map(|it| (it.group_id.into(), answer(it.error_code, None, ()))).collect()
+                },
+            )
+            .await
         })
-        .await
     }
 }
 

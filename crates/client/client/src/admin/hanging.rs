@@ -12,6 +12,7 @@ use wire::write_txn_markers_request::{Marker, Topic};
 use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, key, whatever_passes};
 use super::{ActiveProducer, Admin, AdminError, Each, TransactionFilter, only};
+use crate::together::Boxed;
 
 /// A transaction that is open in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,26 +45,37 @@ impl Admin {
         now_ms: TimestampMs,
         longer_than_ms: i64,
     ) -> Result<(Vec<OpenTransaction>, BTreeMap<TopicPartition, AdminError>), AdminError> {
-        let mut failed = BTreeMap::new();
-        let mut open = Vec::new();
-        for (partition, outcome) in self.describe_producers(partitions).await {
-            match outcome {
-                Err(error) => drop(failed.insert(partition, error)),
-                Ok(producers) => open.extend(
-                    producers
-                        .into_iter()
-                        .filter(|it| it.transaction_start_offset.is_some())
-                        .filter(|it| now_ms - it.last_timestamp_ms > longer_than_ms)
-                        .map(|producer| OpenTransaction { partition: partition.clone(), producer }),
-                ),
+        self.find_hanging_transactions_boxed(partitions.into_iter().collect(), now_ms, longer_than_ms).await
+    }
+
+    fn find_hanging_transactions_boxed(
+        &self,
+        partitions: Vec<TopicPartition>,
+        now_ms: TimestampMs,
+        longer_than_ms: i64,
+    ) -> Boxed<'_, Result<(Vec<OpenTransaction>, BTreeMap<TopicPartition, AdminError>), AdminError>> {
+        Box::pin(async move {
+            let mut failed = BTreeMap::new();
+            let mut open = Vec::new();
+            for (partition, outcome) in self.describe_producers(partitions).await {
+                match outcome {
+                    Err(error) => drop(failed.insert(partition, error)),
+                    Ok(producers) => open.extend(
+                        producers
+                            .into_iter()
+                            .filter(|it| it.transaction_start_offset.is_some())
+                            .filter(|it| now_ms - it.last_timestamp_ms > longer_than_ms)
+                            .map(|producer| OpenTransaction { partition: partition.clone(), producer }),
+                    ),
+                }
             }
-        }
-        if open.is_empty() {
-            return Ok((open, failed));
-        }
-        let looked_after = self.looked_after(&open).await?;
-        open.retain(|it| !looked_after.contains(&(it.producer.producer_id, it.partition.clone())));
-        Ok((open, failed))
+            if open.is_empty() {
+                return Ok((open, failed));
+            }
+            let looked_after = self.looked_after(&open).await?;
+            open.retain(|it| !looked_after.contains(&(it.producer.producer_id, it.partition.clone())));
+            Ok((open, failed))
+        })
     }
 
     /// Of these transactions, those that a coordinator knows, by producer and partition.
@@ -90,34 +102,41 @@ impl Admin {
     /// Ends a transaction in one partition without its coordinator: its records count as aborted. For transactions that hang;
     /// one that is alive loses part of its records.
     pub async fn abort_transaction(&self, abort: &AbortTransaction) -> Result<(), AdminError> {
-        const CALL: &str = "abort_transaction";
-        let build = |keys: &[TopicPartition], _| {
-            let topics = keys.iter().map(|key| Topic {
-                name: (&key.topic).into(),
-                partition_indexes: vec![key.partition],
-                ..Topic::default()
-            });
-            let marker = Marker {
-                producer_id: abort.producer_id,
-                producer_epoch: abort.producer_epoch,
-                transaction_result: false,
-                topics: topics.collect(),
-                coordinator_epoch: abort.coordinator_epoch,
-                ..Marker::default()
-            };
-            Ok(WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() })
-        };
-        let route = Route::Leader(TopicPartition::clone);
-        let outcomes: Each<TopicPartition, ()> = self
-            .rounds(Call::new(CALL, whatever_passes), route, [abort.partition.clone()], build, |_, response| {
-                let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
-                let told = topics.flat_map(|topic| {
-                    let partitions = topic.partitions.into_iter();
-                    partitions.map(move |it| (key(&topic.name, it.partition_index), answer(it.error_code, None, ())))
+        self.abort_transaction_boxed(abort).await
+    }
+
+    fn abort_transaction_boxed<'a>(&'a self, abort: &'a AbortTransaction) -> Boxed<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "abort_transaction";
+            let build = |keys: &[TopicPartition], _| {
+                let topics = keys.iter().map(|key| Topic {
+                    name: (&key.topic).into(),
+                    partition_indexes: vec![key.partition],
+                    ..Topic::default()
                 });
-                told.collect()
-            })
-            .await;
-        only(CALL, outcomes.into_values().map(|outcome| ((), outcome)).collect_map())
+                let marker = Marker {
+                    producer_id: abort.producer_id,
+                    producer_epoch: abort.producer_epoch,
+                    transaction_result: false,
+                    topics: topics.collect(),
+                    coordinator_epoch: abort.coordinator_epoch,
+                    ..Marker::default()
+                };
+                Ok(WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() })
+            };
+            let route = Route::Leader(TopicPartition::clone);
+            let outcomes: Each<TopicPartition, ()> = self
+                .rounds(Call::new(CALL, whatever_passes), route, [abort.partition.clone()], build, |_, response| {
+                    let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
+                    let told = topics.flat_map(|topic| {
+                        let partitions = topic.partitions.into_iter();
+                        partitions
+                            .map(move |it| (key(&topic.name, it.partition_index), answer(it.error_code, None, ())))
+                    });
+                    told.collect()
+                })
+                .await;
+            only(CALL, outcomes.into_values().map(|outcome| ((), outcome)).collect_map())
+        })
     }
 }

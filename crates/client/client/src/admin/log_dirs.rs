@@ -10,6 +10,7 @@ use super::collect::CollectMap;
 use super::rounds::{Answer, Call, Route, answer, by_topic, key};
 use super::{Admin, AdminError, Each};
 use crate::cluster::refusal_of;
+use crate::together::Boxed;
 
 /// A directory of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +51,11 @@ impl Admin {
         &self,
         brokers: impl IntoIterator<Item = NodeId>,
     ) -> Each<NodeId, Each<String, LogDir>> {
-        self.describe_log_dirs_of(brokers.into_iter().collect(), None).await
+        self.describe_log_dirs_boxed(brokers.into_iter().collect()).await
+    }
+
+    fn describe_log_dirs_boxed(&self, brokers: Vec<NodeId>) -> Boxed<'_, Each<NodeId, Each<String, LogDir>>> {
+        Box::pin(async move { self.describe_log_dirs_of(brokers.into_iter().collect(), None).await })
     }
 
     /// The same with the replicas of only these partitions, or with all replicas for `None`.
@@ -59,29 +64,39 @@ impl Admin {
         brokers: Vec<NodeId>,
         partitions: Option<&[TopicPartition]>,
     ) -> Each<NodeId, Each<String, LogDir>> {
-        let topics: Option<Vec<_>> = partitions.map(|partitions| {
-            let topics = by_topic(partitions).into_iter();
-            topics
-                .map(|(topic, partitions)| wire::describe_log_dirs_request::Topic {
-                    topic,
-                    partitions,
-                    ..Default::default()
-                })
-                .collect()
-        });
-        let call = Call::new("describe_log_dirs", |code| code.is_retriable()).keys_per_request(1);
-        let build = |_: &[NodeId], _| {
-            Ok(DescribeLogDirsRequest { topics: topics.clone(), ..DescribeLogDirsRequest::default() })
-        };
-        self.rounds(call, Route::Node(|node| Some(*node)), brokers, build, |nodes, response| {
-            let refused = refusal_of(response.error_code, None);
-            let outcome: Answer<Each<String, LogDir>> = match refused {
-                Some(refusal) => Err(refusal),
-                None => Ok(response.results.into_iter().map(directory).collect_map()),
+        self.describe_log_dirs_of_boxed(brokers, partitions).await
+    }
+
+    fn describe_log_dirs_of_boxed<'a>(
+        &'a self,
+        brokers: Vec<NodeId>,
+        partitions: Option<&'a [TopicPartition]>,
+    ) -> Boxed<'a, Each<NodeId, Each<String, LogDir>>> {
+        Box::pin(async move {
+            let topics: Option<Vec<_>> = partitions.map(|partitions| {
+                let topics = by_topic(partitions).into_iter();
+                topics
+                    .map(|(topic, partitions)| wire::describe_log_dirs_request::Topic {
+                        topic,
+                        partitions,
+                        ..Default::default()
+                    })
+                    .collect()
+            });
+            let call = Call::new("describe_log_dirs", |code| code.is_retriable()).keys_per_request(1);
+            let build = |_: &[NodeId], _| {
+                Ok(DescribeLogDirsRequest { topics: topics.clone(), ..DescribeLogDirsRequest::default() })
             };
-            nodes.iter().map(|node| (*node, outcome.clone())).collect()
+            self.rounds(call, Route::Node(|node| Some(*node)), brokers, build, |nodes, response| {
+                let refused = refusal_of(response.error_code, None);
+                let outcome: Answer<Each<String, LogDir>> = match refused {
+                    Some(refusal) => Err(refusal),
+                    None => Ok(response.results.into_iter().map(directory).collect_map()),
+                };
+                nodes.iter().map(|node| (*node, outcome.clone())).collect()
+            })
+            .await
         })
-        .await
     }
 
     /// Moves replicas to other directories of their brokers, named by their paths (KIP-113).
@@ -89,35 +104,44 @@ impl Admin {
         &self,
         moves: impl IntoIterator<Item = (TopicPartitionReplica, String)>,
     ) -> Each<TopicPartitionReplica, ()> {
-        let moves: BTreeMap<TopicPartitionReplica, String> = moves.into_iter().collect_map();
-        let build = |replicas: &[TopicPartitionReplica], _| {
-            let mut by_path: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
-            for replica in replicas {
-                by_path.entry(&moves[replica]).or_default().push(&replica.partition);
-            }
-            let dirs = by_path.into_iter().map(|(path, partitions)| Dir {
-                path: path.into(),
-                topics: by_topic(partitions)
-                    .into_iter()
-                    .map(|(name, partitions)| MovedTopic { name, partitions, ..MovedTopic::default() })
-                    .collect(),
-                ..Dir::default()
-            });
-            Ok(AlterReplicaLogDirsRequest { dirs: dirs.collect(), ..AlterReplicaLogDirsRequest::default() })
-        };
-        let call = Call::new("alter_replica_log_dirs", |_| false);
-        let route = Route::Node(|replica: &TopicPartitionReplica| Some(replica.broker));
-        self.rounds(call, route, moves.keys().cloned(), build, |replicas, response| {
-            let broker = replicas.first().map_or(types::NO_NODE, |replica| replica.broker);
-            let moved = response.results.into_iter().flat_map(|topic| {
-                topic.partitions.into_iter().map(move |it| {
-                    let partition = key(&topic.topic_name, it.partition_index);
-                    (TopicPartitionReplica { partition, broker }, answer(it.error_code, None, ()))
-                })
-            });
-            moved.collect()
+        self.alter_replica_log_dirs_boxed(moves.into_iter().collect()).await
+    }
+
+    fn alter_replica_log_dirs_boxed(
+        &self,
+        moves: Vec<(TopicPartitionReplica, String)>,
+    ) -> Boxed<'_, Each<TopicPartitionReplica, ()>> {
+        Box::pin(async move {
+            let moves: BTreeMap<TopicPartitionReplica, String> = moves.into_iter().collect_map();
+            let build = |replicas: &[TopicPartitionReplica], _| {
+                let mut by_path: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
+                for replica in replicas {
+                    by_path.entry(&moves[replica]).or_default().push(&replica.partition);
+                }
+                let dirs = by_path.into_iter().map(|(path, partitions)| Dir {
+                    path: path.into(),
+                    topics: by_topic(partitions)
+                        .into_iter()
+                        .map(|(name, partitions)| MovedTopic { name, partitions, ..MovedTopic::default() })
+                        .collect(),
+                    ..Dir::default()
+                });
+                Ok(AlterReplicaLogDirsRequest { dirs: dirs.collect(), ..AlterReplicaLogDirsRequest::default() })
+            };
+            let call = Call::new("alter_replica_log_dirs", |_| false);
+            let route = Route::Node(|replica: &TopicPartitionReplica| Some(replica.broker));
+            self.rounds(call, route, moves.keys().cloned(), build, |replicas, response| {
+                let broker = replicas.first().map_or(types::NO_NODE, |replica| replica.broker);
+                let moved = response.results.into_iter().flat_map(|topic| {
+                    topic.partitions.into_iter().map(move |it| {
+                        let partition = key(&topic.topic_name, it.partition_index);
+                        (TopicPartitionReplica { partition, broker }, answer(it.error_code, None, ()))
+                    })
+                });
+                moved.collect()
+            })
+            .await
         })
-        .await
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Every call finds the broker that is responsible, tries again what may pass, and gives an outcome for each thing it was about
 //! (`rounds.rs`). One file per family of calls.
+//!
+//! The compiler generates an `async fn` again in each crate that awaits it, and a generic one for each type of argument. So a
+//! public method only collects its arguments. Its work is in a private method `…_boxed`, which is compiled once, in this crate.
 
 mod acls;
 mod activity;

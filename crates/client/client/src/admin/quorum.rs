@@ -7,6 +7,7 @@ use wire::describe_quorum_request::{Partition, Topic};
 use super::rounds::{Call, Route, answer};
 use super::{Admin, AdminError, only};
 use crate::cluster::refusal_of;
+use crate::together::Boxed;
 
 /// The quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,53 +53,59 @@ pub struct QuorumNode {
 impl Admin {
     /// The quorum of controllers, as its leader sees it.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
-        const CALL: &str = "describe_quorum";
-        let build = |_: &[()], _| {
-            let partitions = vec![Partition::default()];
-            let topics = vec![Topic { topic_name: CLUSTER_METADATA.into(), partitions, ..Topic::default() }];
-            Ok(DescribeQuorumRequest { topics, ..DescribeQuorumRequest::default() })
-        };
-        let call = Call::new(CALL, |code| code.is_retriable());
-        let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
-            if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                return vec![((), Err(refusal))];
-            }
-            let nodes: Vec<QuorumNode> = response.nodes.into_iter().map(node).collect();
-            let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-            let described = partition.map(|it| {
-                let description = QuorumDescription {
-                    leader: it.leader_id,
-                    leader_epoch: it.leader_epoch,
-                    high_watermark: it.high_watermark,
-                    voters: it
-                        .current_voters
-                        .into_iter()
-                        .map(|v| {
-                            replica(
-                                v.replica_id,
-                                v.replica_directory_id,
-                                [v.log_end_offset, v.last_fetch_timestamp, v.last_caught_up_timestamp],
-                            )
-                        })
-                        .collect(),
-                    observers: it
-                        .observers
-                        .into_iter()
-                        .map(|o| {
-                            replica(
-                                o.replica_id,
-                                o.replica_directory_id,
-                                [o.log_end_offset, o.last_fetch_timestamp, o.last_caught_up_timestamp],
-                            )
-                        })
-                        .collect(),
-                    nodes,
-                };
-                ((), answer(it.error_code, it.error_message.as_ref(), description))
+        self.describe_quorum_boxed().await
+    }
+
+    fn describe_quorum_boxed(&self) -> Boxed<'_, Result<QuorumDescription, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "describe_quorum";
+            let build = |_: &[()], _| {
+                let partitions = vec![Partition::default()];
+                let topics = vec![Topic { topic_name: CLUSTER_METADATA.into(), partitions, ..Topic::default() }];
+                Ok(DescribeQuorumRequest { topics, ..DescribeQuorumRequest::default() })
+            };
+            let call = Call::new(CALL, |code| code.is_retriable());
+            let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
+                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(refusal))];
+                }
+                let nodes: Vec<QuorumNode> = response.nodes.into_iter().map(node).collect();
+                let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
+                let described = partition.map(|it| {
+                    let description = QuorumDescription {
+                        leader: it.leader_id,
+                        leader_epoch: it.leader_epoch,
+                        high_watermark: it.high_watermark,
+                        voters: it
+                            .current_voters
+                            .into_iter()
+                            .map(|v| {
+                                replica(
+                                    v.replica_id,
+                                    v.replica_directory_id,
+                                    [v.log_end_offset, v.last_fetch_timestamp, v.last_caught_up_timestamp],
+                                )
+                            })
+                            .collect(),
+                        observers: it
+                            .observers
+                            .into_iter()
+                            .map(|o| {
+                                replica(
+                                    o.replica_id,
+                                    o.replica_directory_id,
+                                    [o.log_end_offset, o.last_fetch_timestamp, o.last_caught_up_timestamp],
+                                )
+                            })
+                            .collect(),
+                        nodes,
+                    };
+                    ((), answer(it.error_code, it.error_message.as_ref(), description))
+                });
+                described.into_iter().collect()
             });
-            described.into_iter().collect()
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 }
 

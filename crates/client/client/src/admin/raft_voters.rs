@@ -6,6 +6,7 @@ use wire::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, only};
+use crate::together::Boxed;
 
 /// A voter's listener: its name, host and port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,46 +27,63 @@ impl Admin {
         voter_directory_id: Uuid,
         endpoints: &[VoterEndpoint],
     ) -> Result<(), AdminError> {
-        const CALL: &str = "add_raft_voter";
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |_: &[()], _| {
-            let listeners = endpoints.iter().map(|endpoint| Listener {
-                name: (&endpoint.name).into(),
-                host: (&endpoint.host).into(),
-                port: endpoint.port,
-                ..Listener::default()
+        self.add_raft_voter_boxed(voter_id, voter_directory_id, endpoints).await
+    }
+
+    fn add_raft_voter_boxed<'a>(
+        &'a self,
+        voter_id: NodeId,
+        voter_directory_id: Uuid,
+        endpoints: &'a [VoterEndpoint],
+    ) -> Boxed<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "add_raft_voter";
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |_: &[()], _| {
+                let listeners = endpoints.iter().map(|endpoint| Listener {
+                    name: (&endpoint.name).into(),
+                    host: (&endpoint.host).into(),
+                    port: endpoint.port,
+                    ..Listener::default()
+                });
+                Ok(AddRaftVoterRequest {
+                    cluster_id: None,
+                    timeout_ms,
+                    voter_id,
+                    voter_directory_id,
+                    listeners: listeners.collect(),
+                    ..AddRaftVoterRequest::default()
+                })
+            };
+            let call = Call::new(CALL, controller_moves);
+            let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
+                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
             });
-            Ok(AddRaftVoterRequest {
-                cluster_id: None,
-                timeout_ms,
-                voter_id,
-                voter_directory_id,
-                listeners: listeners.collect(),
-                ..AddRaftVoterRequest::default()
-            })
-        };
-        let call = Call::new(CALL, controller_moves);
-        let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-            vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 
     /// Removes a controller from the voters.
     pub async fn remove_raft_voter(&self, voter_id: NodeId, voter_directory_id: Uuid) -> Result<(), AdminError> {
-        const CALL: &str = "remove_raft_voter";
-        let build = |_: &[()], _| {
-            Ok(RemoveRaftVoterRequest {
-                cluster_id: None,
-                voter_id,
-                voter_directory_id,
-                ..RemoveRaftVoterRequest::default()
-            })
-        };
-        let call = Call::new(CALL, controller_moves);
-        let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-            vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
-        });
-        only(CALL, outcome.await)
+        self.remove_raft_voter_boxed(voter_id, voter_directory_id).await
+    }
+
+    fn remove_raft_voter_boxed(&self, voter_id: NodeId, voter_directory_id: Uuid) -> Boxed<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "remove_raft_voter";
+            let build = |_: &[()], _| {
+                Ok(RemoveRaftVoterRequest {
+                    cluster_id: None,
+                    voter_id,
+                    voter_directory_id,
+                    ..RemoveRaftVoterRequest::default()
+                })
+            };
+            let call = Call::new(CALL, controller_moves);
+            let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
+                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+            });
+            only(CALL, outcome.await)
+        })
     }
 }

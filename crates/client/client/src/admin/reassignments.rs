@@ -12,6 +12,7 @@ use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, by_topic, controller_moves, key};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
+use crate::together::Boxed;
 
 /// The first version of AlterPartitionReassignments that can forbid a change of the replication factor.
 const FACTOR_CHECK_SINCE: i16 = 1;
@@ -43,7 +44,14 @@ impl Admin {
         &self,
         targets: impl IntoIterator<Item = (TopicPartition, Option<Vec<NodeId>>)>,
     ) -> Each<TopicPartition, ()> {
-        self.reassign(targets.into_iter().collect_map(), true).await
+        self.alter_partition_reassignments_boxed(targets.into_iter().collect()).await
+    }
+
+    fn alter_partition_reassignments_boxed(
+        &self,
+        targets: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
+    ) -> Boxed<'_, Each<TopicPartition, ()>> {
+        Box::pin(async move { self.reassign(targets.into_iter().collect_map(), true).await })
     }
 
     /// Reassigns partitions without changing their replication factor. The controller rejects a target of another size
@@ -52,7 +60,16 @@ impl Admin {
         &self,
         targets: impl IntoIterator<Item = (TopicPartition, Vec<NodeId>)>,
     ) -> Each<TopicPartition, ()> {
-        self.reassign(targets.into_iter().map(|(key, replicas)| (key, Some(replicas))).collect_map(), false).await
+        self.move_partitions_boxed(targets.into_iter().collect()).await
+    }
+
+    fn move_partitions_boxed(
+        &self,
+        targets: Vec<(TopicPartition, Vec<NodeId>)>,
+    ) -> Boxed<'_, Each<TopicPartition, ()>> {
+        Box::pin(async move {
+            self.reassign(targets.into_iter().map(|(key, replicas)| (key, Some(replicas))).collect_map(), false).await
+        })
     }
 
     async fn reassign(
@@ -98,32 +115,45 @@ impl Admin {
         &self,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<BTreeMap<TopicPartition, Reassignment>, AdminError> {
-        const CALL: &str = "list_partition_reassignments";
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |_: &[()], _| {
-            let topics = partitions.map(|partitions| {
-                let topics = by_topic(partitions).into_iter();
-                topics
-                    .map(|(name, partition_indexes)| ListedTopic { name, partition_indexes, ..ListedTopic::default() })
-                    .collect()
+        self.list_partition_reassignments_boxed(partitions).await
+    }
+
+    fn list_partition_reassignments_boxed<'a>(
+        &'a self,
+        partitions: Option<&'a [TopicPartition]>,
+    ) -> Boxed<'a, Result<BTreeMap<TopicPartition, Reassignment>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "list_partition_reassignments";
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |_: &[()], _| {
+                let topics = partitions.map(|partitions| {
+                    let topics = by_topic(partitions).into_iter();
+                    topics
+                        .map(|(name, partition_indexes)| ListedTopic {
+                            name,
+                            partition_indexes,
+                            ..ListedTopic::default()
+                        })
+                        .collect()
+                });
+                Ok(ListPartitionReassignmentsRequest { timeout_ms, topics, ..Default::default() })
+            };
+            let call = Call::new(CALL, controller_moves);
+            let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
+                let moving = response.topics.iter().flat_map(|topic| {
+                    topic.partitions.iter().map(|it| {
+                        let reassignment = Reassignment {
+                            replicas: it.replicas.clone(),
+                            adding: it.adding_replicas.clone(),
+                            removing: it.removing_replicas.clone(),
+                        };
+                        (key(&topic.name, it.partition_index), reassignment)
+                    })
+                });
+                vec![((), answer(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
             });
-            Ok(ListPartitionReassignmentsRequest { timeout_ms, topics, ..Default::default() })
-        };
-        let call = Call::new(CALL, controller_moves);
-        let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-            let moving = response.topics.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|it| {
-                    let reassignment = Reassignment {
-                        replicas: it.replicas.clone(),
-                        adding: it.adding_replicas.clone(),
-                        removing: it.removing_replicas.clone(),
-                    };
-                    (key(&topic.name, it.partition_index), reassignment)
-                })
-            });
-            vec![((), answer(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 
     /// Elects leaders of these partitions or (`None`) of all (KIP-183, KIP-460). Where all are asked for, only those appear
@@ -133,32 +163,47 @@ impl Admin {
         election: ElectionType,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        const CALL: &str = "elect_leaders";
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |_: &[()], version| {
-            if version == 0 && election == ElectionType::Unclean {
-                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
-            }
-            let topic_partitions = partitions.map(|partitions| {
-                let topics = by_topic(partitions).into_iter();
-                topics
-                    .map(|(topic, partitions)| ElectedTopic { topic, partitions, ..ElectedTopic::default() })
-                    .collect()
-            });
-            let election_type = election as i8;
-            Ok(ElectLeadersRequest { election_type, topic_partitions, timeout_ms, ..ElectLeadersRequest::default() })
-        };
-        let call = Call::new(CALL, controller_moves);
-        let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-            let elected = response.replica_election_results.iter().flat_map(|topic| {
-                topic.partition_result.iter().map(|it| {
-                    let refusal = |(code, message)| AdminError::Refused { code, message };
-                    let outcome = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refusal);
-                    (key(&topic.topic, it.partition_id), outcome)
+        self.elect_leaders_boxed(election, partitions).await
+    }
+
+    fn elect_leaders_boxed<'a>(
+        &'a self,
+        election: ElectionType,
+        partitions: Option<&'a [TopicPartition]>,
+    ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "elect_leaders";
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |_: &[()], version| {
+                if version == 0 && election == ElectionType::Unclean {
+                    return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
+                }
+                let topic_partitions = partitions.map(|partitions| {
+                    let topics = by_topic(partitions).into_iter();
+                    topics
+                        .map(|(topic, partitions)| ElectedTopic { topic, partitions, ..ElectedTopic::default() })
+                        .collect()
+                });
+                let election_type = election as i8;
+                Ok(ElectLeadersRequest {
+                    election_type,
+                    topic_partitions,
+                    timeout_ms,
+                    ..ElectLeadersRequest::default()
                 })
+            };
+            let call = Call::new(CALL, controller_moves);
+            let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
+                let elected = response.replica_election_results.iter().flat_map(|topic| {
+                    topic.partition_result.iter().map(|it| {
+                        let refusal = |(code, message)| AdminError::Refused { code, message };
+                        let outcome = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refusal);
+                        (key(&topic.topic, it.partition_id), outcome)
+                    })
+                });
+                vec![((), answer(response.error_code, None, elected.collect_map()))]
             });
-            vec![((), answer(response.error_code, None, elected.collect_map()))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 }

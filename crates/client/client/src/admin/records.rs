@@ -11,6 +11,7 @@ use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
 use super::{Admin, AdminError, Each};
 use crate::IsolationLevel;
+use crate::together::Boxed;
 
 /// Which offset of a partition is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,7 +76,15 @@ impl Admin {
         partitions: impl IntoIterator<Item = (TopicPartition, OffsetSpec)>,
         isolation: IsolationLevel,
     ) -> Each<TopicPartition, ListedOffset> {
-        self.list_offsets_of(partitions.into_iter().collect_map(), isolation).await
+        self.list_offsets_boxed(partitions.into_iter().collect(), isolation).await
+    }
+
+    fn list_offsets_boxed(
+        &self,
+        partitions: Vec<(TopicPartition, OffsetSpec)>,
+        isolation: IsolationLevel,
+    ) -> Boxed<'_, Each<TopicPartition, ListedOffset>> {
+        Box::pin(async move { self.list_offsets_of(partitions.into_iter().collect_map(), isolation).await })
     }
 
     async fn list_offsets_of(
@@ -136,32 +145,38 @@ impl Admin {
         &self,
         before: impl IntoIterator<Item = (TopicPartition, Offset)>,
     ) -> Each<TopicPartition, Offset> {
-        let before: BTreeMap<TopicPartition, Offset> = before.into_iter().collect_map();
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |keys: &[TopicPartition], _| {
-            let topics = by_topic(keys).into_iter().map(|(name, partitions)| DeletedTopic {
-                partitions: partitions
-                    .into_iter()
-                    .map(|partition_index| DeletedPartition {
-                        partition_index,
-                        offset: before[&key(&name, partition_index)],
-                        ..DeletedPartition::default()
+        self.delete_records_boxed(before.into_iter().collect()).await
+    }
+
+    fn delete_records_boxed(&self, before: Vec<(TopicPartition, Offset)>) -> Boxed<'_, Each<TopicPartition, Offset>> {
+        Box::pin(async move {
+            let before: BTreeMap<TopicPartition, Offset> = before.into_iter().collect_map();
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |keys: &[TopicPartition], _| {
+                let topics = by_topic(keys).into_iter().map(|(name, partitions)| DeletedTopic {
+                    partitions: partitions
+                        .into_iter()
+                        .map(|partition_index| DeletedPartition {
+                            partition_index,
+                            offset: before[&key(&name, partition_index)],
+                            ..DeletedPartition::default()
+                        })
+                        .collect(),
+                    name,
+                    ..DeletedTopic::default()
+                });
+                Ok(DeleteRecordsRequest { topics: topics.collect(), timeout_ms, ..DeleteRecordsRequest::default() })
+            };
+            let call = Call::new("delete_records", whatever_passes);
+            self.rounds(call, Route::Leader(TopicPartition::clone), before.keys().cloned(), build, |_, response| {
+                let deleted = response.topics.into_iter().flat_map(|topic| {
+                    topic.partitions.into_iter().map(move |it| {
+                        (key(&topic.name, it.partition_index), answer(it.error_code, None, it.low_watermark))
                     })
-                    .collect(),
-                name,
-                ..DeletedTopic::default()
-            });
-            Ok(DeleteRecordsRequest { topics: topics.collect(), timeout_ms, ..DeleteRecordsRequest::default() })
-        };
-        let call = Call::new("delete_records", whatever_passes);
-        self.rounds(call, Route::Leader(TopicPartition::clone), before.keys().cloned(), build, |_, response| {
-            let deleted = response.topics.into_iter().flat_map(|topic| {
-                topic.partitions.into_iter().map(move |it| {
-                    (key(&topic.name, it.partition_index), answer(it.error_code, None, it.low_watermark))
-                })
-            });
-            deleted.collect()
+                });
+                deleted.collect()
+            })
+            .await
         })
-        .await
     }
 }

@@ -14,6 +14,7 @@ use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
 use crate::config::Secret;
+use crate::together::Boxed;
 
 /// A mechanism of SCRAM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -71,33 +72,42 @@ impl Admin {
         &self,
         users: impl IntoIterator<Item = N>,
     ) -> Result<Each<String, BTreeMap<ScramMechanism, u32>>, AdminError> {
-        const CALL: &str = "describe_scram_credentials";
-        let users: Vec<String> = users.into_iter().map(Into::into).collect();
-        let build = |_: &[()], _| {
-            let users = users.iter().map(|name| User { name: name.into(), ..User::default() }).collect::<Vec<_>>();
-            let users = (!users.is_empty()).then_some(users);
-            Ok(DescribeUserScramCredentialsRequest { users, ..DescribeUserScramCredentialsRequest::default() })
-        };
-        let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-            if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                return vec![((), Err(refusal))];
-            }
-            let described = response.results.into_iter().map(|result| {
-                let credentials = result.credential_infos.iter().filter_map(|info| {
-                    let hash = ScramHash::from_code(info.mechanism)?;
-                    let mechanism = ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.hash() == hash)?;
-                    Some((mechanism, u32::try_from(info.iterations).ok()?))
+        self.describe_scram_credentials_boxed(users.into_iter().map(Into::into).collect()).await
+    }
+
+    fn describe_scram_credentials_boxed(
+        &self,
+        users: Vec<String>,
+    ) -> Boxed<'_, Result<Each<String, BTreeMap<ScramMechanism, u32>>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "describe_scram_credentials";
+            let users: Vec<String> = users;
+            let build = |_: &[()], _| {
+                let users = users.iter().map(|name| User { name: name.into(), ..User::default() }).collect::<Vec<_>>();
+                let users = (!users.is_empty()).then_some(users);
+                Ok(DescribeUserScramCredentialsRequest { users, ..DescribeUserScramCredentialsRequest::default() })
+            };
+            let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
+                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(refusal))];
+                }
+                let described = response.results.into_iter().map(|result| {
+                    let credentials = result.credential_infos.iter().filter_map(|info| {
+                        let hash = ScramHash::from_code(info.mechanism)?;
+                        let mechanism = ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.hash() == hash)?;
+                        Some((mechanism, u32::try_from(info.iterations).ok()?))
+                    });
+                    let credentials = credentials.collect_map();
+                    let outcome = match refusal_of(result.error_code, result.error_message.as_ref()) {
+                        Some((code, message)) => Err(AdminError::Refused { code, message }),
+                        None => Ok(credentials),
+                    };
+                    (String::from(result.user), outcome)
                 });
-                let credentials = credentials.collect_map();
-                let outcome = match refusal_of(result.error_code, result.error_message.as_ref()) {
-                    Some((code, message)) => Err(AdminError::Refused { code, message }),
-                    None => Ok(credentials),
-                };
-                (String::from(result.user), outcome)
+                vec![((), Ok(described.collect_map()))]
             });
-            vec![((), Ok(described.collect_map()))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 
     /// Changes credentials. Each user may have several changes, one for each mechanism; they are made one after the other.
@@ -105,22 +115,28 @@ impl Admin {
         &self,
         changes: impl IntoIterator<Item = (String, ScramChange)>,
     ) -> Each<String, ()> {
-        let mut left: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
-        changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push(change));
-        let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect_map();
-        // A request takes one change of a user.
-        while !left.is_empty() {
-            let round: BTreeMap<String, ScramChange> =
-                left.iter_mut().filter_map(|(user, changes)| Some((user.clone(), changes.pop()?))).collect_map();
-            for (user, outcome) in self.alter_one_each(&round).await {
-                if outcome.is_err() {
-                    left.remove(&user);
-                    outcomes.insert(user, outcome);
+        self.alter_scram_credentials_boxed(changes.into_iter().collect()).await
+    }
+
+    fn alter_scram_credentials_boxed(&self, changes: Vec<(String, ScramChange)>) -> Boxed<'_, Each<String, ()>> {
+        Box::pin(async move {
+            let mut left: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
+            changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push(change));
+            let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect_map();
+            // A request takes one change of a user.
+            while !left.is_empty() {
+                let round: BTreeMap<String, ScramChange> =
+                    left.iter_mut().filter_map(|(user, changes)| Some((user.clone(), changes.pop()?))).collect_map();
+                for (user, outcome) in self.alter_one_each(&round).await {
+                    if outcome.is_err() {
+                        left.remove(&user);
+                        outcomes.insert(user, outcome);
+                    }
                 }
+                left.retain(|_, changes| !changes.is_empty());
             }
-            left.retain(|_, changes| !changes.is_empty());
-        }
-        outcomes
+            outcomes
+        })
     }
 
     async fn alter_one_each(&self, changes: &BTreeMap<String, ScramChange>) -> Each<String, ()> {

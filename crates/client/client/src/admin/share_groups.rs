@@ -15,6 +15,7 @@ use super::group_offsets::refused_error;
 use super::rounds::{Answer, Call, Route, answer, by_topic, coordinator_moves, key};
 use super::{Admin, AdminError, Each, GroupDescription, GroupKind, GroupMember, OffsetTarget, PlannedOffset};
 use crate::cluster::CoordinatorKind;
+use crate::together::Boxed;
 
 const COORDINATOR: Route<String> = Route::Coordinator(CoordinatorKind::Group, String::clone);
 
@@ -33,24 +34,42 @@ pub struct ShareOffset {
 impl Admin {
     /// Describes share groups. A group that does not exist, or is of another kind, fails with GROUP_ID_NOT_FOUND.
     pub async fn describe_share_groups(&self, groups: &[String]) -> Each<String, GroupDescription> {
-        let call = Call::new("describe_share_groups", coordinator_moves);
-        let build = |groups: &[String], _| {
-            Ok(ShareGroupDescribeRequest { group_ids: groups.iter().map(Into::into).collect(), ..Default::default() })
-        };
-        let found = self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, response| {
-            response.groups.into_iter().map(description).collect()
-        });
-        let mut found = found.await;
-        for group in found.values_mut().flatten() {
-            group.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, &group.group_id);
-        }
-        found
+        self.describe_share_groups_boxed(groups).await
+    }
+
+    fn describe_share_groups_boxed<'a>(&'a self, groups: &'a [String]) -> Boxed<'a, Each<String, GroupDescription>> {
+        Box::pin(async move {
+            let call = Call::new("describe_share_groups", coordinator_moves);
+            let build = |groups: &[String], _| {
+                Ok(ShareGroupDescribeRequest {
+                    group_ids: groups.iter().map(Into::into).collect(),
+                    ..Default::default()
+                })
+            };
+            let found = self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, response| {
+                response.groups.into_iter().map(description).collect()
+            });
+            let mut found = found.await;
+            for group in found.values_mut().flatten() {
+                group.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, &group.group_id);
+            }
+            found
+        })
     }
 
     /// The start offset and lag of a share group in each of its partitions.
     pub async fn list_share_group_offsets(&self, group: &str) -> Result<Each<TopicPartition, ShareOffset>, AdminError> {
-        let mut found = self.list_offsets_of_share_groups(&[group.to_owned()]).await;
-        found.remove(group).unwrap_or(Err(AdminError::Unanswered("list_share_group_offsets")))
+        self.list_share_group_offsets_boxed(group).await
+    }
+
+    fn list_share_group_offsets_boxed<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> Boxed<'a, Result<Each<TopicPartition, ShareOffset>, AdminError>> {
+        Box::pin(async move {
+            let mut found = self.list_offsets_of_share_groups(&[group.to_owned()]).await;
+            found.remove(group).unwrap_or(Err(AdminError::Unanswered("list_share_group_offsets")))
+        })
     }
 
     /// The same for several groups, with one request for each coordinator.
@@ -58,42 +77,62 @@ impl Admin {
         &self,
         groups: &[String],
     ) -> Each<String, Each<TopicPartition, ShareOffset>> {
-        let call = Call::new("list_share_group_offsets", coordinator_moves);
-        let build = |groups: &[String], _| {
-            let groups =
-                groups.iter().map(|id| list::Group { group_id: id.into(), topics: None, ..Default::default() });
-            Ok(DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() })
-        };
-        self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, it| it.groups.iter().map(offsets).collect()).await
+        self.list_offsets_of_share_groups_boxed(groups).await
+    }
+
+    fn list_offsets_of_share_groups_boxed<'a>(
+        &'a self,
+        groups: &'a [String],
+    ) -> Boxed<'a, Each<String, Each<TopicPartition, ShareOffset>>> {
+        Box::pin(async move {
+            let call = Call::new("list_share_group_offsets", coordinator_moves);
+            let build = |groups: &[String], _| {
+                let groups =
+                    groups.iter().map(|id| list::Group { group_id: id.into(), topics: None, ..Default::default() });
+                Ok(DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() })
+            };
+            self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, it| it.groups.iter().map(offsets).collect())
+                .await
+        })
     }
 
     /// Like [`Admin::plan_group_offsets`], with relative targets counted from the start offsets of a share group.
     pub async fn plan_share_group_offsets(
         &self,
         group: &str,
-        mut targets: BTreeMap<TopicPartition, OffsetTarget>,
+        targets: BTreeMap<TopicPartition, OffsetTarget>,
     ) -> Result<Each<TopicPartition, PlannedOffset>, AdminError> {
-        let is_relative = targets.values().any(|it| matches!(it, OffsetTarget::Current | OffsetTarget::ShiftBy(_)));
-        let mut current = if is_relative { self.list_share_group_offsets(group).await? } else { Each::new() };
-        let mut planned = Each::new();
-        targets.retain(|partition, target| {
-            let start = current.remove(partition).map_or(Ok(None), |found| found.map(|it| it.start_offset));
-            let absolute = match *target {
-                OffsetTarget::Current => start.map(|it| it.map_or(OffsetTarget::Latest, OffsetTarget::Offset)),
-                OffsetTarget::ShiftBy(by) => start.and_then(|start| match start {
-                    Some(start) => Ok(OffsetTarget::Offset(start.saturating_add(by))),
-                    None => Err(AdminError::Invalid("the group has no start offset to shift from".to_owned())),
-                }),
-                other => Ok(other),
-            };
-            match &absolute {
-                Ok(absolute) => *target = *absolute,
-                Err(error) => drop(planned.insert(partition.clone(), Err(error.clone()))),
-            }
-            absolute.is_ok()
-        });
-        planned.extend(self.plan_group_offsets(group, targets).await?);
-        Ok(planned)
+        self.plan_share_group_offsets_boxed(group, targets).await
+    }
+
+    fn plan_share_group_offsets_boxed<'a>(
+        &'a self,
+        group: &'a str,
+        mut targets: BTreeMap<TopicPartition, OffsetTarget>,
+    ) -> Boxed<'a, Result<Each<TopicPartition, PlannedOffset>, AdminError>> {
+        Box::pin(async move {
+            let is_relative = targets.values().any(|it| matches!(it, OffsetTarget::Current | OffsetTarget::ShiftBy(_)));
+            let mut current = if is_relative { self.list_share_group_offsets(group).await? } else { Each::new() };
+            let mut planned = Each::new();
+            targets.retain(|partition, target| {
+                let start = current.remove(partition).map_or(Ok(None), |found| found.map(|it| it.start_offset));
+                let absolute = match *target {
+                    OffsetTarget::Current => start.map(|it| it.map_or(OffsetTarget::Latest, OffsetTarget::Offset)),
+                    OffsetTarget::ShiftBy(by) => start.and_then(|start| match start {
+                        Some(start) => Ok(OffsetTarget::Offset(start.saturating_add(by))),
+                        None => Err(AdminError::Invalid("the group has no start offset to shift from".to_owned())),
+                    }),
+                    other => Ok(other),
+                };
+                match &absolute {
+                    Ok(absolute) => *target = *absolute,
+                    Err(error) => drop(planned.insert(partition.clone(), Err(error.clone()))),
+                }
+                absolute.is_ok()
+            });
+            planned.extend(self.plan_group_offsets(group, targets).await?);
+            Ok(planned)
+        })
     }
 
     /// Sets start offsets and discards the partitions' acknowledgements and delivery counts. A missing group is
@@ -103,29 +142,43 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        let call = Call::new("alter_share_group_offsets", coordinator_moves);
-        let build = |_: &[String], _| {
-            let topics = by_topic(offsets.keys()).into_iter().map(|(topic_name, partitions)| {
-                let partitions = partitions.into_iter().map(|partition_index| alter::Partition {
-                    partition_index,
-                    start_offset: offsets[&key(&topic_name, partition_index)],
-                    ..Default::default()
+        self.alter_share_group_offsets_boxed(group, offsets).await
+    }
+
+    fn alter_share_group_offsets_boxed<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a BTreeMap<TopicPartition, Offset>,
+    ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
+        Box::pin(async move {
+            let call = Call::new("alter_share_group_offsets", coordinator_moves);
+            let build = |_: &[String], _| {
+                let topics = by_topic(offsets.keys()).into_iter().map(|(topic_name, partitions)| {
+                    let partitions = partitions.into_iter().map(|partition_index| alter::Partition {
+                        partition_index,
+                        start_offset: offsets[&key(&topic_name, partition_index)],
+                        ..Default::default()
+                    });
+                    alter::Topic { partitions: partitions.collect(), topic_name, ..Default::default() }
                 });
-                alter::Topic { partitions: partitions.collect(), topic_name, ..Default::default() }
-            });
-            Ok(AlterShareGroupOffsetsRequest { group_id: group.into(), topics: topics.collect(), ..Default::default() })
-        };
-        self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
-            let mut results = unanswered(call, offsets.keys());
-            for topic in &response.responses {
-                for it in &topic.partitions {
-                    let result = part(it.error_code, it.error_message.as_ref(), ())?;
-                    results.insert(key(&topic.topic_name, it.partition_index), result);
+                Ok(AlterShareGroupOffsetsRequest {
+                    group_id: group.into(),
+                    topics: topics.collect(),
+                    ..Default::default()
+                })
+            };
+            self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
+                let mut results = unanswered(call, offsets.keys());
+                for topic in &response.responses {
+                    for it in &topic.partitions {
+                        let result = part(it.error_code, it.error_message.as_ref(), ())?;
+                        results.insert(key(&topic.topic_name, it.partition_index), result);
+                    }
                 }
-            }
-            answer(response.error_code, response.error_message.as_ref(), results)
+                answer(response.error_code, response.error_message.as_ref(), results)
+            })
+            .await
         })
-        .await
     }
 
     /// Deletes the state of a share group for whole topics. A group with members fails with NON_EMPTY_GROUP.
@@ -134,24 +187,34 @@ impl Admin {
         group: &str,
         topics: &[String],
     ) -> Result<Each<String, ()>, AdminError> {
-        let call = Call::new("delete_share_group_offsets", coordinator_moves);
-        let build = |_: &[String], _| {
-            let topics = topics.iter().map(|name| delete::Topic { topic_name: name.into(), ..Default::default() });
-            Ok(DeleteShareGroupOffsetsRequest {
-                group_id: group.into(),
-                topics: topics.collect(),
-                ..Default::default()
+        self.delete_share_group_offsets_boxed(group, topics).await
+    }
+
+    fn delete_share_group_offsets_boxed<'a>(
+        &'a self,
+        group: &'a str,
+        topics: &'a [String],
+    ) -> Boxed<'a, Result<Each<String, ()>, AdminError>> {
+        Box::pin(async move {
+            let call = Call::new("delete_share_group_offsets", coordinator_moves);
+            let build = |_: &[String], _| {
+                let topics = topics.iter().map(|name| delete::Topic { topic_name: name.into(), ..Default::default() });
+                Ok(DeleteShareGroupOffsetsRequest {
+                    group_id: group.into(),
+                    topics: topics.collect(),
+                    ..Default::default()
+                })
+            };
+            self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
+                let mut results = unanswered(call, topics.iter());
+                for it in &response.responses {
+                    let result = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refused_error);
+                    results.insert(it.topic_name.to_string(), result);
+                }
+                answer(response.error_code, response.error_message.as_ref(), results)
             })
-        };
-        self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
-            let mut results = unanswered(call, topics.iter());
-            for it in &response.responses {
-                let result = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refused_error);
-                results.insert(it.topic_name.to_string(), result);
-            }
-            answer(response.error_code, response.error_message.as_ref(), results)
+            .await
         })
-        .await
     }
 }
 

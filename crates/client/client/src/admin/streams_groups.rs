@@ -10,6 +10,7 @@ use wire::streams_group_describe_response as response;
 use super::rounds::{Answer, Call, Route, answer, coordinator_moves};
 use super::{Admin, Each, GroupDescription, GroupKind, GroupMember};
 use crate::cluster::CoordinatorKind;
+use crate::together::Boxed;
 
 /// The protocol type with which brokers list streams groups.
 const PROTOCOL_TYPE: &str = "streams";
@@ -94,7 +95,11 @@ impl Admin {
         &self,
         groups: impl IntoIterator<Item = N>,
     ) -> Each<String, StreamsGroupDescription> {
-        self.request_streams_groups(groups.into_iter().map(Into::into).collect()).await
+        self.describe_streams_groups_boxed(groups.into_iter().map(Into::into).collect()).await
+    }
+
+    fn describe_streams_groups_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, StreamsGroupDescription>> {
+        Box::pin(async move { self.request_streams_groups(groups).await })
     }
 
     async fn request_streams_groups(&self, groups: Vec<String>) -> Each<String, StreamsGroupDescription> {

@@ -7,6 +7,7 @@ use wire::streams_group_describe_response::{Group, TopologyDescription};
 use super::rounds::{Answer, Call, Route, answer, coordinator_moves};
 use super::{Admin, Each};
 use crate::cluster::CoordinatorKind;
+use crate::together::Boxed;
 
 const PLUGIN_FAILED: i8 = 2;
 const SOURCE: i8 = 1;
@@ -15,16 +16,22 @@ const SINK: i8 = 3;
 impl Admin {
     /// The topologies of streams groups as Java's `Topology.describe()` prints them; `None` if none is stored.
     pub async fn describe_streams_topologies(&self, groups: Vec<String>) -> Each<String, Option<String>> {
-        let call = Call::new("describe_streams_topologies", coordinator_moves);
-        let build = |groups: &[String], version: i16| {
-            Ok(StreamsGroupDescribeRequest {
-                group_ids: groups.iter().map(Into::into).collect(),
-                include_topology_description: version >= 1,
-                ..Default::default()
-            })
-        };
-        let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
-        self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(result).collect()).await
+        self.describe_streams_topologies_boxed(groups).await
+    }
+
+    fn describe_streams_topologies_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, Option<String>>> {
+        Box::pin(async move {
+            let call = Call::new("describe_streams_topologies", coordinator_moves);
+            let build = |groups: &[String], version: i16| {
+                Ok(StreamsGroupDescribeRequest {
+                    group_ids: groups.iter().map(Into::into).collect(),
+                    include_topology_description: version >= 1,
+                    ..Default::default()
+                })
+            };
+            let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
+            self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(result).collect()).await
+        })
     }
 }
 

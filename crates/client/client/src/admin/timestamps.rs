@@ -12,6 +12,7 @@ use wire::{FetchRequest, FetchResponse};
 
 use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
 use super::{Admin, AdminError, Each};
+use crate::together::Boxed;
 
 /// A batch beyond these limits counts with its largest timestamp.
 const MAX_DECOMPRESSED_BYTES: u64 = 8 << 20;
@@ -45,29 +46,38 @@ impl Admin {
         &self,
         offsets: BTreeMap<TopicPartition, Offset>,
     ) -> Each<TopicPartition, Option<TimestampMs>> {
-        let mut found: Each<TopicPartition, Option<TimestampMs>> = BTreeMap::new();
-        let mut pending = offsets;
-        for partition_bytes in PARTITION_BYTES {
-            let probes = self.probe_timestamps(&pending, partition_bytes).await;
-            pending.clear();
-            for (partition, probe) in probes {
-                let outcome = match probe {
-                    Ok(Probe::Record(timestamp)) => Ok(Some(timestamp)),
-                    Ok(Probe::End) => Ok(None),
-                    Ok(Probe::Continue(offset)) => {
-                        pending.insert(partition, offset);
-                        continue;
-                    }
-                    Ok(Probe::Corrupt(reason)) => Err(AdminError::Invalid(reason)),
-                    Err(error) => Err(error),
-                };
-                found.insert(partition, outcome);
+        self.record_timestamps_boxed(offsets).await
+    }
+
+    fn record_timestamps_boxed(
+        &self,
+        offsets: BTreeMap<TopicPartition, Offset>,
+    ) -> Boxed<'_, Each<TopicPartition, Option<TimestampMs>>> {
+        Box::pin(async move {
+            let mut found: Each<TopicPartition, Option<TimestampMs>> = BTreeMap::new();
+            let mut pending = offsets;
+            for partition_bytes in PARTITION_BYTES {
+                let probes = self.probe_timestamps(&pending, partition_bytes).await;
+                pending.clear();
+                for (partition, probe) in probes {
+                    let outcome = match probe {
+                        Ok(Probe::Record(timestamp)) => Ok(Some(timestamp)),
+                        Ok(Probe::End) => Ok(None),
+                        Ok(Probe::Continue(offset)) => {
+                            pending.insert(partition, offset);
+                            continue;
+                        }
+                        Ok(Probe::Corrupt(reason)) => Err(AdminError::Invalid(reason)),
+                        Err(error) => Err(error),
+                    };
+                    found.insert(partition, outcome);
+                }
             }
-        }
-        for partition in pending.into_keys() {
-            found.insert(partition, Err(AdminError::Unanswered("record_timestamps")));
-        }
-        found
+            for partition in pending.into_keys() {
+                found.insert(partition, Err(AdminError::Unanswered("record_timestamps")));
+            }
+            found
+        })
     }
 
     async fn probe_timestamps(

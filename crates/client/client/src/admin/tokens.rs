@@ -16,6 +16,7 @@ use wire::{
 
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, only};
+use crate::together::Boxed;
 
 /// A delegation token. It logs in by SCRAM: its id is the user, [its secret](Self::password) the password, with `tokenauth="true"`.
 #[derive(Clone, PartialEq, Eq)]
@@ -65,37 +66,46 @@ pub struct NewDelegationToken {
 impl Admin {
     /// Makes a token. The connection must have shown who the client is, and not by a token.
     pub async fn create_delegation_token(&self, token: NewDelegationToken) -> Result<DelegationToken, AdminError> {
-        const CALL: &str = "create_delegation_token";
-        let owner = token.owner.as_deref().map(parts).transpose()?;
-        let renewers = token.renewers.iter().map(|renewer| parts(renewer)).collect::<Result<Vec<_>, _>>()?;
-        let build = |_: &[()], _| {
-            let renewers = renewers.iter().map(|(kind, name)| Renewer {
-                principal_type: (*kind).into(),
-                principal_name: (*name).into(),
-                ..Renewer::default()
-            });
-            Ok(CreateDelegationTokenRequest {
-                owner_principal_type: owner.map(|(kind, _)| kind.into()),
-                owner_principal_name: owner.map(|(_, name)| name.into()),
-                renewers: renewers.collect(),
-                max_lifetime_ms: token.max_lifetime.map_or(-1, millis),
-                ..CreateDelegationTokenRequest::default()
-            })
-        };
-        let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, it| {
-            let made = DelegationToken {
-                id: it.token_id.into(),
-                hmac: it.hmac.to_vec(),
-                owner: format!("{}:{}", it.principal_type, it.principal_name),
-                requester: requester(&it.token_requester_principal_type, &it.token_requester_principal_name),
-                renewers: token.renewers.clone(),
-                issued_ms: it.issue_timestamp_ms,
-                expires_ms: it.expiry_timestamp_ms,
-                last_ms: it.max_timestamp_ms,
+        self.create_delegation_token_boxed(token).await
+    }
+
+    fn create_delegation_token_boxed(
+        &self,
+        token: NewDelegationToken,
+    ) -> Boxed<'_, Result<DelegationToken, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "create_delegation_token";
+            let owner = token.owner.as_deref().map(parts).transpose()?;
+            let renewers = token.renewers.iter().map(|renewer| parts(renewer)).collect::<Result<Vec<_>, _>>()?;
+            let build = |_: &[()], _| {
+                let renewers = renewers.iter().map(|(kind, name)| Renewer {
+                    principal_type: (*kind).into(),
+                    principal_name: (*name).into(),
+                    ..Renewer::default()
+                });
+                Ok(CreateDelegationTokenRequest {
+                    owner_principal_type: owner.map(|(kind, _)| kind.into()),
+                    owner_principal_name: owner.map(|(_, name)| name.into()),
+                    renewers: renewers.collect(),
+                    max_lifetime_ms: token.max_lifetime.map_or(-1, millis),
+                    ..CreateDelegationTokenRequest::default()
+                })
             };
-            vec![((), answer(it.error_code, None, made))]
-        });
-        only(CALL, outcome.await)
+            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, it| {
+                let made = DelegationToken {
+                    id: it.token_id.into(),
+                    hmac: it.hmac.to_vec(),
+                    owner: format!("{}:{}", it.principal_type, it.principal_name),
+                    requester: requester(&it.token_requester_principal_type, &it.token_requester_principal_name),
+                    renewers: token.renewers.clone(),
+                    issued_ms: it.issue_timestamp_ms,
+                    expires_ms: it.expiry_timestamp_ms,
+                    last_ms: it.max_timestamp_ms,
+                };
+                vec![((), answer(it.error_code, None, made))]
+            });
+            only(CALL, outcome.await)
+        })
     }
 
     /// Makes a token valid for longer, from now on; `None`: for as long as the server allows. The answer is until when.
@@ -104,15 +114,25 @@ impl Admin {
         hmac: &[u8],
         period: Option<Duration>,
     ) -> Result<TimestampMs, AdminError> {
-        const CALL: &str = "renew_delegation_token";
-        let build = |_: &[()], _| {
-            let (hmac, renew_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
-            Ok(RenewDelegationTokenRequest { hmac, renew_period_ms, ..RenewDelegationTokenRequest::default() })
-        };
-        let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
-            vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
-        });
-        only(CALL, outcome.await)
+        self.renew_delegation_token_boxed(hmac, period).await
+    }
+
+    fn renew_delegation_token_boxed<'a>(
+        &'a self,
+        hmac: &'a [u8],
+        period: Option<Duration>,
+    ) -> Boxed<'a, Result<TimestampMs, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "renew_delegation_token";
+            let build = |_: &[()], _| {
+                let (hmac, renew_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
+                Ok(RenewDelegationTokenRequest { hmac, renew_period_ms, ..RenewDelegationTokenRequest::default() })
+            };
+            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
+                vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
+            });
+            only(CALL, outcome.await)
+        })
     }
 
     /// Ends a token after a while; `None`: at once. The answer is until when it is valid.
@@ -121,15 +141,29 @@ impl Admin {
         hmac: &[u8],
         period: Option<Duration>,
     ) -> Result<TimestampMs, AdminError> {
-        const CALL: &str = "expire_delegation_token";
-        let build = |_: &[()], _| {
-            let (hmac, expiry_time_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
-            Ok(ExpireDelegationTokenRequest { hmac, expiry_time_period_ms, ..ExpireDelegationTokenRequest::default() })
-        };
-        let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
-            vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
-        });
-        only(CALL, outcome.await)
+        self.expire_delegation_token_boxed(hmac, period).await
+    }
+
+    fn expire_delegation_token_boxed<'a>(
+        &'a self,
+        hmac: &'a [u8],
+        period: Option<Duration>,
+    ) -> Boxed<'a, Result<TimestampMs, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "expire_delegation_token";
+            let build = |_: &[()], _| {
+                let (hmac, expiry_time_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
+                Ok(ExpireDelegationTokenRequest {
+                    hmac,
+                    expiry_time_period_ms,
+                    ..ExpireDelegationTokenRequest::default()
+                })
+            };
+            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
+                vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
+            });
+            only(CALL, outcome.await)
+        })
     }
 
     /// The tokens of these owners and renewers that the client may see; without any all that it may see.
@@ -137,32 +171,45 @@ impl Admin {
         &self,
         owners: impl IntoIterator<Item = &str>,
     ) -> Result<Vec<DelegationToken>, AdminError> {
-        const CALL: &str = "describe_delegation_tokens";
-        let owners = owners.into_iter().map(parts).collect::<Result<Vec<_>, _>>()?;
-        let build = |_: &[()], _| {
-            let owners = owners.iter().map(|(kind, name)| Owner {
-                principal_type: (*kind).into(),
-                principal_name: (*name).into(),
-                ..Owner::default()
+        self.describe_delegation_tokens_boxed(owners.into_iter().collect()).await
+    }
+
+    fn describe_delegation_tokens_boxed<'a>(
+        &'a self,
+        owners: Vec<&'a str>,
+    ) -> Boxed<'a, Result<Vec<DelegationToken>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "describe_delegation_tokens";
+            let owners = owners.into_iter().map(parts).collect::<Result<Vec<_>, _>>()?;
+            let build = |_: &[()], _| {
+                let owners = owners.iter().map(|(kind, name)| Owner {
+                    principal_type: (*kind).into(),
+                    principal_name: (*name).into(),
+                    ..Owner::default()
+                });
+                let owners: Vec<Owner> = owners.collect();
+                let owners = (!owners.is_empty()).then_some(owners);
+                Ok(DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() })
+            };
+            let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
+                let tokens = response.tokens.into_iter().map(|it| DelegationToken {
+                    id: it.token_id.into(),
+                    hmac: it.hmac.to_vec(),
+                    owner: format!("{}:{}", it.principal_type, it.principal_name),
+                    requester: requester(&it.token_requester_principal_type, &it.token_requester_principal_name),
+                    renewers: it
+                        .renewers
+                        .iter()
+                        .map(|it| format!("{}:{}", it.principal_type, it.principal_name))
+                        .collect(),
+                    issued_ms: it.issue_timestamp,
+                    expires_ms: it.expiry_timestamp,
+                    last_ms: it.max_timestamp,
+                });
+                vec![((), answer(response.error_code, None, tokens.collect()))]
             });
-            let owners: Vec<Owner> = owners.collect();
-            let owners = (!owners.is_empty()).then_some(owners);
-            Ok(DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() })
-        };
-        let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-            let tokens = response.tokens.into_iter().map(|it| DelegationToken {
-                id: it.token_id.into(),
-                hmac: it.hmac.to_vec(),
-                owner: format!("{}:{}", it.principal_type, it.principal_name),
-                requester: requester(&it.token_requester_principal_type, &it.token_requester_principal_name),
-                renewers: it.renewers.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect(),
-                issued_ms: it.issue_timestamp,
-                expires_ms: it.expiry_timestamp,
-                last_ms: it.max_timestamp,
-            });
-            vec![((), answer(response.error_code, None, tokens.collect()))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 }
 

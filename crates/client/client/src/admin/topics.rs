@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ErrorCode, NodeId, Str, Uuid};
+use types::{ErrorCode, NodeId, SharedSort, Str, Uuid};
 use wire::create_partitions_request::{Assignment as GrowAssignment, Topic as GrowTopic};
 use wire::create_topics_request::{Assignment, Config, Topic};
 use wire::delete_topics_request::Topic as DeletedTopic;
@@ -18,6 +18,7 @@ use super::collect::CollectMap;
 use super::rounds::{Answer, Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::Node;
+use crate::together::Boxed;
 
 /// Partitions that one page of a description has.
 const PAGE_PARTITIONS: i32 = 2_000;
@@ -144,77 +145,101 @@ impl Admin {
         topics: impl IntoIterator<Item = NewTopic>,
         execution: Execution,
     ) -> Each<String, CreatedTopic> {
-        let topics: BTreeMap<String, NewTopic> =
-            topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect_map();
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |names: &[String], _| {
-            Ok(CreateTopicsRequest {
-                topics: names.iter().filter_map(|name| topics.get(name)).map(new_topic).collect(),
-                timeout_ms,
-                validate_only: execution == Execution::ValidateOnly,
-                ..CreateTopicsRequest::default()
-            })
-        };
-        let call = Call::new("create_topics", controller_moves);
-        self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
-            let created = response.topics.into_iter().map(|topic| {
-                let configs = topic.configs.map(|configs| {
-                    configs.into_iter().map(|entry| (entry.name.into(), entry.value.map(Into::into))).collect_map()
+        self.create_topics_boxed(topics.into_iter().collect(), execution).await
+    }
+
+    fn create_topics_boxed(
+        &self,
+        topics: Vec<NewTopic>,
+        execution: Execution,
+    ) -> Boxed<'_, Each<String, CreatedTopic>> {
+        Box::pin(async move {
+            let topics: BTreeMap<String, NewTopic> =
+                topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect_map();
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |names: &[String], _| {
+                Ok(CreateTopicsRequest {
+                    topics: names.iter().filter_map(|name| topics.get(name)).map(new_topic).collect(),
+                    timeout_ms,
+                    validate_only: execution == Execution::ValidateOnly,
+                    ..CreateTopicsRequest::default()
+                })
+            };
+            let call = Call::new("create_topics", controller_moves);
+            self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
+                let created = response.topics.into_iter().map(|topic| {
+                    let configs = topic.configs.map(|configs| {
+                        configs.into_iter().map(|entry| (entry.name.into(), entry.value.map(Into::into))).collect_map()
+                    });
+                    let created = CreatedTopic {
+                        id: topic.topic_id,
+                        partitions: Some(topic.num_partitions).filter(|count| *count >= 0),
+                        replication_factor: Some(topic.replication_factor).filter(|factor| *factor >= 0),
+                        configs,
+                    };
+                    (topic.name.into(), answer(topic.error_code, topic.error_message.as_ref(), created))
                 });
-                let created = CreatedTopic {
-                    id: topic.topic_id,
-                    partitions: Some(topic.num_partitions).filter(|count| *count >= 0),
-                    replication_factor: Some(topic.replication_factor).filter(|factor| *factor >= 0),
-                    configs,
-                };
-                (topic.name.into(), answer(topic.error_code, topic.error_message.as_ref(), created))
-            });
-            created.collect()
+                created.collect()
+            })
+            .await
         })
-        .await
     }
 
     /// Deletes topics by their names.
     pub async fn delete_topics<N: Into<String>>(&self, names: impl IntoIterator<Item = N>) -> Each<String, ()> {
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |names: &[String], version| {
-            let names = names.iter().map(Str::from);
-            let (topics, topic_names) = if version >= DELETE_BY_ID_SINCE {
-                let named = names.map(|name| DeletedTopic { name: Some(name), ..DeletedTopic::default() });
-                (named.collect(), Vec::new())
-            } else {
-                (Vec::new(), names.collect())
+        self.delete_topics_boxed(names.into_iter().map(Into::into).collect()).await
+    }
+
+    fn delete_topics_boxed(&self, names: Vec<String>) -> Boxed<'_, Each<String, ()>> {
+        Box::pin(async move {
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |names: &[String], version| {
+                let names = names.iter().map(Str::from);
+                let (topics, topic_names) = if version >= DELETE_BY_ID_SINCE {
+                    let named = names.map(|name| DeletedTopic { name: Some(name), ..DeletedTopic::default() });
+                    (named.collect(), Vec::new())
+                } else {
+                    (Vec::new(), names.collect())
+                };
+                Ok(DeleteTopicsRequest { topics, topic_names, timeout_ms, ..DeleteTopicsRequest::default() })
             };
-            Ok(DeleteTopicsRequest { topics, topic_names, timeout_ms, ..DeleteTopicsRequest::default() })
-        };
-        let call = Call::new("delete_topics", controller_moves);
-        self.rounds(call, Route::Controller, names.into_iter().map(Into::into), build, |_, response| {
-            let deleted = response
-                .responses
-                .into_iter()
-                .filter_map(|it| Some((it.name?.into(), answer(it.error_code, it.error_message.as_ref(), ()))));
-            deleted.collect()
+            let call = Call::new("delete_topics", controller_moves);
+            self.rounds(call, Route::Controller, names, build, |_, response| {
+                let deleted = response
+                    .responses
+                    .into_iter()
+                    .filter_map(|it| Some((it.name?.into(), answer(it.error_code, it.error_message.as_ref(), ()))));
+                deleted.collect()
+            })
+            .await
         })
-        .await
     }
 
     /// Deletes topics by their ids (KIP-516).
     pub async fn delete_topics_by_id(&self, ids: impl IntoIterator<Item = Uuid>) -> Each<Uuid, ()> {
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |ids: &[Uuid], version| {
-            if version < DELETE_BY_ID_SINCE {
-                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
-            }
-            let topics =
-                ids.iter().map(|&topic_id| DeletedTopic { topic_id, name: None, ..DeletedTopic::default() }).collect();
-            Ok(DeleteTopicsRequest { topics, timeout_ms, ..DeleteTopicsRequest::default() })
-        };
-        let call = Call::new("delete_topics_by_id", controller_moves);
-        self.rounds(call, Route::Controller, ids, build, |_, response| {
-            let deleted = response.responses.into_iter();
-            deleted.map(|it| (it.topic_id, answer(it.error_code, it.error_message.as_ref(), ()))).collect()
+        self.delete_topics_by_id_boxed(ids.into_iter().collect()).await
+    }
+
+    fn delete_topics_by_id_boxed(&self, ids: Vec<Uuid>) -> Boxed<'_, Each<Uuid, ()>> {
+        Box::pin(async move {
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |ids: &[Uuid], version| {
+                if version < DELETE_BY_ID_SINCE {
+                    return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
+                }
+                let topics = ids
+                    .iter()
+                    .map(|&topic_id| DeletedTopic { topic_id, name: None, ..DeletedTopic::default() })
+                    .collect();
+                Ok(DeleteTopicsRequest { topics, timeout_ms, ..DeleteTopicsRequest::default() })
+            };
+            let call = Call::new("delete_topics_by_id", controller_moves);
+            self.rounds(call, Route::Controller, ids, build, |_, response| {
+                let deleted = response.responses.into_iter();
+                deleted.map(|it| (it.topic_id, answer(it.error_code, it.error_message.as_ref(), ()))).collect()
+            })
+            .await
         })
-        .await
     }
 
     /// Lets topics grow. They never shrink.
@@ -223,61 +248,85 @@ impl Admin {
         topics: BTreeMap<String, NewPartitions>,
         execution: Execution,
     ) -> Each<String, ()> {
-        let timeout_ms = self.broker_timeout_ms();
-        let build = |names: &[String], _| {
-            let grown = names.iter().filter_map(|name| Some((name, topics.get(name)?)));
-            let grown = grown.map(|(name, new)| GrowTopic {
-                name: name.into(),
-                count: new.total,
-                assignments: new.assignments.as_ref().map(|assignments| {
-                    let nodes = assignments.iter();
-                    nodes.map(|ids| GrowAssignment { broker_ids: ids.clone(), ..GrowAssignment::default() }).collect()
-                }),
-                ..GrowTopic::default()
-            });
-            Ok(CreatePartitionsRequest {
-                topics: grown.collect(),
-                timeout_ms,
-                validate_only: execution == Execution::ValidateOnly,
-                ..CreatePartitionsRequest::default()
+        self.create_partitions_boxed(topics, execution).await
+    }
+
+    fn create_partitions_boxed(
+        &self,
+        topics: BTreeMap<String, NewPartitions>,
+        execution: Execution,
+    ) -> Boxed<'_, Each<String, ()>> {
+        Box::pin(async move {
+            let timeout_ms = self.broker_timeout_ms();
+            let build = |names: &[String], _| {
+                let grown = names.iter().filter_map(|name| Some((name, topics.get(name)?)));
+                let grown = grown.map(|(name, new)| GrowTopic {
+                    name: name.into(),
+                    count: new.total,
+                    assignments: new.assignments.as_ref().map(|assignments| {
+                        let nodes = assignments.iter();
+                        nodes
+                            .map(|ids| GrowAssignment { broker_ids: ids.clone(), ..GrowAssignment::default() })
+                            .collect()
+                    }),
+                    ..GrowTopic::default()
+                });
+                Ok(CreatePartitionsRequest {
+                    topics: grown.collect(),
+                    timeout_ms,
+                    validate_only: execution == Execution::ValidateOnly,
+                    ..CreatePartitionsRequest::default()
+                })
+            };
+            let call = Call::new("create_partitions", controller_moves);
+            self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
+                let grown = response.results.into_iter();
+                grown.map(|it| (it.name.into(), answer(it.error_code, it.error_message.as_ref(), ()))).collect()
             })
-        };
-        let call = Call::new("create_partitions", controller_moves);
-        self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
-            let grown = response.results.into_iter();
-            grown.map(|it| (it.name.into(), answer(it.error_code, it.error_message.as_ref(), ()))).collect()
+            .await
         })
-        .await
     }
 
     /// Every topic that the caller may see, by name; internal ones included.
     pub async fn list_topics(&self) -> Result<Vec<TopicListing>, AdminError> {
-        const CALL: &str = "list_topics";
-        let call = Call::new(CALL, |code| code.is_retriable());
-        let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
-        let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
-            let listed = response.topics.into_iter().filter(|topic| topic.error_code == 0).filter_map(|topic| {
-                Some(TopicListing { name: topic.name?.into(), id: topic.topic_id, is_internal: topic.is_internal })
+        self.list_topics_boxed().await
+    }
+
+    fn list_topics_boxed(&self) -> Boxed<'_, Result<Vec<TopicListing>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "list_topics";
+            let call = Call::new(CALL, |code| code.is_retriable());
+            let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
+            let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
+                let listed = response.topics.into_iter().filter(|topic| topic.error_code == 0).filter_map(|topic| {
+                    Some(TopicListing { name: topic.name?.into(), id: topic.topic_id, is_internal: topic.is_internal })
+                });
+                let mut listed: Vec<TopicListing> = listed.collect();
+                listed.shared_sort_by(|a, b| a.name.cmp(&b.name));
+                vec![((), answer(response.error_code, None, listed))]
             });
-            let mut listed: Vec<TopicListing> = listed.collect();
-            listed.sort_by(|a, b| a.name.cmp(&b.name));
-            vec![((), answer(response.error_code, None, listed))]
-        });
-        only(CALL, outcome.await)
+            only(CALL, outcome.await)
+        })
     }
 
     /// Describes all topics that the caller may describe, in the order of their names, with one Metadata request. The
     /// descriptions have no eligible leader replicas.
     pub async fn describe_all_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
-        const CALL: &str = "describe_all_topics";
-        let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
-        let outcome =
-            self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
-                let mut topics: Vec<TopicDescription> = response.topics.into_iter().flat_map(known_topic).collect();
-                topics.sort_by(|a, b| a.name.cmp(&b.name));
-                vec![((), answer(response.error_code, None, topics))]
-            });
-        only(CALL, outcome.await)
+        self.describe_all_topics_boxed().await
+    }
+
+    fn describe_all_topics_boxed(&self) -> Boxed<'_, Result<Vec<TopicDescription>, AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "describe_all_topics";
+            let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
+            let outcome =
+                self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
+                    let mut topics: Vec<TopicDescription> = response.topics.into_iter().flat_map(known_topic).collect();
+                    topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
+                    vec![((), answer(response.error_code, None, topics))]
+                });
+            only(CALL, outcome.await)
+        })
     }
 
     /// Describes topics by their names. A topic that is missing is UNKNOWN_TOPIC_OR_PARTITION.
@@ -285,7 +334,11 @@ impl Admin {
         &self,
         names: impl IntoIterator<Item = N>,
     ) -> Each<String, TopicDescription> {
-        self.describe_named_topics(names.into_iter().map(Into::into).collect()).await
+        self.describe_topics_boxed(names.into_iter().map(Into::into).collect()).await
+    }
+
+    fn describe_topics_boxed(&self, names: Vec<String>) -> Boxed<'_, Each<String, TopicDescription>> {
+        Box::pin(async move { self.describe_named_topics(names).await })
     }
 
     async fn describe_named_topics(&self, mut names: Vec<String>) -> Each<String, TopicDescription> {
@@ -373,18 +426,25 @@ impl Admin {
 
     /// Describes topics by their ids (KIP-516).
     pub async fn describe_topics_by_id(&self, ids: impl IntoIterator<Item = Uuid>) -> Each<Uuid, TopicDescription> {
-        let call = Call::new("describe_topics_by_id", |_| false);
-        let build = |ids: &[Uuid], version| {
-            if version < METADATA_BY_ID_SINCE {
-                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
-            }
-            let topics = ids.iter().map(|&topic_id| MetadataTopic { topic_id, name: None, ..MetadataTopic::default() });
-            Ok(MetadataRequest { topics: Some(topics.collect()), ..MetadataRequest::default() })
-        };
-        self.rounds(call, Route::Any, ids, build, |_, response| {
-            response.topics.into_iter().map(|topic| (topic.topic_id, known_topic(topic))).collect()
+        self.describe_topics_by_id_boxed(ids.into_iter().collect()).await
+    }
+
+    fn describe_topics_by_id_boxed(&self, ids: Vec<Uuid>) -> Boxed<'_, Each<Uuid, TopicDescription>> {
+        Box::pin(async move {
+            let call = Call::new("describe_topics_by_id", |_| false);
+            let build = |ids: &[Uuid], version| {
+                if version < METADATA_BY_ID_SINCE {
+                    return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
+                }
+                let topics =
+                    ids.iter().map(|&topic_id| MetadataTopic { topic_id, name: None, ..MetadataTopic::default() });
+                Ok(MetadataRequest { topics: Some(topics.collect()), ..MetadataRequest::default() })
+            };
+            self.rounds(call, Route::Any, ids, build, |_, response| {
+                response.topics.into_iter().map(|topic| (topic.topic_id, known_topic(topic))).collect()
+            })
+            .await
         })
-        .await
     }
 
     /// The nodes of the cluster as its metadata names them.
@@ -461,7 +521,7 @@ fn known_topic(topic: KnownTopic) -> Answer<TopicDescription> {
             last_known_elr: None,
         })
         .collect();
-    partitions.sort_by_key(|it| it.partition);
+    partitions.shared_sort_by_key(|it| it.partition);
     let description = TopicDescription {
         name: topic.name.map(Into::into).unwrap_or_default(),
         id: topic.topic_id,

@@ -1,12 +1,13 @@
 //! Producers and their transactions, as brokers see them (KIP-664).
 
-use types::{ErrorCode, NodeId, Offset, TimestampMs, TopicPartition};
+use types::{ErrorCode, NodeId, Offset, SharedSort, TimestampMs, TopicPartition};
 use wire::describe_producers_request::Topic;
 use wire::{DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
 
 use super::rounds::{Call, Route, answer, by_topic, coordinator_moves, key, whatever_passes};
 use super::{Admin, AdminError, Each, Gathered};
 use crate::cluster::CoordinatorKind;
+use crate::together::Boxed;
 
 /// The first version of ListTransactions that filters by duration, and the first that filters by a pattern.
 const DURATION_SINCE: i16 = 1;
@@ -80,30 +81,41 @@ impl Admin {
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) -> Each<TopicPartition, Vec<ActiveProducer>> {
-        let call = Call::new("describe_producers", whatever_passes);
-        let build = |keys: &[TopicPartition], _| {
-            let topics = by_topic(keys).into_iter();
-            let topics = topics.map(|(name, partition_indexes)| Topic { name, partition_indexes, ..Topic::default() });
-            Ok(DescribeProducersRequest { topics: topics.collect(), ..DescribeProducersRequest::default() })
-        };
-        self.rounds(call, Route::Leader(TopicPartition::clone), partitions, build, |_, response| {
-            let described = response.topics.into_iter().flat_map(|topic| {
-                topic.partitions.into_iter().map(move |it| {
-                    let producers = it.active_producers.iter().map(|producer| ActiveProducer {
-                        producer_id: producer.producer_id,
-                        producer_epoch: producer.producer_epoch,
-                        last_sequence: producer.last_sequence,
-                        last_timestamp_ms: producer.last_timestamp,
-                        coordinator_epoch: Some(producer.coordinator_epoch).filter(|epoch| *epoch >= 0),
-                        transaction_start_offset: Some(producer.current_txn_start_offset).filter(|offset| *offset >= 0),
-                    });
-                    let outcome = answer(it.error_code, it.error_message.as_ref(), producers.collect());
-                    (key(&topic.name, it.partition_index), outcome)
-                })
-            });
-            described.collect()
+        self.describe_producers_boxed(partitions.into_iter().collect()).await
+    }
+
+    fn describe_producers_boxed(
+        &self,
+        partitions: Vec<TopicPartition>,
+    ) -> Boxed<'_, Each<TopicPartition, Vec<ActiveProducer>>> {
+        Box::pin(async move {
+            let call = Call::new("describe_producers", whatever_passes);
+            let build = |keys: &[TopicPartition], _| {
+                let topics = by_topic(keys).into_iter();
+                let topics =
+                    topics.map(|(name, partition_indexes)| Topic { name, partition_indexes, ..Topic::default() });
+                Ok(DescribeProducersRequest { topics: topics.collect(), ..DescribeProducersRequest::default() })
+            };
+            self.rounds(call, Route::Leader(TopicPartition::clone), partitions, build, |_, response| {
+                let described = response.topics.into_iter().flat_map(|topic| {
+                    topic.partitions.into_iter().map(move |it| {
+                        let producers = it.active_producers.iter().map(|producer| ActiveProducer {
+                            producer_id: producer.producer_id,
+                            producer_epoch: producer.producer_epoch,
+                            last_sequence: producer.last_sequence,
+                            last_timestamp_ms: producer.last_timestamp,
+                            coordinator_epoch: Some(producer.coordinator_epoch).filter(|epoch| *epoch >= 0),
+                            transaction_start_offset: Some(producer.current_txn_start_offset)
+                                .filter(|offset| *offset >= 0),
+                        });
+                        let outcome = answer(it.error_code, it.error_message.as_ref(), producers.collect());
+                        (key(&topic.name, it.partition_index), outcome)
+                    })
+                });
+                described.collect()
+            })
+            .await
         })
-        .await
     }
 
     /// The transactions that all brokers together coordinate.
@@ -111,34 +123,43 @@ impl Admin {
         &self,
         filter: &TransactionFilter,
     ) -> Result<Gathered<TransactionListing>, AdminError> {
-        let call = Call::new("list_transactions", |code| code.is_retriable());
-        let build = |_: &[NodeId], version| {
-            let refused = (version < DURATION_SINCE && filter.open_longer_than_ms.is_some())
-                || (version < PATTERN_SINCE && filter.transactional_id_pattern.is_some());
-            if refused {
-                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
-            }
-            Ok(ListTransactionsRequest {
-                state_filters: filter.states.iter().map(Into::into).collect(),
-                producer_id_filters: filter.producer_ids.clone(),
-                duration_filter: filter.open_longer_than_ms.unwrap_or(-1),
-                transactional_id_pattern: filter.transactional_id_pattern.as_ref().map(Into::into),
-                ..ListTransactionsRequest::default()
-            })
-        };
-        let nodes = self.nodes().await?.into_iter().map(|node| node.id);
-        let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
-            let listed = response.transaction_states.into_iter().map(|it| TransactionListing {
-                transactional_id: it.transactional_id.into(),
-                producer_id: it.producer_id,
-                state: it.transaction_state.into(),
+        self.list_transactions_boxed(filter).await
+    }
+
+    fn list_transactions_boxed<'a>(
+        &'a self,
+        filter: &'a TransactionFilter,
+    ) -> Boxed<'a, Result<Gathered<TransactionListing>, AdminError>> {
+        Box::pin(async move {
+            let call = Call::new("list_transactions", |code| code.is_retriable());
+            let build = |_: &[NodeId], version| {
+                let refused = (version < DURATION_SINCE && filter.open_longer_than_ms.is_some())
+                    || (version < PATTERN_SINCE && filter.transactional_id_pattern.is_some());
+                if refused {
+                    return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
+                }
+                Ok(ListTransactionsRequest {
+                    state_filters: filter.states.iter().map(Into::into).collect(),
+                    producer_id_filters: filter.producer_ids.clone(),
+                    duration_filter: filter.open_longer_than_ms.unwrap_or(-1),
+                    transactional_id_pattern: filter.transactional_id_pattern.as_ref().map(Into::into),
+                    ..ListTransactionsRequest::default()
+                })
+            };
+            let nodes = self.nodes().await?.into_iter().map(|node| node.id);
+            let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
+                let listed = response.transaction_states.into_iter().map(|it| TransactionListing {
+                    transactional_id: it.transactional_id.into(),
+                    producer_id: it.producer_id,
+                    state: it.transaction_state.into(),
+                });
+                let listed: Vec<TransactionListing> = listed.collect();
+                nodes.iter().map(|node| (*node, answer(response.error_code, None, listed.clone()))).collect()
             });
-            let listed: Vec<TransactionListing> = listed.collect();
-            nodes.iter().map(|node| (*node, answer(response.error_code, None, listed.clone()))).collect()
-        });
-        let mut gathered = Gathered::of(outcomes.await);
-        gathered.found.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-        Ok(gathered)
+            let mut gathered = Gathered::of(outcomes.await);
+            gathered.found.shared_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+            Ok(gathered)
+        })
     }
 
     /// Takes transactional ids away from their producers, and so aborts what these have open (KIP-618). Gives the producer id and epoch that
@@ -147,22 +168,28 @@ impl Admin {
         &self,
         transactional_ids: impl IntoIterator<Item = N>,
     ) -> Each<String, (i64, i16)> {
-        let retries = |code| coordinator_moves(code) || code == ErrorCode::ConcurrentTransactions;
-        let call = Call::new("fence_producers", retries).keys_per_request(1);
-        let build = |ids: &[String], _| {
-            Ok(InitProducerIdRequest {
-                transactional_id: ids.first().map(Into::into),
-                // No transaction follows, but Kafka gives the coordinator's own write this long (KAFKA-16047).
-                transaction_timeout_ms: self.cluster().config().request_timeout.as_millis() as i32,
-                ..InitProducerIdRequest::default()
+        self.fence_producers_boxed(transactional_ids.into_iter().map(Into::into).collect()).await
+    }
+
+    fn fence_producers_boxed(&self, transactional_ids: Vec<String>) -> Boxed<'_, Each<String, (i64, i16)>> {
+        Box::pin(async move {
+            let retries = |code| coordinator_moves(code) || code == ErrorCode::ConcurrentTransactions;
+            let call = Call::new("fence_producers", retries).keys_per_request(1);
+            let build = |ids: &[String], _| {
+                Ok(InitProducerIdRequest {
+                    transactional_id: ids.first().map(Into::into),
+                    // No transaction follows, but Kafka gives the coordinator's own write this long (KAFKA-16047).
+                    transaction_timeout_ms: self.cluster().config().request_timeout.as_millis() as i32,
+                    ..InitProducerIdRequest::default()
+                })
+            };
+            let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
+            self.rounds(call, route, transactional_ids, build, |ids, response| {
+                let producer = (response.producer_id, response.producer_epoch);
+                ids.iter().map(|id| (id.clone(), answer(response.error_code, None, producer))).collect()
             })
-        };
-        let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
-        self.rounds(call, route, transactional_ids.into_iter().map(Into::into), build, |ids, response| {
-            let producer = (response.producer_id, response.producer_epoch);
-            ids.iter().map(|id| (id.clone(), answer(response.error_code, None, producer))).collect()
+            .await
         })
-        .await
     }
 
     /// Describes transactional ids, from their coordinators. One that is not known is TRANSACTIONAL_ID_NOT_FOUND.
@@ -170,34 +197,43 @@ impl Admin {
         &self,
         transactional_ids: impl IntoIterator<Item = N>,
     ) -> Each<String, TransactionDescription> {
-        let call = Call::new("describe_transactions", coordinator_moves);
-        let build = |ids: &[String], _| {
-            let transactional_ids = ids.iter().map(Into::into).collect();
-            Ok(DescribeTransactionsRequest { transactional_ids, ..DescribeTransactionsRequest::default() })
-        };
-        let ids = transactional_ids.into_iter().map(Into::into);
-        let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
-        self.rounds(call, route, ids, build, |_, response| {
-            let described = response.transaction_states.into_iter().map(|it| {
-                let transactional_id: String = it.transactional_id.into();
-                let partitions = it
-                    .topics
-                    .iter()
-                    .flat_map(|topic| topic.partitions.iter().map(|partition| key(&topic.topic, *partition)));
-                let description = TransactionDescription {
-                    transactional_id: transactional_id.clone(),
-                    state: it.transaction_state.into(),
-                    coordinator: self.cluster().known_coordinator(CoordinatorKind::Transaction, &transactional_id),
-                    producer_id: it.producer_id,
-                    producer_epoch: it.producer_epoch,
-                    timeout_ms: it.transaction_timeout_ms,
-                    start_time_ms: Some(it.transaction_start_time_ms).filter(|start| *start >= 0),
-                    partitions: partitions.collect(),
-                };
-                (transactional_id, answer(it.error_code, None, description))
-            });
-            described.collect()
+        self.describe_transactions_boxed(transactional_ids.into_iter().map(Into::into).collect()).await
+    }
+
+    fn describe_transactions_boxed(
+        &self,
+        transactional_ids: Vec<String>,
+    ) -> Boxed<'_, Each<String, TransactionDescription>> {
+        Box::pin(async move {
+            let call = Call::new("describe_transactions", coordinator_moves);
+            let build = |ids: &[String], _| {
+                let transactional_ids = ids.iter().map(Into::into).collect();
+                Ok(DescribeTransactionsRequest { transactional_ids, ..DescribeTransactionsRequest::default() })
+            };
+            let ids = transactional_ids;
+            let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
+            self.rounds(call, route, ids, build, |_, response| {
+                let described = response.transaction_states.into_iter().map(|it| {
+                    let transactional_id: String = it.transactional_id.into();
+                    let partitions = it
+                        .topics
+                        .iter()
+                        .flat_map(|topic| topic.partitions.iter().map(|partition| key(&topic.topic, *partition)));
+                    let description = TransactionDescription {
+                        transactional_id: transactional_id.clone(),
+                        state: it.transaction_state.into(),
+                        coordinator: self.cluster().known_coordinator(CoordinatorKind::Transaction, &transactional_id),
+                        producer_id: it.producer_id,
+                        producer_epoch: it.producer_epoch,
+                        timeout_ms: it.transaction_timeout_ms,
+                        start_time_ms: Some(it.transaction_start_time_ms).filter(|start| *start >= 0),
+                        partitions: partitions.collect(),
+                    };
+                    (transactional_id, answer(it.error_code, None, description))
+                });
+                described.collect()
+            })
+            .await
         })
-        .await
     }
 }

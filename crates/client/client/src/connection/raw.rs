@@ -9,8 +9,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use wire::ApiVersionsResponse;
 
 use super::dial::{Dialer, ServerKind};
-use super::error::ConnectError;
+use super::error::{ConnectError, ConnectFailure};
 use crate::config::ClientConfig;
+use crate::together::Boxed;
 
 /// A byte stream in both directions, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -51,7 +52,16 @@ impl RawDialer {
 
     /// Connects to `host:port`. `setup_timeout` limits the TCP connection to each address of the host.
     pub async fn connect(&self, address: &str, setup_timeout: Duration) -> Result<RawConnection, ConnectError> {
-        let connected = self.0.connect_raw(address, setup_timeout).await;
+        let connected = self.connect_boxed(address, setup_timeout).await;
         connected.map_err(|reason| ConnectError { address: address.to_owned(), reason })
+    }
+
+    /// The future is boxed so that TLS and SASL are compiled in this crate, not in each crate that connects.
+    fn connect_boxed<'a>(
+        &'a self,
+        address: &'a str,
+        timeout: Duration,
+    ) -> Boxed<'a, Result<RawConnection, ConnectFailure>> {
+        Box::pin(self.0.connect_raw(address, timeout))
     }
 }

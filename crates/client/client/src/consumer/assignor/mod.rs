@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::TopicPartition;
+use types::{SharedSort, TopicPartition};
 
 use super::protocol::{self, Subscription};
 use crate::config::AssignmentStrategy;
@@ -55,7 +55,7 @@ impl AssignmentStrategy {
     /// Divides the partitions of the topics that somebody wants.
     pub(crate) fn assign(self, members: &[Member], counts: &PartitionCounts) -> Assignments {
         let mut members: Vec<&Member> = members.iter().collect();
-        members.sort_by_key(|member| member.rank());
+        members.shared_sort_by_key(|member| member.rank());
         match self {
             AssignmentStrategy::Range => range::assign(&members, counts),
             AssignmentStrategy::RoundRobin => round_robin::assign(&members, counts),
