@@ -3,6 +3,7 @@
 //! The secrets of a sign-on in progress are in a cookie. That binds it to one browser, and the node stores nothing for
 //! unauthenticated visitors.
 
+mod grants;
 mod provider;
 mod settings;
 
@@ -14,13 +15,13 @@ use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Redirect};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use oauth2::{AuthorizationCode, CsrfToken, PkceCodeChallenge, PkceCodeVerifier, RefreshToken, Scope, TokenResponse};
 use runtime::{Clock, Random};
 use serde::{Deserialize, Serialize};
 use types::Backoff;
 use vltava_client::ClientConfig;
 
-use self::provider::{Provider, token_error};
+use self::grants::new_secret;
+use self::provider::Provider;
 pub(super) use self::settings::Settings;
 use super::layout::Head;
 use super::request::{SESSION_COOKIE, SIGN_ON_COOKIE, Visit};
@@ -79,20 +80,10 @@ async fn provider(visit: &Visit) -> Discovered {
 /// Sends the browser to the provider.
 pub(super) async fn start(visit: &Visit) -> Outcome {
     let provider = provider(visit).await?;
-    let ((challenge, verifier), nonce) =
-        (PkceCodeChallenge::new_random_sha256(), CsrfToken::new_random().into_secret());
-    let (url, state) = provider
-        .client
-        .authorize_url(CsrfToken::new_random)
-        .add_scope(Scope::new("openid".to_owned()))
-        .add_scopes(provider.settings.scopes.iter().cloned().map(Scope::new))
-        .add_extra_param("nonce", nonce.clone())
-        .set_pkce_challenge(challenge)
-        .url();
     let next = visit.location(Some(visit.query("next")).filter(|it| it.len() <= MAX_NEXT_BYTES).unwrap_or_default());
     let next = next[visit.shared.config.prefix.len() + 1..].to_owned();
-    let pending = Pending { state: state.into_secret(), nonce, verifier: verifier.into_secret(), next };
-    let mut response = Redirect::to(url.as_str()).into_response();
+    let pending = Pending { state: new_secret(), nonce: new_secret(), verifier: new_secret(), next };
+    let mut response = Redirect::to(provider.authorization_url(&pending).as_str()).into_response();
     visit.set_cookie(&mut response, SIGN_ON_COOKIE, &URL_SAFE_NO_PAD.encode(serde_json::json!(pending).to_string()));
     Ok(response)
 }
@@ -140,19 +131,17 @@ fn pending(visit: &Visit, settings: &Settings) -> Result<Pending, Error> {
 
 async fn open_session(visit: &Visit, provider: Arc<Provider>, pending: &Pending) -> Result<String, Error> {
     let shared = &visit.shared;
-    let request = provider.client.exchange_code(AuthorizationCode::new(visit.query("code").to_owned()));
-    let request = request.set_pkce_verifier(PkceCodeVerifier::new(pending.verifier.clone()));
-    let tokens = request.request_async(&*provider).await.map_err(token_error)?;
+    let tokens = provider.exchange_code(visit.query("code"), &pending.verifier).await?;
     provider.check(&tokens, &pending.nonce, shared.clock.now_ms()).await?;
     let user = provider.user(&tokens, &shared.config.client, shared.clock.now_ms()).await?;
     tracing::info!(user = ?user.name, client = %visit.address, "a user logged in to the console");
-    shared.sessions.open(user, tokens.refresh_token().cloned().map(|token| Renewal { provider, token }))
+    shared.sessions.open(user, tokens.refresh_token.map(|token| Renewal { provider, token }))
 }
 
 /// A session's refresh token.
 pub(super) struct Renewal {
     provider: Arc<Provider>,
-    token: RefreshToken,
+    token: String,
 }
 
 impl Renewal {
@@ -178,9 +167,8 @@ impl Renewal {
     }
 
     async fn attempt(&mut self, client: &ClientConfig, clock: &Clock) -> Result<User, Error> {
-        let request = self.provider.client.exchange_refresh_token(&self.token);
-        let tokens = request.request_async(&*self.provider).await.map_err(token_error)?;
-        if let Some(rotated) = tokens.refresh_token() {
+        let tokens = self.provider.refresh(&self.token).await?;
+        if let Some(rotated) = &tokens.refresh_token {
             self.token = rotated.clone();
         }
         self.provider.user(&tokens, client, clock.now_ms()).await

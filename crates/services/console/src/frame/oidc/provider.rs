@@ -1,55 +1,25 @@
-//! The requests to the identity provider: discovery, its keys, and the token endpoint.
+//! The identity provider: its discovery, its keys, and the checks of its tokens.
 
 use std::fmt::Display;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use oauth2::basic::{
-    BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
-};
-use oauth2::{
-    AsyncHttpClient, AuthType, AuthUrl, ClientId, ClientSecret, EndpointNotSet, EndpointSet, ExtraTokenFields,
-    HttpRequest, HttpResponse, RedirectUrl, RequestTokenError, StandardRevocableToken, StandardTokenResponse,
-    TokenResponse, TokenUrl,
-};
 use security::jwt::{KeySet, SignedRules};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use vltava_client::ClientConfig;
 
+use super::grants::{Endpoints, Tokens};
 use super::settings::{Settings, secure_url};
 use crate::frame::session::User;
 use crate::frame::{Error, login};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const CLOCK_SKEW: Duration = Duration::from_secs(30);
-const MAX_RESPONSE_BYTES: usize = 1 << 20;
-
-#[derive(Debug, Deserialize, Serialize)]
-pub(super) struct IdToken {
-    id_token: Option<String>,
-}
-
-impl ExtraTokenFields for IdToken {}
-
-pub(super) type Tokens = StandardTokenResponse<IdToken, BasicTokenType>;
-type Client<Endpoint> = oauth2::Client<
-    BasicErrorResponse,
-    Tokens,
-    BasicTokenIntrospectionResponse,
-    StandardRevocableToken,
-    BasicRevocationErrorResponse,
-    Endpoint,
-    EndpointNotSet,
-    EndpointNotSet,
-    EndpointNotSet,
-    Endpoint,
->;
+pub(super) const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 pub(super) struct Provider {
     pub(super) settings: Settings,
-    pub(super) client: Client<EndpointSet>,
-    http: reqwest::Client,
+    pub(super) endpoints: Endpoints,
+    pub(super) http: reqwest::Client,
     keys_url: reqwest::Url,
 }
 
@@ -74,20 +44,17 @@ impl Provider {
         };
         let methods = metadata["token_endpoint_auth_methods_supported"].as_array();
         let takes_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
-        let mut client = Client::<EndpointNotSet>::new(ClientId::new(settings.client_id.clone()))
-            .set_auth_type(if takes_basic { AuthType::BasicAuth } else { AuthType::RequestBody })
-            .set_auth_uri(AuthUrl::from_url(endpoint("authorization_endpoint")?))
-            .set_token_uri(TokenUrl::from_url(endpoint("token_endpoint")?))
-            .set_redirect_uri(RedirectUrl::from_url(settings.redirect.clone()));
-        if let Some(secret) = &settings.client_secret {
-            client = client.set_client_secret(ClientSecret::new(secret.clone()));
-        }
-        Ok(Provider { settings: settings.clone(), client, http, keys_url: endpoint("jwks_uri")? })
+        let endpoints = Endpoints {
+            authorization: endpoint("authorization_endpoint")?,
+            token: endpoint("token_endpoint")?,
+            takes_basic,
+        };
+        Ok(Provider { settings: settings.clone(), endpoints, http, keys_url: endpoint("jwks_uri")? })
     }
 
     /// Validates the ID token of a sign-on (OpenID Connect Core, section 3.1.3.7).
     pub(super) async fn check(&self, tokens: &Tokens, nonce: &str, now_ms: i64) -> Result<(), Error> {
-        let token = tokens.extra_fields().id_token.as_deref().ok_or_else(|| unusable("it returned no ID token"))?;
+        let token = tokens.id_token.as_deref().ok_or_else(|| unusable("it returned no ID token"))?;
         let keys =
             KeySet::parse(&get(&self.http, self.keys_url.as_str()).await.map_err(unusable)?).map_err(unusable)?;
         let Settings { issuer, client_id, .. } = &self.settings;
@@ -111,8 +78,8 @@ impl Provider {
     /// Authenticates to the cluster with one of the tokens.
     pub(super) async fn user(&self, tokens: &Tokens, client: &ClientConfig, now_ms: i64) -> Result<User, Error> {
         let token = match self.settings.uses_id_token {
-            true => tokens.extra_fields().id_token.as_deref().unwrap_or_default(),
-            false => tokens.access_token().secret(),
+            true => tokens.id_token.as_deref().unwrap_or_default(),
+            false => &tokens.access_token,
         };
         let user = login::with_token(client, token, now_ms).ok_or_else(|| {
             Error::forbidden(
@@ -125,39 +92,10 @@ impl Provider {
     }
 }
 
-impl<'c> AsyncHttpClient<'c> for Provider {
-    type Error = http_client::Error;
-    type Future = BoxFuture<'c, Result<HttpResponse, http_client::Error>>;
-
-    fn call(&'c self, request: HttpRequest) -> Self::Future {
-        Box::pin(async move {
-            let mut received = self.http.execute(request.try_into()?).await?;
-            // An outage is no rejection, whatever its body says.
-            if matches!(received.status().as_u16(), 429 | 500..) {
-                received.error_for_status_ref()?;
-            }
-            let mut response = HttpResponse::new(http_client::read_body(&mut received, MAX_RESPONSE_BYTES).await?);
-            *response.status_mut() = received.status();
-            *response.headers_mut() = received.headers().clone();
-            Ok(response)
-        })
-    }
-}
-
 async fn get(http: &reqwest::Client, url: &str) -> Result<Vec<u8>, http_client::Error> {
     http_client::read_body(&mut http.get(url).send().await?.error_for_status()?, MAX_RESPONSE_BYTES).await
 }
 
-pub(super) fn token_error(error: RequestTokenError<http_client::Error, BasicErrorResponse>) -> Error {
-    match error {
-        RequestTokenError::ServerResponse(cause) => {
-            Error::forbidden(format!("The identity provider issued no token: {cause}."))
-        }
-        RequestTokenError::Request(cause) => unusable(cause),
-        other => unusable(other),
-    }
-}
-
-fn unusable(cause: impl Display) -> Error {
+pub(super) fn unusable(cause: impl Display) -> Error {
     Error::unavailable(format!("Cannot use the identity provider: {cause}."))
 }
