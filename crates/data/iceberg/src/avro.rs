@@ -1,19 +1,13 @@
-//! Avro's object container files as manifests use them: with further header entries, and from any writer.
-
-use std::borrow::Cow;
-use std::io::Read;
+//! The rows of manifests and manifest lists, which are Avro files from any writer.
 
 use formats::DataError;
-use formats::avro::binary::{Reader, write_bytes, write_long};
-use formats::avro::container::{self, Compression};
+use formats::avro::binary::{Reader, write_long};
+use formats::avro::container::{self, Blocks, Compression};
 use formats::avro::{AvroSchema, Kind, NodeId};
 use formats::schema::{Schema, SchemaType};
 
 use crate::files::MAX_METADATA_BYTES;
 use crate::{Error, Result};
-
-const MAGIC: &[u8] = b"Obj\x01";
-const MARKER_BYTES: usize = 16;
 
 /// A decoded value. Manifests need no floats and no maps.
 pub(crate) enum Value<'a> {
@@ -58,17 +52,10 @@ pub(crate) fn write(
     entries: &[(&str, String)],
     count: usize,
     rows: Vec<u8>,
-    marker: [u8; MARKER_BYTES],
+    marker: [u8; 16],
 ) -> Result<Vec<u8>> {
-    let mut file = MAGIC.to_vec();
-    write_long(&mut file, entries.len() as i64 + 2);
-    let own = entries.iter().map(|(key, value)| (*key, value.as_str()));
-    for (key, value) in own.chain([("avro.schema", schema), ("avro.codec", "deflate")]) {
-        write_bytes(&mut file, key.as_bytes());
-        write_bytes(&mut file, value.as_bytes());
-    }
-    file.push(0);
-    file.extend(marker);
+    let entries: Vec<(&str, &str)> = entries.iter().map(|(key, value)| (*key, value.as_str())).collect();
+    let mut file = container::header_with(&entries, schema, Compression::Deflate, &marker);
     if count > 0 {
         file.extend(container::block(count, rows, Compression::Deflate, &marker)?);
     }
@@ -83,51 +70,20 @@ pub(crate) fn read<T>(path: &str, file: &[u8], convert: impl FnMut(&Value<'_>) -
 type Decoded<T> = std::result::Result<T, DataError>;
 
 fn read_rows<T>(file: &[u8], mut convert: impl FnMut(&Value<'_>) -> Option<T>) -> Decoded<Vec<T>> {
-    let mut reader = Reader::new(file.strip_prefix(MAGIC).ok_or_else(|| DataError::new("it is no Avro file"))?);
-    let (mut schema, mut codec) = ("", "null");
-    while let count @ 1.. = reader.block()? {
-        for _ in 0..count {
-            match reader.string()? {
-                "avro.schema" => schema = reader.string()?,
-                "avro.codec" => codec = reader.string()?,
-                _ => drop(reader.bytes()?),
-            }
-        }
-    }
-    let Schema::Avro(schema) = Schema::parse(SchemaType::Avro, schema, &[]).map_err(DataError::new)? else {
+    let mut blocks = Blocks::open(file)?;
+    let Schema::Avro(schema) = Schema::parse(SchemaType::Avro, blocks.schema(), &[]).map_err(DataError::new)? else {
         return Err(DataError::new("its schema is not Avro's"));
     };
-    let marker = reader.fixed(MARKER_BYTES)?;
     let mut rows = Vec::new();
-    while !reader.rest().is_empty() {
-        let count = reader.long()?;
-        let block = decompress(codec, reader.bytes()?).map_err(DataError::new)?;
-        if reader.fixed(MARKER_BYTES)? != marker {
-            return Err(DataError::new("a block does not end with the sync marker"));
-        }
-        let mut block = Reader::new(&block);
-        for _ in 0..count {
-            let row = decode(&schema, schema.root(), &mut block)?;
+    while let Some(block) = blocks.next_block(MAX_METADATA_BYTES as usize)? {
+        let mut reader = Reader::new(&block.rows);
+        for _ in 0..block.count {
+            let row = decode(&schema, schema.root(), &mut reader)?;
             rows.push(convert(&row).ok_or_else(|| DataError::new("an entry lacks a field"))?);
         }
-        block.finish()?;
+        reader.finish()?;
     }
     Ok(rows)
-}
-
-fn decompress<'a>(codec: &str, block: &'a [u8]) -> std::io::Result<Cow<'a, [u8]>> {
-    let mut plain = Vec::new();
-    match codec {
-        "null" => return Ok(block.into()),
-        "deflate" => flate2::read::DeflateDecoder::new(block).take(MAX_METADATA_BYTES).read_to_end(&mut plain)?,
-        "zstandard" => zstd::Decoder::new(block)?.take(MAX_METADATA_BYTES).read_to_end(&mut plain)?,
-        "snappy" if block.len() > 4 && snap::raw::decompress_len(block)? as u64 <= MAX_METADATA_BYTES => {
-            // The last four bytes are a checksum.
-            return Ok(snap::raw::Decoder::new().decompress_vec(&block[..block.len() - 4])?.into());
-        }
-        _ => return Err(std::io::Error::other(format!("cannot decompress a block with the codec {codec}"))),
-    };
-    Ok(plain.into())
 }
 
 fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> Decoded<Value<'a>> {
