@@ -14,7 +14,7 @@ import training
 from sources import MACHINE, ROOT, VERSION, commit, from_conda_forge, run
 
 TARGET = f"{MACHINE}-unknown-linux-gnu"
-FEATURES = {"connect", "console", "proxy", "registry", "mongodb", "mysql", "s3", "sqlite"}
+FEATURES = {"connect", "console", "proxy", "registry", "tables", "mongodb", "mysql", "s3", "sqlite"}
 # Parts of glibc, and the unwinder. Every distribution with glibc has them.
 SYSTEM_LIBRARIES = re.compile(r"(libc|libm|libdl|librt|libutil|libpthread|libgcc_s|ld-linux[\w-]*)\.so\.\d")
 
