@@ -16,7 +16,7 @@ use crate::raw::produce::{ProduceFrames, batch};
 use crate::raw::{fetch, topics};
 use crate::report::markdown::number;
 use crate::scratch::Scratch;
-use crate::servers::vltava::Vltava;
+use crate::servers::vltava::{BinaryOptions, Vltava};
 use crate::servers::{Program, Server};
 use crate::{loads, machine, tool};
 
@@ -29,9 +29,8 @@ const MAX_BYTES: i32 = 1 << 20;
 /// What is measured.
 #[derive(Args, Debug)]
 pub struct Options {
-    /// The Vltava binary to measure; without this, the `dist` profile is built.
-    #[arg(long)]
-    vltava: Option<PathBuf>,
+    #[command(flatten)]
+    binary: BinaryOptions,
     /// Where the broker keeps its data.
     #[arg(long, default_value = "target/bench")]
     data: PathBuf,
@@ -42,7 +41,7 @@ pub struct Options {
 
 /// Measures both session sizes and prints a table.
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let vltava = options.vltava.as_deref().map_or_else(Vltava::build, Vltava::find)?;
+    let vltava = options.binary.measured()?;
     machine::raise_open_files_limit();
     let scratch = Scratch::create(&options.data, options.port, None)?;
     let (few, many) = (per_fetch(&vltava, &scratch, 10)?, per_fetch(&vltava, &scratch, 10_000)?);

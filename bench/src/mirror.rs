@@ -21,7 +21,7 @@ use crate::raw::topics;
 use crate::report::markdown::number;
 use crate::scratch::Scratch;
 use crate::servers::kafka::Kafka;
-use crate::servers::vltava::Vltava;
+use crate::servers::vltava::{BinaryOptions, Vltava};
 use crate::servers::{Program, Server, run_to_end};
 use crate::tool::Tool;
 use crate::{jars, machine, pages, verify};
@@ -40,9 +40,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// What is measured.
 #[derive(Args, Debug)]
 pub struct Options {
-    /// The Vltava binary to measure; without this, the `dist` profile is built.
-    #[arg(long)]
-    vltava: Option<PathBuf>,
+    #[command(flatten)]
+    binary: BinaryOptions,
     /// Apache Kafka's jars, which `bench kafka-jars` fetches.
     #[arg(long, default_value = jars::DEFAULT_DIRECTORY)]
     kafka_libs: PathBuf,
@@ -72,7 +71,7 @@ struct Run<'a> {
 
 /// Runs the benchmarks and prints a table.
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let vltava = options.vltava.as_deref().map_or_else(Vltava::build, Vltava::find)?;
+    let vltava = options.binary.measured()?;
     fs::read_dir(&options.mirror_maker_libs)
         .within("MirrorMaker's jars, which `interop/run --fetch-connect` fetches")?;
     machine::raise_open_files_limit();

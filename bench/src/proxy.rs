@@ -18,7 +18,7 @@ use crate::failure::{Failure, Within};
 use crate::raw::topics;
 use crate::report::markdown::number;
 use crate::scratch::Scratch;
-use crate::servers::vltava::Vltava;
+use crate::servers::vltava::{BinaryOptions, Vltava};
 use crate::servers::{Program, Server};
 use crate::tool::Tool;
 use crate::{machine, verify};
@@ -36,9 +36,8 @@ const PRODUCER_SETTINGS: [(&str, &str); 2] = [("linger.ms", "1"), ("batch.size",
 /// What is measured.
 #[derive(Args, Debug)]
 pub struct Options {
-    /// The Vltava binary to measure; without this, the `dist` profile is built.
-    #[arg(long)]
-    vltava: Option<PathBuf>,
+    #[command(flatten)]
+    binary: BinaryOptions,
     /// Divides the number of requests by this number; not for publication.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1000))]
     shrink: u64,
@@ -59,7 +58,7 @@ struct Run {
 
 /// Runs the benchmarks and prints a table.
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let vltava = options.vltava.as_deref().map_or_else(Vltava::build, Vltava::find)?;
+    let vltava = options.binary.measured()?;
     machine::raise_open_files_limit();
     let scratch = Scratch::create(&options.data, options.port, None)?;
     let broker = Server::start(&Program::Vltava(vltava.clone()), scratch.place("broker")?)?;

@@ -17,7 +17,7 @@ use crate::rows::Row;
 use crate::scratch::Scratch;
 use crate::servers::certificate::Certificate;
 use crate::servers::kafka::Kafka;
-use crate::servers::vltava::Vltava;
+use crate::servers::vltava::BinaryOptions;
 use crate::servers::{Program, Server, find_program, more_listeners};
 use crate::{jars, machine, meter, network, pages, warm_up};
 
@@ -57,9 +57,8 @@ pub struct Options {
     /// Short timed runs after a short warm-up: for a first look, not for publication.
     #[arg(long)]
     quick: bool,
-    /// The Vltava binary to measure; without this, the `dist` profile is built.
-    #[arg(long)]
-    vltava: Option<PathBuf>,
+    #[command(flatten)]
+    binary: BinaryOptions,
     /// An earlier Vltava binary, which is measured too.
     #[arg(long)]
     baseline: Option<PathBuf>,
@@ -149,7 +148,8 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let duration = options.leg_duration()?;
     let mut contestants = label(programs(options)?);
     if let Some(binary) = &options.baseline {
-        let baseline = Contestant { label: "Baseline".to_owned(), program: Program::Vltava(Vltava::find(binary)?) };
+        let baseline =
+            Contestant { label: "Baseline".to_owned(), program: Program::Vltava(options.binary.find(binary)?) };
         contestants.insert(contestants.len() - 1, baseline);
     }
     let plan = cluster::Plan::new(options, &rows)?;
@@ -190,7 +190,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 /// The reference comes first, the program that is judged last.
 fn programs(options: &Options) -> Result<Vec<Program>, Failure> {
     let kafka = || options.kafka().map(Program::Kafka);
-    let vltava = || options.vltava.as_deref().map_or_else(Vltava::build, Vltava::find).map(Program::Vltava);
+    let vltava = || options.binary.measured().map(Program::Vltava);
     match options.twice {
         Some(Which::Kafka) => kafka().map(|program| vec![program.clone(), program]),
         Some(Which::Vltava) => vltava().map(|program| vec![program.clone(), program]),

@@ -14,7 +14,7 @@ use crate::machine;
 use crate::report::markdown::number;
 use crate::scratch::Scratch;
 use crate::servers::Program;
-use crate::servers::vltava::Vltava;
+use crate::servers::vltava::{BinaryOptions, Vltava};
 
 const MIB: f64 = (1 << 20) as f64;
 const GIB: f64 = (1 << 30) as f64;
@@ -25,9 +25,8 @@ pub struct Options {
     /// Only these benchmarks.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Row>,
-    /// The Vltava binary to measure; without this, the `dist` profile is built.
-    #[arg(long)]
-    vltava: Option<PathBuf>,
+    #[command(flatten)]
+    binary: BinaryOptions,
     /// Apache Kafka's jars. Aiven's plug-in 1.0.0 does not work with 4.4.
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/.cache/kafka-4.3.1"))]
     kafka_libs: PathBuf,
@@ -77,7 +76,7 @@ impl Run<'_> {
 
 /// Runs the benchmarks and prints a table.
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let vltava = options.vltava.as_deref().map_or_else(Vltava::build, Vltava::find)?;
+    let vltava = options.binary.measured()?;
     machine::raise_open_files_limit();
     let run = Run { options, vltava, scratch: Scratch::create(&options.data, options.port, None)? };
     println!("| Figure | Result | Target |\n|---|--:|--:|");

@@ -10,6 +10,42 @@ use crate::machine;
 /// Like for like: Kafka does not sync before it acknowledges, and serves no metrics over HTTP.
 pub const SETTINGS: &str = "vltava.durability=kafka\nvltava.metrics.listener=\n";
 
+/// The flags that choose the binary to measure.
+#[derive(Clone, Debug, clap::Args)]
+pub struct BinaryOptions {
+    /// The Vltava binary to measure; without this, the `dist` profile is built.
+    #[arg(long)]
+    vltava: Option<PathBuf>,
+    /// Accepts a binary of the profile `quick`, in which only the broker's request paths are optimized.
+    #[arg(long)]
+    allow_quick_build: bool,
+}
+
+impl BinaryOptions {
+    /// The binary that `--vltava` names, or a new one.
+    pub fn measured(&self) -> Result<Vltava, Failure> {
+        self.vltava.as_deref().map_or_else(Vltava::build, |binary| self.find(binary))
+    }
+
+    /// The binary at this path, if its build may be measured.
+    pub fn find(&self, binary: &Path) -> Result<Vltava, Failure> {
+        let vltava = Vltava::find(binary)?;
+        self.check_build(binary, &vltava.description())?;
+        Ok(vltava)
+    }
+
+    fn check_build(&self, binary: &Path, version: &str) -> Result<(), Failure> {
+        if version.ends_with(", quick build") && !self.allow_quick_build {
+            return Err(Failure::new(format!(
+                "{} is a quick build, so most of it is unoptimized; use `cargo build --release`, or pass \
+                 --allow-quick-build",
+                binary.display()
+            )));
+        }
+        Ok(())
+    }
+}
+
 /// A Vltava binary.
 #[derive(Clone, Debug)]
 pub struct Vltava {
@@ -19,14 +55,14 @@ pub struct Vltava {
 
 impl Vltava {
     /// The binary at this path.
-    pub fn find(binary: &Path) -> Result<Vltava, Failure> {
+    fn find(binary: &Path) -> Result<Vltava, Failure> {
         let what = format!("no Vltava at {} (without --vltava, bench builds one)", binary.display());
         let binary = fs::canonicalize(binary).within(what)?;
         Ok(Vltava { binary, profile: None })
     }
 
     /// Builds the `dist` profile of this workspace into its `target` directory.
-    pub fn build() -> Result<Vltava, Failure> {
+    fn build() -> Result<Vltava, Failure> {
         let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut cargo = Command::new("cargo");
         cargo.args(["build", "--locked", "--profile", "dist", "-p", "vltava", "--target-dir", "target"]);
@@ -77,5 +113,23 @@ impl Vltava {
         }
         command.arg("serve").arg(properties);
         command
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quick_build_is_measured_only_on_request() {
+        let accepts = |allow_quick_build: bool, version: &str| {
+            BinaryOptions { vltava: None, allow_quick_build }.check_build(Path::new("vltava"), version).is_ok()
+        };
+        let release = "Vltava 0.2.0 (commit 7cd5b681; features: connect)";
+        let quick = format!("{release}, quick build");
+
+        assert!(accepts(false, release));
+        assert!(!accepts(false, &quick));
+        assert!(accepts(true, &quick));
     }
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use schema::{Kind, Message, Section, Target, Union, emit_messages, emit_union, parse};
+use schema::{Kind, Message, Section, Target, Union, emit_messages, emit_probes, emit_union, parse};
 
 /// A log, by the word in its section's heading; the kind of message; the enum over these.
 const UNIONS: &[(&str, Kind, Union<'_>)] = &[
@@ -44,6 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let target = Target { runtime: "wire::codec".to_owned() };
     let sections = parse(include_str!("schema/records.txt"))?;
     let mut source = emit_messages(sections.iter().flat_map(|section| &section.messages), &target)?;
+    source += &emit_probes(sections.iter().flat_map(|section| &section.messages), &target);
     for (log, kind, union) in UNIONS {
         source += &emit_union(union, &members(&sections, log, *kind)?, &target)?;
     }

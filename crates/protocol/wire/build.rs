@@ -1,22 +1,25 @@
-//! Generates every message from `schema/protocol.txt`.
+//! Generates the messages that `wire-codec` does not have.
 
 use std::error::Error;
 use std::path::PathBuf;
 
-use schema::{Message, Target, emit_api_table, emit_apis, emit_messages, parse};
+use schema::{
+    Target, emit_messages, emit_probes, emit_request_decoder, emit_requests, has_api_key, is_in_request_path, protocol,
+};
 
 #[expect(clippy::disallowed_methods, reason = "a build script writes the file that it generates")]
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=schema/protocol.txt");
     println!("cargo::rerun-if-changed=build.rs");
     let target = Target { runtime: "crate::codec".to_owned() };
-    let sections = parse(include_str!("schema/protocol.txt"))?;
-    let mut messages: Vec<Message> = sections.into_iter().flat_map(|section| section.messages).collect();
-    let mut source = emit_messages(&messages, &target)?;
-    source += &emit_api_table(&messages, &target)?;
-    // `ApiKey` gets no new variants: see src/newer_apis.rs.
-    messages.retain(|message| matches!(message.number, None | Some(..=92 | 10_000)));
-    source += &emit_apis(&messages, &target)?;
+    let mut messages = protocol()?;
+
+    let mut source = emit_messages(messages.iter().filter(|message| !is_in_request_path(message)), &target)?;
+    source += &emit_probes(&messages, &target);
+    messages.retain(has_api_key);
+    source += &emit_request_decoder(&messages, &target)?;
+    messages.retain(|message| !is_in_request_path(message));
+    source += &emit_requests(&messages, &target)?;
+
     let directory = std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
     std::fs::write(PathBuf::from(directory).join("messages.rs"), source)?;
     Ok(())

@@ -7,53 +7,33 @@ use std::path::{Path, PathBuf};
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime"]),
-    (1, &["wire", "batch", "config", "observe", "machine", "tasks"]),
-    (2, &["records", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
-    (
-        3,
-        &[
-            "quorum",
-            "metadata",
-            "replication",
-            "groups",
-            "transactions",
-            "shares",
-            "tiering",
-            "storage",
-            "store",
-            "net",
-            "oauth",
-            "aws",
-            "kerberos",
-        ],
-    ),
-    (4, &["client", "http"]),
+    (1, &["wire-codec", "batch", "config", "observe", "machine", "tasks", "allocator"]),
+    (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
+    (3, &["records", "replication", "storage", "store", "net", "oauth", "aws", "kerberos"]),
+    (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http"]),
     (5, &["formats", "access", "health", "redrive"]),
     (6, &["iceberg", "replicas", "streams", "registry", "proxy", "connect-api", "planner"]),
-    (
-        7,
-        &[
-            "controller",
-            "coordinators",
-            "object-storage",
-            "mirrors",
-            "connect",
-            "connector-support",
-            "console",
-            "tables",
-        ],
-    ),
-    (8, &["broker", "change-capture"]),
-    (9, &["connectors", "testkit", "terminal"]),
-    (10, &["commands", "node"]),
-    (11, &["kafka-tools"]),
-    (12, &["cli"]),
+    (7, &["metadata-link", "connect", "connector-support", "console", "tables"]),
+    (8, &["log-upkeep", "change-capture"]),
+    (9, &["controller", "coordinators", "object-storage", "mirrors", "connectors"]),
+    (10, &["broker-state"]),
+    (11, &["request-path"]),
+    (12, &["broker"]),
+    (13, &["testkit", "terminal"]),
+    (14, &["commands", "node"]),
+    (15, &["kafka-tools"]),
+    (16, &["cli"]),
 ];
+
+/// The folders under `crates`, from the lowest up. A crate depends on no crate of a later folder.
+const FOLDERS: &[&str] =
+    &["protocol", "base", "client", "data", "streams", "services", "connect", "server", "crates", "cli"];
 
 /// Decisions are pure: these crates may not see the operating system's crate.
 const PURE: &[&str] = &[
     "types",
     "wire",
+    "wire-codec",
     "batch",
     "config",
     "machine",
@@ -90,8 +70,19 @@ fn dependencies(manifest: &Path) -> Vec<String> {
 /// Services and libraries reach the cluster through `client` only, so they also run against Apache Kafka.
 const CLIENT_PRODUCTS: &[&str] = &["client", "connect", "data", "services", "streams"];
 /// The crates that run a node. They are the only ones that these products must not see.
-const NODE_CRATES: &[&str] =
-    &["broker", "controller", "coordinators", "mirrors", "object-storage", "replicas", "tasks"];
+const NODE_CRATES: &[&str] = &[
+    "broker",
+    "broker-state",
+    "controller",
+    "coordinators",
+    "log-upkeep",
+    "metadata-link",
+    "mirrors",
+    "object-storage",
+    "replicas",
+    "request-path",
+    "tasks",
+];
 /// A larger crate compiles for minutes on one core.
 const MAX_PRODUCT_LINES: usize = 25_000;
 
@@ -144,6 +135,30 @@ fn every_crate_depends_on_lower_levels_only() {
 }
 
 #[test]
+fn every_folder_depends_on_lower_folders_only() {
+    let crates = crates();
+    let rank = |path: &Path| {
+        let folder = name_of(path.parent().expect("a product's folder"));
+        FOLDERS.iter().position(|it| *it == folder).unwrap_or_else(|| panic!("{folder} has no rank"))
+    };
+    for (name, path) in &crates {
+        for dependency in dependencies(&path.join("Cargo.toml")) {
+            let is_lower = crates.get(&dependency).is_none_or(|other| rank(other) <= rank(path));
+            assert!(is_lower, "{name} depends on {dependency}, which is in a higher folder");
+        }
+    }
+}
+
+/// They would wait for the longest chain of crates in the build.
+#[test]
+fn client_commands_depend_on_no_crate_of_a_node() {
+    for name in ["terminal", "commands"] {
+        let found = dependencies(&crates()[name].join("Cargo.toml"));
+        assert!(!found.iter().any(|it| NODE_CRATES.contains(&it.as_str())), "{name}: {found:?}");
+    }
+}
+
+#[test]
 fn no_crate_has_too_much_product_code() {
     let is_test = |path: &Path| path.iter().any(|it| it == "simulation" || it.to_string_lossy().contains("tests"));
     for (name, folder) in crates() {
@@ -177,46 +192,37 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
 type Layers = &'static [&'static [&'static str]];
 
 const REPLICAS: Layers = &[
-    &[
-        "checkpoint",
-        "coordinator_key",
-        "format_scram",
-        "live_config",
-        "memory",
-        "metrics",
-        "mirror_state",
-        "pace",
-        "quotas",
-    ],
-    &["cluster", "format", "partition"],
+    &["coordinator_key", "memory", "metrics", "mirror_state", "quotas"],
+    &["cluster", "partition"],
     &["peers", "directories", "fetch_sessions"],
-    &["controller_link", "log_manager"],
-    &["fetchers", "isr", "moves", "producer_ids", "scrub", "topic_client"],
-    &["compaction"],
+    &["fetchers"],
 ];
 
+const METADATA_LINK: Layers = &[
+    &["checkpoint", "controller_link", "format_scram", "live_config"],
+    &["format", "isr", "producer_ids", "topic_client"],
+];
+const LOG_UPKEEP: Layers = &[&["log_manager", "pace"], &["moves", "scrub"], &["compaction"]];
 const CONTROLLER: Layers = &[&["kraft"], &["detector", "fitness"]];
 const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["survey"]];
 const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"], &["tier", "topic_rules", "wal"]];
 
-const BROKER: Layers = &[
-    &["authentication", "authorization", "telemetry"],
-    &["activity", "config_rules", "publish"],
-    &["node"],
-    &["request", "gauges", "http", "survey"],
-    &["api"],
-    &["router"],
-    &["lifecycle"],
-    &["simulation"],
-];
+const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"]];
+const REQUEST_PATH: Layers = &[&["request"], &["api"], &["router"]];
+const BROKER: Layers =
+    &[&["config_rules", "publish"], &["gauges", "http", "survey"], &["api"], &["lifecycle"], &["simulation"]];
 
 #[test]
 fn server_modules_import_from_lower_layers_only() {
     for (name, layers) in [
         ("replicas", REPLICAS),
+        ("metadata-link", METADATA_LINK),
+        ("log-upkeep", LOG_UPKEEP),
         ("controller", CONTROLLER),
         ("coordinators", COORDINATORS),
         ("object-storage", OBJECT_STORAGE),
+        ("broker-state", BROKER_STATE),
+        ("request-path", REQUEST_PATH),
         ("broker", BROKER),
     ] {
         assert_eq!(layer_violations(name, layers), [""; 0], "{name}");
@@ -248,7 +254,7 @@ fn connect_modules_import_from_lower_layers_only() {
 
 const TERMINAL: Layers = &[
     &["screen", "stop"],
-    &["output"],
+    &["output", "quick_build"],
     &["conditions", "exit", "parse"],
     &["input"],
     &["pairs", "password"],

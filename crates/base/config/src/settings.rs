@@ -296,6 +296,20 @@ impl Settings {
         self.get_list("controller.quorum.voters").iter().filter_map(|voter| Voter::parse(voter)).collect()
     }
 
+    /// The name under which other controllers reach this node's listener on `host`. For a listener that binds all interfaces,
+    /// it is this node's entry in the static voter list, or the machine's name if the quorum spans machines.
+    pub fn controller_host(&self, host: &str, machine_name: fn() -> Option<String>) -> String {
+        let is_wildcard = host.is_empty() || host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
+        if !is_wildcard {
+            return host.to_owned();
+        }
+        let own_entry = self.quorum_voters().into_iter().find(|voter| voter.id == self.node_id());
+        let is_local = |server: &String| ["localhost:", "127.", "[::1]"].iter().any(|local| server.starts_with(local));
+        let spans_machines = !self.get_list("controller.quorum.bootstrap.servers").iter().all(is_local);
+        let machine = || machine_name().filter(|_| spans_machines);
+        own_entry.map(|voter| voter.host).or_else(machine).unwrap_or_else(|| "localhost".to_owned())
+    }
+
     /// The directories of the logs: `log.dirs`, or `log.dir` where that is not set.
     pub fn log_dirs(&self) -> &[String] {
         match self.get_list("log.dirs") {

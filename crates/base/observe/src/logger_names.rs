@@ -11,12 +11,16 @@ use tracing_subscriber::fmt::format::{Format, FormatEvent, FormatFields, Writer}
 use tracing_subscriber::registry::LookupSpan;
 
 /// Each crate that logs under another name, and that name.
-const CRATES: [(&str, &str); 8] = [
+const CRATES: [(&str, &str); 12] = [
+    ("broker_state", "broker"),
     ("controller", "broker"),
     ("coordinators", "broker"),
+    ("log_upkeep", "broker"),
+    ("metadata_link", "broker"),
     ("mirrors", "broker::mirrors"),
     ("object_storage", "broker"),
     ("replicas", "broker"),
+    ("request_path", "broker"),
     ("tasks", "broker::tasks"),
     ("vltava_change_capture", "vltava_connectors"),
     ("vltava_connector_support", "vltava_connectors"),

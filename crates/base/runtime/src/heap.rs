@@ -70,7 +70,7 @@ pub struct Metered<A>(pub A);
 
 #[inline]
 fn count(taken: usize, given_back: usize) {
-    // This code is compiled in the binary's crate, which is optimized for size. There `LocalKey::set` is not inlined.
+    // This code is compiled in the crate that names the allocator. At a low level, `LocalKey::set` is not inlined there.
     ALLOCATED.with(|bytes| bytes.set(bytes.get().wrapping_add(taken)));
     FREED.with(|bytes| bytes.set(bytes.get().wrapping_add(given_back)));
 }

@@ -5,20 +5,21 @@ mod help;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use allocator as _;
 use clap::error::ContextKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use runtime::heap;
 use serde_json::json;
 use terminal::exit::Failure;
 
-/// Blocks are freed on other threads than they are made on: frames by whoever answers last. By its count connections know what their
-/// requests hold.
-#[global_allocator]
-static ALLOCATOR: heap::Allocator = heap::ALLOCATOR;
+const LONG_VERSION: &str = if terminal::quick_build::IS_QUICK {
+    concat!(env!("VLTAVA_LONG_VERSION"), ", quick build")
+} else {
+    env!("VLTAVA_LONG_VERSION")
+};
 
 /// Vltava: Apache Kafka as one native program.
 #[derive(Debug, Parser)]
-#[command(name = "vltava", version, long_version = env!("VLTAVA_LONG_VERSION"), about, propagate_version = true)]
+#[command(name = "vltava", version, long_version = LONG_VERSION, about, propagate_version = true)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

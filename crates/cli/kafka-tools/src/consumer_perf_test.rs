@@ -82,6 +82,7 @@ struct Read {
 
 impl ConsumerPerfTest {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        terminal::quick_build::note_unoptimized(&["the benchmark's client"]);
         if !self.hide_header {
             let first = if self.show_detailed_stats { "time, threadId" } else { "start.time, end.time" };
             terminal::print(&format!(

@@ -5,7 +5,7 @@
 //! whenever it is three quarters full; within a bucket the first stays first.
 
 pub(crate) use commands::log::described::double;
-use types::TopicPartition;
+use types::{SharedSort, TopicPartition};
 
 /// Buckets of a map that was made without a size.
 pub(crate) const ANY_SIZE: usize = 16;
@@ -35,7 +35,7 @@ fn bucket_order(hashes: Vec<i32>, size: usize) -> Vec<usize> {
         table *= 2;
     }
     let mut order: Vec<usize> = (0..hashes.len()).collect();
-    order.sort_by_key(|&index| {
+    order.shared_sort_by_key(|&index| {
         let hash = hashes[index] as u32;
         (hash ^ (hash >> 16)) as usize & (table - 1)
     });

@@ -100,6 +100,7 @@ struct Done {
 
 impl ProducerPerfTest {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        terminal::quick_build::note_unoptimized(&["the benchmark's client"]);
         if (self.key_distribution == KeyDistribution::None) != self.record_key_range.is_none() {
             return Err(Failure::new("use --record-key-range together with --key-distribution range or random"));
         }

@@ -86,6 +86,7 @@ struct Progress {
 
 impl ShareConsumerPerfTest {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        terminal::quick_build::note_unoptimized(&["the benchmark's client"]);
         let config = self.config()?;
         if !self.hide_header {
             terminal::print(

@@ -143,6 +143,7 @@ impl OwnProcess<'_> {
     /// Runs a service until the process gets a signal.
     pub(crate) fn run<S: HttpService>(self, config: S::Config, warnings: &[impl Display]) -> Result<ExitCode, Failure> {
         labeled::<S>(warnings).iter().for_each(|warning| terminal::warn(warning));
+        terminal::quick_build::note_unoptimized(&[S::TITLE]);
         let _loggers = Loggers::start(self.log)?;
         let runtime = runtime::serving_threads(self.thread_name, self.max_threads, Duration::ZERO)?;
         let result = runtime.block_on(serve_alone::<S>(config));

@@ -13,6 +13,7 @@ pub mod pairs;
 pub mod parse;
 pub mod password;
 pub mod profiles;
+pub mod quick_build;
 mod screen;
 pub mod stop;
 mod strimzi_options;

@@ -7,6 +7,7 @@ use connect_api::{
     Config, ConfigError, Connector, ConnectorType, Converter, Description, Predicate, Properties, Role, Transform,
     Warnings,
 };
+use types::SharedSort;
 
 /// Ends the message about an unknown class.
 const JAVA_HINT: &str = "This worker cannot load Java plug-ins; Apache Kafka's own Connect worker can, and it runs \
@@ -168,7 +169,7 @@ impl Plugins {
         use PluginType::*;
         let order = [Sink, Source, Transformation, Predicate, Converter, HeaderConverter];
         let mut list: Vec<_> = self.plugins.iter().map(|plugin| (plugin.kind, &plugin.description)).collect();
-        list.sort_by_key(|&(kind, description)| (order.iter().position(|it| *it == kind), &description.class));
+        list.shared_sort_by_key(|&(kind, description)| (order.iter().position(|it| *it == kind), &description.class));
         list
     }
 

@@ -4,6 +4,7 @@
 
 use prost_reflect::prost::Message;
 use prost_reflect::{DynamicMessage, Kind as FieldKind, MessageDescriptor, Value};
+use types::SharedSort;
 
 use crate::Codec;
 use crate::avro::binary::{write_bytes, write_long};
@@ -72,7 +73,7 @@ fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, o
         }
         Kind::Union(branches) => {
             let mut branches: Vec<_> = (0..).zip(branches).collect();
-            branches.sort_by_key(|(_, branch)| matches!(schema.node(**branch).kind, Kind::Null));
+            branches.shared_sort_by_key(|(_, branch)| matches!(schema.node(**branch).kind, Kind::Null));
             branches.into_iter().find_map(|(index, branch)| {
                 out.truncate(start);
                 write_long(out, index);
@@ -132,7 +133,7 @@ fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option
         }
         Shape::Combined(combinator, parts) => {
             let mut parts = parts.clone();
-            parts.sort_by_key(|part| !matches!(model.shape(*part), Shape::Enum(_) | Shape::Const(..)));
+            parts.shared_sort_by_key(|part| !matches!(model.shape(*part), Shape::Enum(_) | Shape::Const(..)));
             let values: Vec<String> = parts.iter().filter_map(inner).filter(|value| value != "null").collect();
             let members = values.iter().filter_map(|value| value.strip_prefix('{')?.strip_suffix('}'));
             let members: Vec<&str> = members.filter(|members| !members.is_empty()).collect();

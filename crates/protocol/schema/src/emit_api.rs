@@ -13,10 +13,25 @@ pub fn emit_api_table(messages: &[Message], target: &Target) -> Result<String, S
     Ok(out)
 }
 
-/// Source of the enum `ApiKey`, the `Request` impls and `decode_any_request`, for a part of the messages of `Api`.
-pub fn emit_apis(messages: &[Message], target: &Target) -> Result<String, String> {
+/// Source of the enum `ApiKey`, for a part of the messages of `Api`.
+pub fn emit_api_keys(messages: &[Message]) -> Result<String, String> {
+    let mut out =
+        "/// The APIs that the client library exposes. It gets no new variants; [`Api`] is complete.\n".to_owned();
+    emit_enum(&mut out, "ApiKey", &apis(messages)?).map_err(|error| error.to_string())?;
+    Ok(out)
+}
+
+/// Source of the `Request` impls.
+pub fn emit_requests(messages: &[Message], target: &Target) -> Result<String, String> {
     let mut out = String::new();
-    emit_requests(&mut out, &apis(messages)?, target).map_err(|error| error.to_string())?;
+    emit_request_impls(&mut out, &apis(messages)?, target).map_err(|error| error.to_string())?;
+    Ok(out)
+}
+
+/// Source of `decode_any_request`, for the messages of `ApiKey`.
+pub fn emit_request_decoder(messages: &[Message], target: &Target) -> Result<String, String> {
+    let mut out = String::new();
+    emit_decoder(&mut out, &apis(messages)?, target).map_err(|error| error.to_string())?;
     Ok(out)
 }
 
@@ -88,10 +103,8 @@ fn emit_table(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Resul
     writeln!(out, "        }}\n    }}\n}}")
 }
 
-fn emit_requests(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
+fn emit_request_impls(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
     let runtime = &target.runtime;
-    writeln!(out, "/// The APIs that the client library exposes. It gets no new variants; [`Api`] is complete.")?;
-    emit_enum(out, "ApiKey", apis)?;
     for api in apis {
         writeln!(
             out,
@@ -101,7 +114,14 @@ fn emit_requests(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Re
             api.name
         )?;
     }
+    Ok(())
+}
+
+fn emit_decoder(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
+    let runtime = &target.runtime;
     writeln!(out, "/// Decodes the body of any request and drops it: what a fuzzer or a proxy needs.")?;
+    // An inline function is compiled only for its callers, and the binary has none.
+    writeln!(out, "#[inline]")?;
     writeln!(
         out,
         "pub fn decode_any_request(api: ApiKey, version: i16, body: {runtime}::Bytes) -> {runtime}::Result<(), {runtime}::DecodeError> {{"

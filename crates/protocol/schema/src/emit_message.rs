@@ -57,24 +57,29 @@ impl Shape<'_> {
 /// Source with a module for each message and the re-exports of their structs.
 pub fn emit_messages<'a>(messages: impl IntoIterator<Item = &'a Message>, target: &Target) -> Result<String, String> {
     let mut out = String::new();
-    let mut probes = String::new();
     for message in messages {
         let module = snake_case(&message.name);
         emit_module(&mut out, message, &module, target).map_err(|_| format!("{}: not written", message.name))?;
         check(message, &message.fields)?;
         let _ = writeln!(out, "pub use {module}::{};", message.name);
-        let _ = writeln!(probes, "    g::Probe::of::<{module}::{}>(),", message.name);
     }
-    let _ = write!(
-        out,
+    Ok(out)
+}
+
+/// Source of the module `probes`, which lists these messages for tests.
+pub fn emit_probes<'a>(messages: impl IntoIterator<Item = &'a Message>, target: &Target) -> String {
+    let mut probes = String::new();
+    for message in messages {
+        let _ = writeln!(probes, "    g::Probe::of::<{}>(),", message.name);
+    }
+    format!(
         "/// Every message, for tests that walk over all of them.\n\
          #[cfg(any(test, feature = \"arbitrary\"))]\n\
          pub mod probes {{\n    use super::*;\n    use {runtime} as g;\n\
          /// One probe per message.\n\
          pub static ALL: &[g::Probe] = &[\n{probes}];\n}}\n",
         runtime = target.runtime,
-    );
-    Ok(out)
+    )
 }
 
 /// What the emitted code relies on.

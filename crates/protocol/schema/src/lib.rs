@@ -13,14 +13,16 @@ mod emit_union;
 mod model;
 mod naming;
 mod parse;
+mod protocol;
 mod size;
 
-pub use emit_api::{emit_api_table, emit_apis};
-pub use emit_message::emit_messages;
+pub use emit_api::{emit_api_keys, emit_api_table, emit_request_decoder, emit_requests};
+pub use emit_message::{emit_messages, emit_probes};
 pub use emit_union::{Union, emit_union};
 pub use model::{Field, Kind, Message, Section, Type, Versions};
 pub use naming::{pascal_case, singular, snake_case};
 pub use parse::{ParseError, parse};
+pub use protocol::{has_api_key, is_in_request_path, protocol};
 
 /// Where the emitted code will stand.
 #[derive(Clone, Debug)]

@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use broker_state::telemetry::Subscription;
 use config::{BrokerLayers, ConfigError, Scope, Settings};
 use metadata::controller::{ConfigRules, EffectiveConfig};
 use metadata::image::{Configs, ResourceType};
 use metadata::{ClusterImage, ConfigResource, Refusal};
+use metadata_link::live_config::{LiveConfig, in_file};
 use object_storage::catalog_topic::{self, CATALOG_TOPIC};
 use object_storage::topic_rules;
-use replicas::live_config::{LiveConfig, in_file};
 use security::jaas::LoginModule;
 use security::sasl::Mechanism;
-use types::{ErrorCode, Str};
-
-use crate::telemetry::Subscription;
+use types::{ErrorCode, SharedSort, Str};
 
 /// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
 const LONGEST_DEFAULT: usize = 512;
@@ -89,7 +88,7 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
 }
 
 fn check_name_rules(name: &str, value: &str) -> Result<(), Refusal> {
-    if !name.ends_with(crate::authentication::RULES_KEY) {
+    if !name.ends_with(broker_state::authentication::RULES_KEY) {
         return Ok(());
     }
     let rules: Vec<&str> = value.split(',').map(str::trim).filter(|rule| !rule.is_empty()).collect();
@@ -218,7 +217,7 @@ impl ConfigRules for KeyTable {
                 is_sensitive: resolved.sensitive,
             })
             .collect();
-        effective.sort_by(|one, other| one.name.cmp(&other.name));
+        effective.shared_sort_by(|one, other| one.name.cmp(&other.name));
         effective
     }
 }

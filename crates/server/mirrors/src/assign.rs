@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use replicas::peers::Address;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{Backoff, ErrorCode, NO_EPOCH, Str};
+use types::{Backoff, ErrorCode, NO_EPOCH, SharedSort, Str};
 
 use super::copy::{Assigned, Progress, Stop, check_identity};
 use super::fetcher::Fetcher;
@@ -112,7 +112,7 @@ fn route(
     mut topics: SourceTopics,
     trouble: &Notify,
 ) -> BTreeMap<Address, Vec<Assigned>> {
-    topics.values_mut().for_each(|topic| topic.partitions.sort_by_key(|it| it.partition_index));
+    topics.values_mut().for_each(|topic| topic.partitions.shared_sort_by_key(|it| it.partition_index));
     let mut routes: BTreeMap<Address, Vec<Assigned>> = BTreeMap::new();
     for assigned in led {
         match leader_of(assigned, source, &topics) {

@@ -12,7 +12,7 @@ use replicas::partition::{Isolation, ReadRequest};
 use replicas::peers::Address;
 use tasks::Alarm;
 use tokio::time::Instant;
-use types::{LeaderEpoch, NO_EPOCH, Offset};
+use types::{LeaderEpoch, NO_EPOCH, Offset, SharedSort};
 use wire::{Api, FetchRequest, fetch_request, fetch_response};
 
 use super::assign::leader_of;
@@ -88,7 +88,7 @@ fn decode(
     mut aborted: Vec<(i64, Offset)>,
     from: Offset,
 ) -> Result<(VecDeque<Keyed>, Offset), BatchError> {
-    aborted.sort_by_key(|it| it.1);
+    aborted.shared_sort_by_key(|it| it.1);
     let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
     let (mut buffer, mut records, mut next) = (UnpackedRecords::default(), VecDeque::new(), from);
     for batch in Batches::stored(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
@@ -235,7 +235,7 @@ impl<'a> Logs<'a> {
 
     async fn find_source(&mut self) -> Result<(), Stop> {
         let mut topics = self.source.metadata(Some(std::slice::from_ref(&self.copy.key.0))).await?;
-        topics.values_mut().for_each(|topic| topic.partitions.sort_by_key(|it| it.partition_index));
+        topics.values_mut().for_each(|topic| topic.partitions.shared_sort_by_key(|it| it.partition_index));
         self.leader = leader_of(self.copy, self.source, &topics)?;
         self.source_start = self.source_offset(EARLIEST).await?.max(self.source_start);
         Ok(())

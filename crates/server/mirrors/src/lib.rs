@@ -65,12 +65,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use conditions::Raiser;
+use log_upkeep::log_manager::LogManager;
+use log_upkeep::pace::Pace;
 use metadata::image::Configs;
 use metadata::{Answer, ClusterImage, Command, Refusal};
+use metadata_link::controller_link::ControllerLink;
 use parking_lot::Mutex;
-use replicas::controller_link::ControllerLink;
-use replicas::log_manager::LogManager;
-use replicas::pace::Pace;
 use replicas::peers::{Peers, Pool, Role};
 use runtime::Random;
 use tasks::{BoxFuture, Group};

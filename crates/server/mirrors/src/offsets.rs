@@ -25,6 +25,7 @@ const OFFSETS_AT_ONCE: usize = 200;
 const MAX_REFRESH_MS: i64 = 3_600_000;
 
 /// The leader epoch for a client's commit. Without one, the offset of a mirrored topic would look like a copy.
+#[inline]
 pub fn epoch_to_commit(image: &ClusterImage, topic: &str, epoch: LeaderEpoch, is_member: bool) -> LeaderEpoch {
     match epoch < 0 && image.read_only_topic(topic).is_some() {
         true if is_member => CommitPartition::LOCAL,

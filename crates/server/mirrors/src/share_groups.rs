@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use groups::{CarriedOffsets, Command, DeleteGroups, ShareCommand, ShareGroup};
 use metadata::ClusterImage;
 use replicas::peers::Address;
-use types::{ErrorCode, Offset, SHARE_GROUP_STATE, Str, Uuid};
+use types::{ErrorCode, Offset, SHARE_GROUP_STATE, SharedSort, Str, Uuid};
 use wire::describe_share_group_offsets_response::Group as Described;
 use wire::mirror_task::{Commit, Group};
 use wire::{DescribeShareGroupOffsetsRequest, MirrorReport, MirrorTask, describe_share_group_offsets_request};
@@ -123,7 +123,7 @@ fn start_offsets(group: &Described, ends: &BTreeMap<Key, Offset>) -> Result<Vec<
             }
         }
     }
-    commits.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    commits.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(commits)
 }
 

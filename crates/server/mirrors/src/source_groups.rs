@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use replicas::peers::{Address, Connection, PeerError};
-use types::{ErrorCode, Offset, Str};
+use types::{ErrorCode, Offset, SharedSort, Str};
 use wire::mirror_task::{Commit, Group};
 use wire::{Api, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
 
@@ -100,7 +100,7 @@ async fn read_broker(
     let mut listed = source.ask(address, &ListGroupsRequest::default()).await?;
     source::check(listed.error_code, "Describe on the groups")?;
     listed.groups.retain(|it| source.settings.selects_group(&it.group_id));
-    listed.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+    listed.groups.shared_sort_by(|a, b| a.group_id.cmp(&b.group_id));
     found.listed.extend(listed.groups.iter().map(|it| it.group_id.clone()));
     let shares = listed.groups.extract_if(.., |it| it.protocol_type == "share");
     let shares = shares
@@ -163,7 +163,7 @@ fn commits_of(response: OffsetFetchResponse, ends: &BTreeMap<Key, Offset>) -> Re
             }
         }
     }
-    commits.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    commits.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(commits)
 }
 

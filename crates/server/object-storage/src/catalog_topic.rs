@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use config::Settings;
 use metadata::image::Configs;
 use metadata::{ClusterImage, Refusal};
-use replicas::live_config::is_enabled;
+use metadata_link::live_config::is_enabled;
 use types::{ErrorCode, Str};
 
 pub const CATALOG_TOPIC: &str = "__remote_log_metadata";

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use config::{Settings, TopicOptions};
 use metadata::image::{Partition, ResourceType};
 use metadata::{ClusterImage, ConfigResource};
-use replicas::live_config::{LiveConfig, set_for};
+use metadata_link::live_config::{LiveConfig, set_for};
 use types::{ErrorCode, NodeId, Offset, Str, TimestampMs};
 use wire::{DescribeConfigsRequest, describe_configs_request, list_offsets_request};
 

@@ -1,6 +1,6 @@
 //! Where a controller can be reached: one address per listener, and the address a request is sent to.
 
-use types::{NodeId, Str};
+use types::{NodeId, SharedSort, Str};
 
 /// The most listeners that are kept of one node; a message that names more is cut.
 pub const MAX_ENDPOINTS: usize = 64;
@@ -37,7 +37,7 @@ impl Endpoints {
     /// The listeners given; of equal names the first counts.
     pub fn new(listeners: impl IntoIterator<Item = Endpoint>) -> Endpoints {
         let mut all: Vec<Endpoint> = listeners.into_iter().take(MAX_ENDPOINTS).collect();
-        all.sort_by(|left, right| left.name.cmp(&right.name));
+        all.shared_sort_by(|left, right| left.name.cmp(&right.name));
         all.dedup_by(|later, earlier| later.name == earlier.name);
         Endpoints(all)
     }

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use batch::{BatchBuilder, EndTransactionMarker};
 use bytes::Bytes;
-use types::{LeaderEpoch, Offset, TimestampMs};
+use types::{LeaderEpoch, Offset, SharedSort, TimestampMs};
 
 use crate::format::epoch_file;
 use crate::format::txn_index::{self, AbortedTransaction};
@@ -53,7 +53,7 @@ impl GapFiller {
         let mut open = Producers::from_snapshot(producers_before, gap.start, usize::MAX).ok()?.active();
         let last_stable_offset = open.iter().filter_map(|it| it.transaction_start).min().unwrap_or(gap.start);
         open.retain(|it| it.transaction_start.is_some() && next_start(it.producer_id) >= gap.start);
-        open.sort_by_key(|it| next_start(it.producer_id));
+        open.shared_sort_by_key(|it| next_start(it.producer_id));
         let (mut batches, mut aborted) = (Vec::new(), AbortedList::default());
         let (mut last_offset, mut unmarked) = (gap.start, Vec::new());
         for producer in open {
@@ -75,7 +75,7 @@ impl GapFiller {
             aborted.entries.push(entry);
             last_offset += 1;
         }
-        aborted.entries.sort_by_key(|it| it.last_offset);
+        aborted.entries.shared_sort_by_key(|it| it.last_offset);
         let mut index = IndexBuilder::new(gap.start);
         index.add(&batches).ok()?;
         // The older snapshot only makes a reader look for markers in more segments.

@@ -9,7 +9,7 @@ mod tests;
 
 use std::ops::Range;
 
-use types::{LeaderEpoch, NO_EPOCH, Offset};
+use types::{LeaderEpoch, NO_EPOCH, Offset, SharedSort};
 
 use crate::wal::{Mark, Section, StoredLog};
 
@@ -81,7 +81,7 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
         })
     };
     let mut order: Vec<usize> = (0..segments.len()).filter(|it| segments[*it].offsets.end >= log_start).collect();
-    order.sort_by_key(|it| (segments[*it].last_epoch, segments[*it].offsets.end));
+    order.shared_sort_by_key(|it| (segments[*it].last_epoch, segments[*it].offsets.end));
     let last_segment = order.into_iter().rfind(|it| !is_abandoned(&segments[*it]));
     let mut gaps = Vec::new();
     let (start, tail) = match last_segment.map(|it| &segments[it]) {
@@ -108,7 +108,7 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
 /// Where the segments up to `last` start.
 fn tiered_start(segments: &[Span], last: &Span, log_start: Offset, gaps: &mut Vec<Range<Offset>>) -> Offset {
     let mut ranges: Vec<_> = segments.iter().map(|it| &it.offsets).filter(|it| it.start < last.offsets.end).collect();
-    ranges.sort_by_key(|it| it.start);
+    ranges.shared_sort_by_key(|it| it.start);
     let start = ranges.iter().find(|it| it.end > log_start).map_or(log_start, |it| it.start.max(log_start));
     let mut covered = start;
     for range in ranges {
@@ -121,7 +121,7 @@ fn tiered_start(segments: &[Span], last: &Span, log_start: Offset, gaps: &mut Ve
 /// The pieces that continue a log which ends at this offset with a record of this epoch.
 pub fn continuation(sections: &[Section], (mut end, mut epoch): (Offset, LeaderEpoch)) -> Vec<Piece> {
     let mut sorted: Vec<&Section> = sections.iter().collect();
-    sorted.sort_by_key(|it| it.first);
+    sorted.shared_sort_by_key(|it| it.first);
     let (mut later, mut open, mut pieces) = (&sorted[..], Vec::<&Section>::new(), Vec::new());
     let continues = |section: &Section, end: Offset, epoch: LeaderEpoch| {
         let before = if section.first < end { section.batch_epoch } else { section.previous_epoch };

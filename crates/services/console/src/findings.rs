@@ -5,6 +5,7 @@ use conditions::{Active, Listing, Subject};
 use health::finding::{Finding, Severity, some_of};
 use health::{ReadError, Style};
 use serde::Serialize;
+use types::SharedSort;
 
 use crate::frame::{Context, Error, fmt, url};
 
@@ -48,7 +49,7 @@ pub(crate) struct Row {
 impl Findings {
     pub(crate) fn new(context: &Context, mut findings: Vec<Finding>) -> Findings {
         let rank = |it: &Finding| WORST_CHECKS.iter().position(|check| *check == it.check).unwrap_or(usize::MAX);
-        findings.sort_by_key(|it| (it.severity, rank(it)));
+        findings.shared_sort_by_key(|it| (it.severity, rank(it)));
         Findings { rows: findings.into_iter().map(|finding| Row::new(context, finding)).collect() }
     }
 
@@ -78,7 +79,7 @@ impl Findings {
 impl Row {
     fn new(context: &Context, mut finding: Finding) -> Row {
         let config = context.config();
-        finding.partitions.sort_by_key(|it| config.is_internal(&it.topic));
+        finding.partitions.shared_sort_by_key(|it| config.is_internal(&it.topic));
         let is_of_connector = finding.conditions.iter().any(|it| it.subject.connector.is_some());
         let is_masked = is_of_connector && config.masking.hides(context.principal(), None);
         // A name in the remedy's text may contain backticks, so a condition's own command comes first.

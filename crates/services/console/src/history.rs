@@ -4,6 +4,7 @@
 use askama::Template;
 use serde::Serialize;
 use traffic::{Axis, DAY_MS, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
+use types::SharedSort;
 use vltava_client::{AdminError, DescribeActivityRequest, Each};
 use wire::tags::TRAFFIC_TAG;
 
@@ -87,7 +88,7 @@ impl Reports {
     /// The lags of all brokers, those that need attention most first.
     pub(crate) fn lags(&self) -> Vec<&GroupLag> {
         let mut lags: Vec<&GroupLag> = self.iter().flat_map(|report| &report.lags).collect();
-        lags.sort_by_key(|it| std::cmp::Reverse(GroupLag::rank(it.waited_ms, it.offsets)));
+        lags.shared_sort_by_key(|it| std::cmp::Reverse(GroupLag::rank(it.waited_ms, it.offsets)));
         lags
     }
 

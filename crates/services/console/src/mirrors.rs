@@ -2,6 +2,7 @@
 
 use askama::Template;
 use serde::Serialize;
+use types::SharedSort;
 
 use crate::findings::Findings;
 use crate::frame::{Context, Listing, Outcome, Route, fmt, url};
@@ -76,7 +77,7 @@ async fn list(context: Context) -> Outcome {
             lag_ms: known(it.lag_ms),
         }));
     }
-    topics.sort_by_key(|it| it.error.is_empty());
+    topics.shared_sort_by_key(|it| it.error.is_empty());
     let topics = listing.page_of(topics);
     let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
     let findings =

@@ -7,6 +7,7 @@ use conditions::Subject;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use types::SharedSort;
 
 use crate::findings::Findings;
 use crate::frame::{Context, Error, Form, Listing, Outcome, RestClient, Route, fmt, url};
@@ -132,11 +133,11 @@ async fn list(context: Context) -> Outcome {
     };
     let mut listing = Listing::new(&context, "topic");
     tables.retain(|it| listing.matches(&it.topic));
-    tables.sort_by(|a, b| a.topic.cmp(&b.topic));
+    tables.shared_sort_by(|a, b| a.topic.cmp(&b.topic));
     match listing.sort.as_str() {
-        "rows" => tables.sort_by_key(|it| it.rows),
-        "size" => tables.sort_by_key(|it| it.bytes),
-        "lag" => tables.sort_by_key(|it| it.lag),
+        "rows" => tables.shared_sort_by_key(|it| it.rows),
+        "size" => tables.shared_sort_by_key(|it| it.bytes),
+        "lag" => tables.shared_sort_by_key(|it| it.lag),
         _ => {}
     }
     let tables = listing.page_of(tables);

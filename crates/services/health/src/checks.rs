@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use types::NodeId;
+use types::{NodeId, SharedSort};
 use vltava_client::{Admin, AdminError, LogDir};
 
 use crate::finding::{Finding, Severity, named, named_are, some_of};
@@ -29,7 +29,7 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let mut all = crate::conditions::without_duplicates(all);
     debug_assert!(all.iter().all(|it| conditions::table::kind(it.check).is_some()), "a check has no row: {all:?}");
     // An unfit node is the cause of the other findings, such as a voter that is behind.
-    all.sort_by_key(|it| !wire::fitness::Cause::ALL.iter().any(|cause| cause.name() == it.check));
+    all.shared_sort_by_key(|it| !wire::fitness::Cause::ALL.iter().any(|cause| cause.name() == it.check));
     Ok((all, snapshot))
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use conditions::{
     Active, Conditions, Listing, MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Report, Subject, Unlisted, table,
 };
-use types::{ErrorCode, NodeId, TopicPartition};
+use types::{ErrorCode, NodeId, SharedSort, TopicPartition};
 use vltava_client::{Admin, AdminError};
 use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
@@ -40,7 +40,7 @@ pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
     conditions.retain(|it: &Active| {
         seen.insert((it.name.clone(), it.reporter.clone(), it.owner.clone(), it.subject.clone()))
     });
-    conditions.sort_by_key(|it| (it.severity, it.since_ms));
+    conditions.shared_sort_by_key(|it| (it.severity, it.since_ms));
     Listing { conditions, unlisted: unlisted.into_iter().map(|(name, count)| Unlisted { name, count }).collect() }
 }
 
@@ -116,7 +116,7 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
             None => checks.push(finding),
         }
     }
-    checks.sort_by_key(|it| !STORE_CAUSES.contains(&it.check));
+    checks.shared_sort_by_key(|it| !STORE_CAUSES.contains(&it.check));
     checks
 }
 

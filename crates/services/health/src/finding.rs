@@ -2,7 +2,7 @@
 
 use conditions::Active;
 pub use conditions::Severity;
-use types::{NodeId, TimestampMs, TopicPartition};
+use types::{NodeId, SharedSort, TimestampMs, TopicPartition};
 
 /// A text names this many items of a list.
 const MAX_NAMED: usize = 5;
@@ -70,7 +70,7 @@ impl Finding {
     pub fn affecting(self, partitions: impl IntoIterator<Item = TopicPartition>) -> Option<Finding> {
         let mut partitions: Vec<TopicPartition> = partitions.into_iter().collect();
         // A text names only the first few, and users look for their own topics.
-        partitions.sort_by_key(|it| it.topic.starts_with('_'));
+        partitions.shared_sort_by_key(|it| it.topic.starts_with('_'));
         (!partitions.is_empty()).then_some(Finding { partitions, ..self })
     }
 }

@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use serde_json::{Value, json};
+use types::SharedSort;
 use vltava_client::{
     Admin, ConfigEntry, ConfigResource, ConfigResourceKind, DescribeConfigs, Each, IsolationLevel, OffsetSpec,
     PartitionDescription, TopicDescription, TopicPartition,
@@ -30,7 +31,7 @@ pub(crate) async fn describe_topic(call: &Call, admin: &Admin, name: &str) -> Re
 pub(crate) async fn describe_topics(call: &Call, admin: &Admin) -> Result<Vec<TopicDescription>> {
     let mut topics = admin.describe_all_topics().await?;
     topics.retain(|topic| !topic.is_internal && call.who.may(Operation::Describe, Resource::topic(&topic.name)));
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
     Ok(topics)
 }
 

@@ -8,6 +8,7 @@ use formats::schema::limits::{
     MAX_DIFFERENCES, MAX_REFERENCE_DEPTH, MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES,
 };
 use formats::schema::{Direction, Policy, ResolvedReference, Schema, SchemaType};
+use types::SharedSort;
 use vltava_http::HttpError;
 
 use crate::error::{Code, Result};
@@ -63,7 +64,7 @@ pub(crate) fn canonicalize(
     let schema = parse(state, subject, definition)?;
     definition.schema = schema.stored_text(normalize);
     if normalize {
-        definition.references.sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
+        definition.references.shared_sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
     }
     Ok(schema)
 }

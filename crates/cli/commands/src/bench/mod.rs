@@ -58,6 +58,7 @@ impl Bench {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Bench { connect, verb } = self;
+        terminal::quick_build::note_unoptimized(&["the benchmark's client"]);
         let report = block_on_workers(async {
             match verb {
                 Verb::Produce(verb) => verb.run(&connect).await,

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, time};
 use tokio::time::Instant;
+use types::SharedSort;
 
 use super::progress::{self, counted};
 
@@ -64,7 +65,7 @@ pub(super) fn has_error(findings: &[Finding]) -> bool {
 /// Adds the findings to the text and to the document, errors first.
 pub(super) fn add(report: &mut Report, findings: &[Finding]) {
     let mut sorted: Vec<&Finding> = findings.iter().collect();
-    sorted.sort_by_key(|it| it.severity);
+    sorted.shared_sort_by_key(|it| it.severity);
     for it in &sorted {
         report.line(format!("{}: {}", it.severity.name(), it.problem));
         if !it.partitions.is_empty() {

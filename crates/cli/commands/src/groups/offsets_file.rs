@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use config::text::excerpt;
 use terminal::exit::Failure;
 use terminal::input;
-use types::TopicPartition;
+use types::{SharedSort, TopicPartition};
 use vltava_client::OffsetTarget;
 
 use super::csv::{self, Row};
@@ -42,7 +42,7 @@ impl OffsetsFile {
     fn rows_of(&self, group: &str) -> Vec<&Row> {
         let lists = [self.rows.get(&None), self.rows.get(&Some(group.to_owned()))];
         let mut rows: Vec<&Row> = lists.into_iter().flatten().flatten().collect();
-        rows.sort_by_key(|row| row.line);
+        rows.shared_sort_by_key(|row| row.line);
         rows
     }
 

@@ -19,7 +19,7 @@ use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted, explain};
 use terminal::pairs::{self, default, set, value};
-use types::Offset;
+use types::{Offset, SharedSort};
 use vltava_client::{Admin, ConfigResource, Delivery, DescribeConfigs, Producer, ProducerConfig, ProducerRecord};
 
 use super::files;
@@ -273,7 +273,7 @@ impl Resend {
         };
         let wanted: Vec<PathBuf> = copies.iter().filter(is_wanted).map(|it| it.path.clone()).collect();
         copies.retain(|it| wanted.contains(&it.path));
-        copies.sort_by(|a, b| (&a.topic, a.partition, a.from).cmp(&(&b.topic, b.partition, b.from)));
+        copies.shared_sort_by(|a, b| (&a.topic, a.partition, a.from).cmp(&(&b.topic, b.partition, b.from)));
         report.set("executed", !self.dry_run);
         Ok(copies)
     }

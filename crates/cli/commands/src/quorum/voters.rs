@@ -157,7 +157,7 @@ pub fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint>), Fai
     let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
     let endpoints = own.map(|listener| VoterEndpoint {
         name: listener.name.clone(),
-        host: replicas::format::controller_host(&settings, &listener.host),
+        host: settings.controller_host(&listener.host, runtime::host_name),
         port: listener.port,
     });
     Ok((settings.node_id(), directory, endpoints.collect()))

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, from_value, json};
 use terminal::exit::Failure;
 use terminal::input;
 use terminal::output::{Report, counted};
+use types::SharedSort;
 
 const FORMAT: u64 = 1;
 const MAX_FILE_BYTES: usize = 1 << 30;
@@ -163,7 +164,7 @@ async fn is_missing(client: &Client, version: &Version) -> Result<bool, Failure>
 
 /// Sorts by id, and puts each version after those that it refers to.
 fn in_reference_order(mut pending: Vec<Version>) -> Vec<Version> {
-    pending.sort_by_key(|version| (version.id, version.version));
+    pending.shared_sort_by_key(|version| (version.id, version.version));
     let mut ordered = Vec::new();
     loop {
         let names: BTreeSet<String> = pending.iter().map(name).collect();

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Detail, Report, Table, dash};
+use types::SharedSort;
 use vltava_client::{Admin, TopicDescription};
 
 use super::extent::{Extent, Extents, size_cell};
@@ -50,7 +51,7 @@ async fn details(admin: &Admin, documents: &mut BTreeMap<String, Value>) -> Tabl
     let extents = Extents::read(admin, &found).await;
     let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE"]);
     let mut documents: Vec<_> = documents.iter_mut().collect();
-    documents.sort_by_key(|(name, _)| name.starts_with('_'));
+    documents.shared_sort_by_key(|(name, _)| name.starts_with('_'));
     for (name, document) in documents {
         let topic = described.get(name).and_then(|outcome| outcome.as_ref().ok());
         let partitions = topic.map(|topic| topic.partitions.len());

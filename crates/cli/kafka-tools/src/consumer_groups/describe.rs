@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use terminal::output::dash;
-use types::TopicPartition;
+use types::{SharedSort, TopicPartition};
 use vltava_client::{Admin, Each, GroupDescription, GroupMember, Node, PartitionLag};
 
 use super::{ConsumerGroups, Trouble, complain, unless_share};
@@ -80,7 +80,7 @@ fn rows<'a>(group: &'a GroupDescription, lags: Each<TopicPartition, PartitionLag
         known.insert(key, lag?);
     }
     let mut members: Vec<&GroupMember> = group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
-    members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
+    members.shared_sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
     let mut rows = Vec::new();
     let mut add = |keys: BTreeSet<TopicPartition>,
                    member: Option<&'a GroupMember>,

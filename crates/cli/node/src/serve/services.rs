@@ -150,6 +150,13 @@ impl Services {
             services.stops.push(stop);
             services.ends.push(ended);
         }
+
+        let mut unoptimized: Vec<&str> = started.iter().map(|(name, _)| *name).collect();
+        unoptimized.extend(settings.store().map(|_| "object storage"));
+        if settings.listeners().all.iter().any(|listener| listener.security_protocol.has_tls()) {
+            unoptimized.push("TLS");
+        }
+        terminal::quick_build::note_unoptimized(&unoptimized);
         services
     }
 

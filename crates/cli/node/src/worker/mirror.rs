@@ -57,6 +57,7 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
         lines += &format!("  {}  {}\n", flow.name, worker.url());
         started.push((worker, flow));
     }
+    terminal::quick_build::note_unoptimized(&["MirrorMaker"]);
     terminal::tell(&format!("Vltava MirrorMaker {}\n{lines}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION")));
 
     let stop = watch::Sender::new(false);

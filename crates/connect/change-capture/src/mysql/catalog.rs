@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
 use connect_api::{Error, Result};
+use types::SharedSort;
 
 use super::charset::Charset;
 use super::server::Server;
@@ -229,7 +230,7 @@ impl Catalog {
         }
         // The key's index comes first.
         let indexed = if_available(self.wire.rows::<8>(&format!("SHOW INDEX FROM {}", name.sql())).await)?;
-        key.sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
+        key.shared_sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
         for column in &mut columns {
             let first = indexed.iter().flatten().find(|row| row[4] == column.name);
             column.has_prefix_index = first.is_some_and(|row| !row[7].is_empty());

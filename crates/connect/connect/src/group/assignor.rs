@@ -8,6 +8,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use types::SharedSort;
+
 use super::protocol::Metadata;
 use crate::job::Job;
 
@@ -81,7 +83,7 @@ impl Assignor {
 fn revoke_excess(loads: &mut [Vec<&Job>], free: usize, changes: &mut [Change]) {
     let (total, workers) = (free + loads.iter().map(Vec::len).sum::<usize>(), loads.len());
     let mut busiest_first: Vec<usize> = (0..workers).collect();
-    busiest_first.sort_by_key(|worker| Reverse(loads[*worker].len()));
+    busiest_first.shared_sort_by_key(|worker| Reverse(loads[*worker].len()));
     for (rank, worker) in busiest_first.into_iter().enumerate() {
         let quota = total / workers + usize::from(rank < total % workers);
         let load = &mut loads[worker];

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use runtime::Clock;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use types::SharedSort;
 
 use super::{Call, Reply, empty, ok};
 use crate::Mode;
@@ -78,7 +79,7 @@ impl Levels {
         while configs.changed().await.is_ok() {
             let state = configs.borrow_and_update();
             let mut new: Vec<_> = state.loggers.iter().filter(|(_, (_, offset))| *offset >= since).collect();
-            new.sort_by_key(|(_, (_, offset))| offset);
+            new.shared_sort_by_key(|(_, (_, offset))| offset);
             for (name, (level, _)) in new {
                 level.parse().into_iter().for_each(|level| drop(self.set(name, level)));
             }

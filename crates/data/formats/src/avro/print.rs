@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use types::SharedSort;
+
 use super::schema::{AvroSchema, Field, Kind, Name, Node, NodeId};
 use crate::schema::limits::MAX_JSON_NESTING;
 use crate::tree::{Members, Numbers, Tree, Value, java_double, quote};
@@ -184,7 +186,7 @@ impl Printer<'_> {
     fn properties(&mut self, properties: &Members) {
         let mut properties: Vec<_> = properties.iter().collect();
         if self.normalize {
-            properties.sort_by_key(|(key, _)| (*key != "logicalType", *key));
+            properties.shared_sort_by_key(|(key, _)| (*key != "logicalType", *key));
         }
         for (key, value) in properties {
             self.key(key);

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use reqwest::Url;
+use types::SharedSort;
 
 use crate::schema::limits::MAX_NAME_BYTES;
 use crate::schema::{ResolvedReference, SchemaError};
@@ -187,7 +188,7 @@ impl<'a> Documents<'a> {
             targets.extend(self.resolve(from, reference));
             targets.extend(self.dynamic.get(anchor).into_iter().flatten());
         }
-        targets.sort_by_key(|target| target.key());
+        targets.shared_sort_by_key(|target| target.key());
         targets.dedup_by_key(|target| target.key());
         targets
     }

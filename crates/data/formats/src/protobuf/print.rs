@@ -8,6 +8,7 @@ use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, MethodDescriptorProto,
     ServiceDescriptorProto, UninterpretedOption,
 };
+use types::SharedSort;
 
 use super::options::{self, bracketed, indent, quote};
 use super::parse::{VISIBILITY, edition_of};
@@ -86,7 +87,7 @@ impl Printer<'_> {
         let public: HashSet<_> = file.public_dependency.iter().collect();
         let mut imports: Vec<_> =
             (0..).zip(&file.dependency).map(|(index, name)| (public.contains(&index), name)).collect();
-        imports.sort_by_key(|(is_public, name)| (*is_public, self.is_sorted().then_some(*name)));
+        imports.shared_sort_by_key(|(is_public, name)| (*is_public, self.is_sorted().then_some(*name)));
         let imports = imports.iter().map(|(is_public, name)| {
             format!("import {}{};\n", if *is_public { "public " } else { "" }, quote(name.as_bytes()))
         });
@@ -110,7 +111,7 @@ impl Printer<'_> {
         let mut siblings = siblings(&message.nested_type, &[path, &[path::NESTED_MESSAGE]].concat());
         let mut fields: Vec<_> = message.field.iter().collect();
         if self.is_sorted() {
-            fields.sort_by_key(|field| field.number());
+            fields.shared_sort_by_key(|field| field.number());
         }
         let (mut plain, mut members) = (String::new(), IndexMap::<_, String>::new());
         for field in fields {
@@ -189,7 +190,7 @@ impl Printer<'_> {
     fn extends(&self, fields: &[FieldDescriptorProto], siblings: &mut Siblings<'_>) -> String {
         let mut fields: Vec<_> = fields.iter().collect();
         if self.is_sorted() {
-            fields.sort_by_key(|field| (field.extendee(), field.number()));
+            fields.shared_sort_by_key(|field| (field.extendee(), field.number()));
         }
         let blocks = fields.chunk_by(|a, b| a.extendee == b.extendee).map(|fields| {
             let body = fields.iter().map(|field| self.field(field, false, siblings)).collect();
@@ -204,7 +205,7 @@ impl Printer<'_> {
         if self.is_sorted() {
             // In an edition, the first value is the default, whatever its number.
             let sorted = values.get_mut(usize::from(self.is_edition)..).unwrap_or_default();
-            sorted.sort_by_key(|value| (self.is_proto3 && value.number() != 0, value.number(), value.name()));
+            sorted.shared_sort_by_key(|value| (self.is_proto3 && value.number() != 0, value.number(), value.name()));
         }
         let reserved = enumeration.reserved_range.iter().map(|range| (range.start(), range.end())).collect();
         let mut body = self.reserved(reserved, i32::MAX, &enumeration.reserved_name, path, path::ENUM_RESERVED);
@@ -250,7 +251,7 @@ impl Printer<'_> {
     fn options(&self, options: &[UninterpretedOption]) -> Vec<String> {
         let mut options: Vec<_> = options.iter().filter(|it| !self.is_visibility(it)).map(options::option).collect();
         if self.is_sorted() {
-            options.sort_by(|a, b| a.0.trim_start_matches('(').cmp(b.0.trim_start_matches('(')));
+            options.shared_sort_by(|a, b| a.0.trim_start_matches('(').cmp(b.0.trim_start_matches('(')));
         }
         options.into_iter().map(|(name, value)| format!("{name} = {value}")).collect()
     }
@@ -285,7 +286,7 @@ impl Printer<'_> {
         }
         let mut statements = self.statements("reserved", self.ranges(ranges, max), path, tags[0]);
         statements.extend(self.statements("reserved", names, path, tags[1]));
-        statements.sort_by_key(|(start, _)| *start);
+        statements.shared_sort_by_key(|(start, _)| *start);
         statements.into_iter().map(|(_, statement)| statement).collect()
     }
 

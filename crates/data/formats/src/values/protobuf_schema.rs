@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use data::{Error, Field, Logical, Result, Schema, Type};
 use prost_reflect::MessageDescriptor;
+use types::SharedSort;
 
 use super::avro_schema::LOGICAL_TYPE;
 use super::from_protobuf::meta;
@@ -210,7 +211,7 @@ impl Mapper {
             _ => {
                 // In proto3, the first value must be 0.
                 let (mut values, zero) = (Vec::from_iter(symbols(schema)), format!("{name}_UNSET"));
-                values.sort_by_key(|(_, number)| *number != "0");
+                values.shared_sort_by_key(|(_, number)| *number != "0");
                 if values.first().is_none_or(|(_, number)| *number != "0") {
                     values.insert(0, (&zero, "0"));
                 }

@@ -3,12 +3,12 @@
 
 use std::any::Any;
 
+use broker_state::node::Node;
 use metadata::ClusterImage;
 use replicas::memory::NAMED_BYTES;
 use wire::{Api, MetadataRequest, OffsetFetchRequest, metadata_request};
 
 use super::cluster::describe_activity;
-use crate::node::Node;
 
 /// About what it takes to tell all settings of one topic or group.
 const SETTINGS_BYTES: usize = 32 * 1024;

@@ -1,4 +1,5 @@
-//! The table of APIs: one row each, one file each. What has no row is not served and not advertised.
+//! The table of APIs: one row each, one file each. What has no row is not served and not advertised. The rows of Produce, Fetch,
+//! offset commits and the other APIs of a steady load are in `request-path/api/mod.rs`.
 //!
 //! A handler is `async fn handle(context: Context, request: XRequest) -> XResponse`. Each begins with authorization.
 //!
@@ -17,64 +18,45 @@ mod once;
 pub(crate) mod quorum;
 pub(crate) mod records;
 pub(crate) mod security;
-mod serve;
 pub(crate) mod share_groups;
-pub(crate) mod share_records;
 mod telemetry;
 mod together;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 mod unless_stale;
 
-use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-use net::Reply;
-use wire::{Api, Reader};
+use broker_state::authentication::Door;
+use broker_state::node::Node;
+use request_path::api::serve::Row;
+use request_path::request::{Context, Outcome};
+use request_path::router::Router;
+use wire::{Api, Message};
 
-use crate::request::Context;
-
-/// One served API.
-pub(crate) struct Row {
-    pub(crate) api: Api,
-    call: fn(Context, Reader) -> Reply,
-}
-
-impl Row {
-    /// The versions that are told to clients. Produce is told from 0, as Kafka does (KAFKA-18659): librdkafka reads features
-    /// from the range; versions below 3 are not served.
-    pub(crate) fn advertised(&self) -> RangeInclusive<i16> {
-        let served = self.api.stable_versions();
-        if self.api == Api::Produce { 0..=*served.end() } else { served }
-    }
-
-    /// Is it served on listeners for controllers, or on those for clients?
-    pub(crate) fn is_served_on(&self, for_controllers: bool) -> bool {
-        if for_controllers { self.api.on_controller() } else { self.api.on_broker() }
-    }
-
-    /// Starts the handler.
-    pub(crate) fn call(&self, context: Context, body: Reader) -> Reply {
-        (self.call)(context, body)
-    }
-}
+use self::answer_bytes::answer_bytes;
 
 /// Declares the rows: the API and its handler.
 macro_rules! rows {
     ($($api:ident => $route:ident($($handler:path),+)),* $(,)?) => {
-        /// Every served API, by its number.
-        pub(crate) static ROWS: &[Row] = &[$(Row {
-            api: Api::$api,
-            call: |context, body| serve::$route(context, body, $($handler),+),
-        }),*];
+        static ROWS: &[Row] = &[$(rows!(@$route Api::$api, $($handler),+).with_response_bytes(answer_bytes)),*];
+    };
+    (@forwarded $api:expr, $handler:path) => {
+        rows!(@forwarded_if $api, |_, _| true, $handler)
+    };
+    (@forwarded_if $api:expr, $is_admitted:expr, $handler:path) => {
+        rows!(@local $api, |context, request| forward(context, request, $is_admitted, $handler))
+    };
+    (@$route:ident $api:expr, $handler:expr) => {
+        Row::$route($api, |request| request.start($handler))
     };
 }
 
 rows! {
-    Produce => pipelined(records::produce::handle),
-    Fetch => pipelined(records::fetch::handle),
+    // Only controllers use this row.
+    Fetch => pipelined(quorum::fetch::handle),
     ListOffsets => local(records::list_offsets::handle),
     Metadata => local(unless_stale::metadata),
-    OffsetCommit => pipelined(groups::offset_commit::handle),
     OffsetFetch => local(groups::offset_fetch::handle),
     FindCoordinator => local(unless_stale::find_coordinator),
     JoinGroup => pipelined(groups::join_group::handle),
@@ -90,11 +72,7 @@ rows! {
     DeleteRecords => local(records::delete_records::handle),
     InitProducerId => local(transactions::init_producer_id::handle),
     OffsetForLeaderEpoch => local(records::offset_for_leader_epoch::handle),
-    AddPartitionsToTxn => local(transactions::add_partitions_to_txn::handle),
     AddOffsetsToTxn => local(transactions::add_offsets_to_txn::handle),
-    EndTxn => local(transactions::end_txn::handle),
-    WriteTxnMarkers => pipelined(transactions::write_txn_markers::handle),
-    TxnOffsetCommit => local(transactions::txn_offset_commit::handle),
     DescribeAcls => local(security::describe_acls::handle),
     CreateAcls => forwarded_if(security::create_acls::is_admitted, security::create_acls::handle),
     DeleteAcls => forwarded(security::delete_acls::handle),
@@ -144,8 +122,6 @@ rows! {
     DescribeTopicPartitions => local(topics::describe_topic_partitions::handle),
     ShareGroupHeartbeat => local(share_groups::heartbeat::handle),
     ShareGroupDescribe => local(share_groups::describe::handle),
-    ShareFetch => pipelined(share_records::share_fetch::handle),
-    ShareAcknowledge => pipelined(share_records::share_acknowledge::handle),
     AddRaftVoter => forwarded(quorum::voters::add),
     RemoveRaftVoter => forwarded(quorum::voters::remove),
     UpdateRaftVoter => local(quorum::voters::update),
@@ -164,7 +140,50 @@ rows! {
     DescribeActivity => local(cluster::describe_activity::handle),
 }
 
-/// The row of an API, if it is served.
-pub(crate) fn row(api: Api) -> Option<&'static Row> {
+/// Handles a request on the active controller, if it passes a check that only the client's broker can make. The handler
+/// rejects the others.
+async fn forward<R, O, F>(
+    mut context: Context,
+    request: R,
+    is_admitted: fn(&Context, &R) -> bool,
+    handler: impl FnOnce(Context, R) -> F,
+) -> Outcome<R::Response>
+where
+    R: wire::Request,
+    O: Into<Outcome<R::Response>>,
+    F: Future<Output = O>,
+{
+    if is_admitted(&context, &request)
+        && let Some(response) = context.forward(&request).await
+    {
+        let throttle_time = tasks::millis(response.throttle_time_ms());
+        return Outcome::Respond(response).and_pause(throttle_time);
+    }
+    handler(context, request).await.into()
+}
+
+/// The row of an API in this crate's table.
+fn own_row(api: Api) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.api == api)
+}
+
+/// The row of an API, if the listeners of controllers, or else those of brokers, support it.
+fn row(api: Api, for_controllers: bool) -> Option<&'static Row> {
+    if for_controllers {
+        return own_row(api).filter(|_| api.on_controller());
+    }
+    let of_request_path = request_path::api::ROWS.iter().find(|row| row.api == api);
+    of_request_path.or_else(|| own_row(api)).filter(|_| api.on_broker())
+}
+
+/// The service behind the listener with this name.
+pub(crate) fn router(node: &Arc<Node>, listener: &str, door: Arc<Door>, for_controllers: bool) -> Router {
+    Router {
+        node: node.clone().into(),
+        for_controllers,
+        door,
+        traffic: node.metrics.traffic(listener),
+        rows: Api::ALL.iter().filter_map(|api| row(*api, for_controllers)).collect(),
+        bare_token: security::sasl_authenticate::bare_token,
+    }
 }

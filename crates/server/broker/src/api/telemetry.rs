@@ -5,14 +5,13 @@
 
 use std::net::IpAddr;
 
+use broker_state::telemetry::{Sender, Subscription};
+use request_path::request::Context;
 use types::Uuid;
 use wire::{
     Api, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest,
     PushTelemetryResponse,
 };
-
-use crate::request::Context;
-use crate::telemetry::{Sender, Subscription};
 
 /// Is this API omitted from ApiVersions now?
 pub(super) fn is_hidden(context: &Context, api: Api) -> bool {

@@ -3,10 +3,10 @@
 //! Its response would send the client back to this broker. Neither API has an error code that makes every client query
 //! another broker, so the connection is closed. A request for the brokers alone is served, so that tools can bootstrap.
 
+use request_path::request::{Context, Outcome};
 use wire::{FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse};
 
 use super::{groups, topics};
-use crate::request::{Context, Outcome};
 
 pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Outcome<MetadataResponse> {
     let wants_topics = context.version() == 0 || request.topics.as_ref().is_none_or(|topics| !topics.is_empty());

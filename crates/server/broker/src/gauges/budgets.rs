@@ -1,8 +1,7 @@
 //! Memory that clients make the node take, and how much of it there may be.
 
+use broker_state::node::Node;
 use observe::Page;
-
-use crate::node::Node;
 
 pub(super) fn print(node: &Node, page: &mut Page) {
     node.memory.print(page);

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use broker_state::node::Node;
 use observe::{Page, Recent};
 use quorum::RoleName;
-
-use crate::node::Node;
 
 /// States of a broker as Kafka counts them.
 const RECOVERY: f64 = 2.0;

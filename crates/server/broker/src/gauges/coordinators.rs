@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use broker_state::node::Node;
 use groups::{ConsumerGroupState, GroupState, StreamsGroupState};
 use observe::{Page, Summary};
 use transactions::TransactionState;
 use wire::Api;
 
 use super::rates::Rates;
-use crate::node::Node;
 
 /// What members of groups ask for, and what they commit.
 const OF_GROUPS: [Api; 9] = [

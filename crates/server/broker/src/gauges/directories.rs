@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use broker_state::node::Node;
+use log_upkeep::moves;
 use observe::Page;
-use replicas::moves;
 use replicas::partition::Partition;
-
-use crate::node::Node;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let (image, mut offline, mut cordoned) = (node.cluster.image(), 0, 0);

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use broker_state::node::Node;
+use log_upkeep::compaction;
 use observe::Page;
-use replicas::compaction;
 use replicas::partition::Partition;
-
-use crate::node::Node;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let (counts, image) = (&node.broker().scrubber.counts, node.cluster.image());

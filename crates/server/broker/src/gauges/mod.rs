@@ -17,7 +17,7 @@ use observe::{Page, Summary};
 use replicas::metrics::Delayed;
 use types::TimestampMs;
 
-use crate::node::Node;
+use broker_state::node::Node;
 use controller::Pace;
 use process::Threads;
 use rates::Rates;

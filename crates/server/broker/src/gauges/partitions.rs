@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use broker_state::node::Node;
 use metadata::image::Topic;
 use observe::Page;
 use replicas::metrics::TopicCounts;
 use replicas::partition::{Partition, Replicas};
 use types::TimestampMs;
-
-use crate::node::Node;
 
 pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let offline: Vec<bool> = node.directories.iter().map(|directory| directory.is_offline()).collect();

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use broker_state::node::Node;
 use observe::{Page, Recent};
 use tokio::runtime::{Handle, RuntimeMetrics};
 use types::TimestampMs;
-
-use crate::node::Node;
 
 /// The threads that serve connections and requests.
 pub(super) struct Threads {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use broker_state::node::Node;
 use observe::Page;
 
 use super::rates::Rates;
-use crate::node::Node;
 
 const GROUP: &str = "kafka_server_socket_server_metrics";
 

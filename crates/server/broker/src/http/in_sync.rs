@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use metadata::ClusterImage;
 use replicas::peers::{Address, PeerError, Role};
 use types::NodeId;
 use wire::{MetadataRequest, MetadataResponse};
-
-use crate::node::Node;
 
 /// The brokers that one check queries, one after the other. Together they must fit into the probe's timeout.
 const MAX_QUERIED: usize = 3;

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
+use broker_state::activity::RecentActivity;
+use broker_state::authentication::{Door, Tokens};
+use broker_state::authorization::Authorization;
+use broker_state::node::{Broker, Node, Surveyed};
+use broker_state::telemetry::Telemetry;
 use conditions::Conditions;
 use config::Settings;
 use controller::detector::FailureDetector;
@@ -13,32 +18,32 @@ use coordinators::coordinator::{
 };
 use coordinators::coordinator::{group_options, share_coordinator_options, transaction_options};
 use coordinators::share_partitions::{SharePartitions, ShareParts};
+use log_upkeep::compaction::Compaction;
+use log_upkeep::log_manager::LogManager;
+use log_upkeep::moves::Moves;
+use log_upkeep::scrub::Scrubber;
 use metadata::ClusterImage;
 use metadata::controller::ControllerOptions;
+use metadata_link::controller_link::ControllerLink;
+use metadata_link::format::controller_endpoints;
+use metadata_link::isr::IsrManager;
+use metadata_link::live_config::LiveConfig;
+use metadata_link::producer_ids::ProducerIds;
+use metadata_link::topic_client::TopicClient;
 use mirrors::{MirrorParts, Mirrors};
 use object_storage::remote::Remote;
 use object_storage::wal::Wal;
 use observe::Registry;
 use quorum::{QuorumOptions, ReplicaKey, VoterSet};
 use replicas::cluster::Cluster;
-use replicas::compaction::Compaction;
-use replicas::controller_link::ControllerLink;
 use replicas::directories::Directories;
 use replicas::fetch_sessions::FetchSessions;
 use replicas::fetchers::{FetcherOptions, FetcherParts, Fetchers};
-use replicas::format::controller_endpoints;
-use replicas::isr::IsrManager;
-use replicas::live_config::LiveConfig;
-use replicas::log_manager::LogManager;
 use replicas::memory::Memory;
 use replicas::metrics::Metrics;
-use replicas::moves::Moves;
 use replicas::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
 use replicas::peers::{BrokerClient, LostBrokers, Peers, Transport};
-use replicas::producer_ids::ProducerIds;
 use replicas::quotas::{Connections, Quotas, Throttles};
-use replicas::scrub::Scrubber;
-use replicas::topic_client::TopicClient;
 use runtime::Random;
 use storage::LogDirectories;
 use tasks::{Group, Watched};
@@ -47,13 +52,8 @@ use types::{NO_TIMESTAMP, Uuid};
 
 use super::start::{ServerOptions, StartError};
 use super::{identity, open, preflight};
-use crate::activity::RecentActivity;
-use crate::authentication::{Door, Tokens};
-use crate::authorization::Authorization;
 use crate::config_rules::KeyTable;
-use crate::node::{Broker, Node, Surveyed};
 use crate::publish::{MirrorGuard, Publisher, ReplicaPublisher};
-use crate::telemetry::Telemetry;
 
 /// A node that is put together, and the parts that its start sets running.
 pub(crate) struct Assembled {
@@ -146,7 +146,7 @@ pub(crate) fn assemble(
         bootstrap,
         snapshot_bytes: node.settings.get_long("metadata.log.max.record.bytes.between.snapshots") as u64,
         keep_bytes: u64::try_from(node.settings.get_long("metadata.max.retention.bytes")).unwrap_or(u64::MAX),
-        names_other_controllers: replicas::format::names_other_controllers(&node.settings),
+        names_other_controllers: metadata_link::format::names_other_controllers(&node.settings),
         failed: Box::new(move |reason| failed.set(Some(reason))),
         disk: options.disk,
         directory: opened.metadata_directory,

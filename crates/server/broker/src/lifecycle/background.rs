@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use replicas::compaction;
-use replicas::live_config::LiveConfig;
-use replicas::moves;
+use broker_state::authentication::Bearer;
+use broker_state::node::Node;
+use log_upkeep::compaction;
+use log_upkeep::moves;
+use metadata_link::live_config::LiveConfig;
 use replicas::partition::Partition;
 use runtime::Descriptors;
 use storage::{Log, LogDirectory, StorageError};
@@ -16,8 +18,6 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use types::CLUSTER_METADATA;
 
 use super::{log_memory, room};
-use crate::authentication::Bearer;
-use crate::node::Node;
 use crate::survey::Survey;
 
 /// How often the memory of producers is looked at.

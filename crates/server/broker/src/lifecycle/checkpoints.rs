@@ -4,10 +4,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use broker_state::node::Node;
 use storage::{Log, LogDirectory};
 use tasks::Group;
-
-use crate::node::Node;
 
 /// Up to this many busy logs take their checkpoints together, at the end of the interval.
 const MAX_BURST: usize = 16;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use config::Settings;
+use metadata_link::format::{Format, directories};
 use quorum::{CheckpointName, Stage};
-use replicas::format::{Format, directories};
 use runtime::Disk;
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, TopicPartition, Uuid};

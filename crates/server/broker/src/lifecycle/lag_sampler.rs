@@ -6,14 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::activity::Progress;
+use broker_state::node::Node;
 use coordinators::share_partitions::LogEnd;
 use shares::coordinator::ShareKey;
 use tasks::Group;
 use traffic::Key;
 use types::{CONSUMER_OFFSETS, Offset, Uuid};
-
-use crate::activity::Progress;
-use crate::node::Node;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The pairs of a group and a partition in one sample.

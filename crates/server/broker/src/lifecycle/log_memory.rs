@@ -3,10 +3,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use broker_state::node::Node;
 use replicas::partition::Partition;
 use storage::{Log, LogMemory, ProducerPressure, StorageError};
-
-use crate::node::Node;
 
 /// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
 const SILENT_MS: i64 = 60 * 60 * 1000;

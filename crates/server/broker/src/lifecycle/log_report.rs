@@ -1,13 +1,12 @@
 //! Describes the logs that have no leader, so that the controller can elect the best one
 //! (`metadata/src/controller/best_log.rs`).
 
+use broker_state::node::Node;
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, LogReport, ReportedLog};
 use replicas::directories::leaderless::Key;
 use replicas::directories::{IncompleteEnd, is_electable};
 use types::{LeaderEpoch, NO_EPOCH, NO_NODE};
-
-use crate::node::Node;
 
 /// The report for a heartbeat; `None` if every replica has a leader.
 pub(crate) fn report(node: &Node) -> Option<LogReport> {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use conditions::Raiser;
 use conditions::table::nodes::{BROKER_UNREGISTERED, CONTROLLER_FAILING};
 use controller::kraft::ActiveController;
@@ -12,13 +13,12 @@ use metadata::controller::{
 };
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Refusal};
+use metadata_link::format::controller_endpoints;
 use replicas::directories::is_electable;
-use replicas::format::controller_endpoints;
 use types::{Backoff, ErrorCode, Uuid};
 
 use super::advertised::advertised;
 use super::{log_report, run_record};
-use crate::node::Node;
 
 /// The pause between requests while the broker waits for its state to change. New metadata ends the pause early.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -76,7 +76,7 @@ pub(super) fn registration(
         security_protocol: listener.security_protocol.code(),
     });
     let fitness = node.fitness.is_enabled().then(metadata::controller::FitnessReports::feature);
-    let groups = node.authorization.groups_claim.is_some().then(crate::authorization::groups::feature);
+    let groups = node.authorization.groups_claim.is_some().then(broker_state::authorization::groups::feature);
     let private = [LogReport::feature()].into_iter().chain(fitness).chain(groups);
     RegisterBroker {
         broker_id: node.id,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::authentication::Door;
 use config::Settings;
 use net::{Admission, Limits, Listener, ListenerError};
 use replicas::memory::Memory;
@@ -13,7 +14,6 @@ use types::TimestampMs;
 
 use super::exposure;
 use super::start::{ServerOptions, StartError};
-use crate::authentication::Door;
 
 /// Those who collect metrics are few.
 const METRICS_BACKLOG: u32 = 128;

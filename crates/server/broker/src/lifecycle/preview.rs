@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use controller::kraft;
-use replicas::format::directories;
+use metadata_link::format::directories;
 use runtime::Space;
 use storage::{DirectoryError, LogDirectory};
 

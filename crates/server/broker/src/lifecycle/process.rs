@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicas::moves;
+use broker_state::node::{Broker, Node};
+use log_upkeep::moves;
 use replicas::partition::Diskless;
 use replicas::peers::Role;
 use tasks::{BoxFuture, Group};
@@ -13,7 +14,6 @@ use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
 use super::{StartError, background, membership, quorum_wait, run_record, voter_list};
-use crate::node::{Broker, Node};
 
 /// Before a handover, followers get this long to fetch the leader's last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use controller::kraft::Contact;
-
-use crate::node::Node;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The first report comes after an ordinary election would be over.

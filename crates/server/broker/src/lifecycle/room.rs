@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use config::Settings;
 use storage::{Room, RoomMarks};
 use tasks::Group;
-
-use crate::node::Node;
 
 /// How often a disk with enough room is looked at.
 const CALM: Duration = Duration::from_secs(1);

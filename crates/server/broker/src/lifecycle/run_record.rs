@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use broker_state::node::Node;
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, RegisterBroker};
 use metadata::image::Broker;
@@ -14,8 +15,6 @@ use replicas::partition::Durability;
 use storage::{LogDirectory, Run};
 use tasks::Group;
 use types::NodeId;
-
-use crate::node::Node;
 
 fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
     (0..).map_while(|index| node.directories.at(index))

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::authentication::{Door, Encryption};
+use broker_state::node::Node;
 use net::{Listener, Stops};
 use replicas::peers::Role;
 use tasks::BoxFuture;
 use tokio_util::task::TaskTracker;
 
 use super::process::Listeners;
-use crate::authentication::{Door, Encryption};
-use crate::node::Node;
-use crate::router::Router;
+use crate::api;
 
 /// How long requests in progress may take once their listener closes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,10 +46,9 @@ impl Listeners for Sockets {
         for (listener, door) in
             self.unopened.extract_if(.., has_role).filter(|_| for_controllers || node.broker.is_some())
         {
-            let traffic = node.metrics.traffic(listener.name());
-            let router = Arc::new(Router { node: node.clone().into(), for_controllers, door, traffic });
+            let router = api::router(node, listener.name(), door, for_controllers);
             let listener = listener.with_tls(router.door.encryption().map(Encryption::shared));
-            connections.spawn(listener.serve(router, stops.clone(), connections.clone()));
+            router.spawn(listener, stops.clone(), connections);
         }
     }
 

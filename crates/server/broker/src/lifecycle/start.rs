@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use broker_state::authorization::Authorization;
+use broker_state::node::Node;
 use config::Settings;
+use metadata_link::format::{Format, FormatError};
 use net::ListenerError;
 use observe::Loggers;
-use replicas::format::{Format, FormatError};
 use replicas::memory::Memory;
 use replicas::peers::Tcp;
 use runtime::{Clock, Disk, Random};
@@ -18,10 +20,8 @@ use super::assemble::assemble;
 use super::ports::{self, doors, ending_certificates, exposures, metrics_error, open_listeners, open_metrics};
 use super::process::Process;
 use super::sockets::Sockets;
-use crate::authorization::Authorization;
 use crate::gauges;
 use crate::http;
-use crate::node::Node;
 
 /// The memory of a machine that does not tell, in bytes.
 const ASSUMED_MEMORY: u64 = 8 << 30;

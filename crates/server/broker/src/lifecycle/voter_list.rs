@@ -5,12 +5,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use replicas::controller_link::Routed;
+use broker_state::node::Node;
+use metadata_link::controller_link::Routed;
 use types::{CLUSTER_METADATA, ErrorCode, NodeId};
 use wire::describe_quorum_request::{Partition, Topic};
 use wire::{DescribeQuorumRequest, DescribeQuorumResponse};
-
-use crate::node::Node;
 
 /// Without a response in this time the start continues unchecked.
 const TIMEOUT: Duration = Duration::from_secs(5);

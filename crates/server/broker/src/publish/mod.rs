@@ -15,19 +15,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::replicas::cluster::Cluster;
-use ::replicas::live_config::LiveConfig;
 use ::replicas::peers::Peers;
 use ::replicas::quotas::{Connections, Quotas};
+use broker_state::authentication::{Door, Tokens};
+use broker_state::authorization::Authorization;
 use config::Settings;
 use controller::kraft::{ActiveController, Committed, Kraft};
 use metadata::image::ResourceType;
 use metadata::{Changes, ClusterImage};
+use metadata_link::live_config::LiveConfig;
 use runtime::Clock;
 use tokio::sync::oneshot;
 use types::{NodeId, Uuid};
-
-use crate::authentication::{Door, Tokens};
-use crate::authorization::Authorization;
 
 /// The loop has no timers; the driver wakes it.
 const MAX_WAIT: Duration = Duration::from_secs(3_600);

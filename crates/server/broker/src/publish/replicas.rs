@@ -10,15 +10,15 @@ use coordinators::coordinator::{
     transaction_options,
 };
 use groups::DeletedTopic;
+use log_upkeep::moves;
 use metadata::features::TRANSACTION_VERSION;
 use metadata::image::{LeaderRecoveryState, Partition as PartitionImage, ResourceType, Topic as TopicImage};
 use metadata::image::{TopicChange, TopicEvent};
 use metadata::{Changes, ClusterImage};
+use metadata_link::live_config::LiveConfig;
 use object_storage::wal::Wal;
 use replicas::directories::{Directories, Place, is_electable};
 use replicas::fetchers::Fetchers;
-use replicas::live_config::LiveConfig;
-use replicas::moves;
 use replicas::partition::{Diskless, Mirrored, Partition, PartitionContext, Partitions, Tiered};
 use replicas::quotas::Throttles;
 use replication::LeaderView;

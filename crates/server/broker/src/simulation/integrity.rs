@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use batch::{BatchBuilder, Batches, EndTransactionMarker};
-use replicas::compaction;
+use log_upkeep::compaction;
 use runtime::{Open, Random};
 use storage::{Origin, Stray, Truncation};
 use types::NodeId;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use broker_state::node::Node;
 use config::Settings;
+use log_upkeep::compaction::compact_one;
+use metadata_link::format::Format;
 use parking_lot::Mutex;
-use replicas::compaction::compact_one;
-use replicas::format::Format;
 use replicas::memory::Memory;
 use runtime::{Clock, Random, SimulatedDisk};
 use tasks::executor::{Executor, Owner};
@@ -20,7 +21,6 @@ use super::transport::Dialer;
 use crate::lifecycle::assemble::{Assembled, assemble};
 use crate::lifecycle::process::Process;
 use crate::lifecycle::{ServerOptions, StartError, ports};
-use crate::node::Node;
 
 /// The processes of a node have the owners from its id times this number on.
 const OWNERS_PER_NODE: Owner = 1_000;

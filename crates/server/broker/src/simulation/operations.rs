@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use metadata::MetadataVersion;
-use replicas::format::Format;
+use metadata_link::format::Format;
 use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, fetch_request, fetch_response};

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use broker_state::node::Node;
 use bytes::BytesMut;
 use net::{Answer, ConnectionInfo, Reply, Segment, Service};
 use replicas::peers::Role;
+use request_path::router::Router;
 use tasks::BoxFuture;
 use tasks::executor::Owner;
 use tokio_util::sync::CancellationToken;
@@ -18,8 +20,6 @@ use tokio_util::task::TaskTracker;
 use super::history::violated;
 use super::network::{End, Network, Outbound};
 use crate::lifecycle::process::Listeners;
-use crate::node::Node;
-use crate::router::Router;
 
 /// How long requests in progress may take once their listener closes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,8 +69,7 @@ impl Listeners for Ports {
     fn open(&mut self, node: &Arc<Node>, role: Role) {
         for index in self.of_role(role) {
             let (configured, door) = (&node.settings.listeners().all[index], node.doors[index].clone());
-            let traffic = node.metrics.traffic(&configured.name);
-            let router = Router { node: node.clone().into(), for_controllers: role == Role::Controller, door, traffic };
+            let router = crate::api::router(node, &configured.name, door, role == Role::Controller);
             let listener = Listener {
                 owner: self.owner,
                 name: configured.name.as_str().into(),

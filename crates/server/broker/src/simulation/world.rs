@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::node::Node;
+use metadata_link::format::Format;
 use parking_lot::Mutex;
-use replicas::format::Format;
 use runtime::{Clock, Random};
 use tasks::executor::{CLIENTS, Executor, Owner};
 use types::NodeId;
@@ -20,7 +21,6 @@ use super::network::Network;
 use super::shape::Shape;
 use super::trace;
 use super::workload::Staff;
-use crate::node::Node;
 
 /// When the clocks begin: some day in 2026.
 const BEGINNING_MS: i64 = 1_780_000_000_000;

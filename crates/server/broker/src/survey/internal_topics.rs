@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use broker_state::node::{MissingTopic, Node};
 use conditions::table::nodes::INTERNAL_TOPIC_MISSING;
 use wire::create_topics_request::Topic;
-
-use crate::node::{MissingTopic, Node};
 
 /// Clients retry within seconds, so after this time none waits any more.
 const FORGET_AFTER: Duration = Duration::from_secs(60);

@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
+use broker_state::node::Node;
 use conditions::Condition;
 use conditions::table::nodes::{CONNECTIONS_REJECTED, LIMIT_REACHED, OPEN_FILES_LOW};
 use runtime::Descriptors;
-
-use crate::node::Node;
 
 /// The kinds of state that stay until someone deletes them. Producers have conditions of their own.
 const LASTING_STATE: [&str; 5] = ["metadata", "members", "offsets", "transactions", "shares"];

@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
+use broker_state::node::Node;
 use conditions::table::logs::*;
 use conditions::table::store::STORE_FAILING;
 use conditions::{Condition, Kind};
 use replicas::partition::LaterStart;
 use storage::Truncation;
 use types::TopicPartition;
-
-use crate::node::Node;
 
 fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
     kind.because(cause).partition(&name.topic, name.partition)
@@ -68,7 +67,7 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
             if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
                 found.push(usual(&MISSING_RECORDS, log.partition()).path(log.path().display()));
             }
-            let awaited = replicas::compaction::awaited(&image, partition);
+            let awaited = log_upkeep::compaction::awaited(&image, partition);
             found.extend(awaited.into_iter().map(|broker| usual(&COMPACTION_WAITS, log.partition()).node(broker)));
         });
     }

@@ -14,9 +14,9 @@ use conditions::{Condition, Raiser};
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
 use self::transactions::OpenTransactions;
-use crate::authentication::Bearer;
-use crate::authorization::groups;
-use crate::node::Node;
+use broker_state::authentication::Bearer;
+use broker_state::authorization::groups;
+use broker_state::node::Node;
 
 /// A survey visits each partition, so it does not run every second.
 const INTERVAL: Duration = Duration::from_secs(4);

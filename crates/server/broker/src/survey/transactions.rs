@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use conditions::Condition;
 use conditions::table::logs::TRANSACTION_HANGING;
 use replicas::partition::Mirrored;
 use types::{Offset, TRANSACTION_STATE, TopicPartition};
-
-use crate::node::Node;
 
 /// Since when each led partition has had its last stable offset below the high watermark.
 #[derive(Default)]

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{Str, Uuid};
+use types::{SharedSort, Str, Uuid};
 use wire::fitness::{Cause, MAX_PROBLEMS, Problem, Stage};
 
 /// A shorter symptom is not reported.
@@ -69,7 +69,7 @@ impl Judge {
         if problems.iter().any(Problem::is_established) {
             self.last_unfit = Some(now);
         }
-        problems.sort_by_key(|it| !it.is_established());
+        problems.shared_sort_by_key(|it| !it.is_established());
         problems.truncate(MAX_PROBLEMS);
         problems
     }

@@ -133,6 +133,7 @@ impl Fitness {
     }
 
     /// Would this broker hold up an ISR that it joined?
+    #[inline]
     pub fn is_stopped(&self, broker: NodeId) -> bool {
         let verdict = self.verdict.load();
         verdict.others.get(&broker).is_some_and(|it| it.established().any(|it| it.cause.stops_node()))

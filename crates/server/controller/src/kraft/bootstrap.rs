@@ -8,9 +8,9 @@ use std::path::Path;
 use metadata::MetadataVersion;
 use metadata::controller::Bootstrap;
 use metadata::features::METADATA_VERSION;
+use metadata_link::checkpoint::{BOOTSTRAP, Checkpoint};
 use quorum::{ControlRecord, SnapshotId};
 use records::MetadataRecord;
-use replicas::checkpoint::{BOOTSTRAP, Checkpoint};
 use runtime::Disk;
 use types::CLUSTER_METADATA;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
+use metadata_link::checkpoint::{Checkpoint, control_batch};
 use quorum::{
     CheckpointName, ControlRecord, EpochStart, LogFacts, QUORUM_STATE_FILE, QuorumState, SnapshotFacts, SnapshotId,
     Stage,
 };
 use records::MetadataRecord;
-use replicas::checkpoint::{Checkpoint, control_batch};
 use runtime::{Disk, Open};
 use storage::inspect::{Damage, first_damage};
 use storage::{Log, LogDirectory, StorageError};

@@ -40,17 +40,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::{ClusterImage, Command};
+use metadata_link::controller_link::LocalQuorum;
 use parking_lot::Mutex;
 use quorum::Input;
 use quorum::message::{LogSummary, Request, Response};
-use replicas::controller_link::LocalQuorum;
 use runtime::{Clock, Permit};
 use tasks::{BoxFuture, Wakeup, Watched};
 use tokio::sync::oneshot;
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
-pub use replicas::controller_link::ActiveController;
-pub(crate) use replicas::controller_link::Decided;
+pub use metadata_link::controller_link::ActiveController;
+pub(crate) use metadata_link::controller_link::Decided;
 use status::Status;
 
 /// The length of each of the driver's queues. Further requests fail with an error that clients retry.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use metadata::ClusterImage;
+use metadata_link::checkpoint::Checkpoint;
 use quorum::{ControlRecord, Input, PARTIAL_SUFFIX, SnapshotFacts, SnapshotId};
-use replicas::checkpoint::Checkpoint;
 use runtime::Open;
 
 use super::log::MetadataLog;

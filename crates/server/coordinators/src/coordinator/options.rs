@@ -5,7 +5,7 @@ use std::sync::Arc;
 use config::Settings;
 use groups::{Assignor, ConsumerOptions, GroupOptions, MigrationPolicy, ShareOptions, StreamsOptions};
 use metadata::{ClusterImage, ConfigResource};
-use replicas::live_config::{LiveConfig, set_for};
+use metadata_link::live_config::{LiveConfig, set_for};
 use shares::coordinator::CoordinatorOptions;
 use transactions::TransactionOptions;
 use types::Str;

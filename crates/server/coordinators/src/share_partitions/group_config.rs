@@ -6,7 +6,7 @@ use std::sync::Arc;
 use config::{IsolationLevel, OffsetReset};
 use metadata::features::SHARE_VERSION;
 use metadata::{ClusterImage, ConfigResource};
-use replicas::live_config::{LiveConfig, set_for};
+use metadata_link::live_config::{LiveConfig, set_for};
 use replicas::partition::Isolation;
 use shares::partition::Options;
 use types::{Offset, Str, TimestampMs};

@@ -32,11 +32,11 @@ use std::sync::atomic::AtomicU64;
 
 use config::Settings;
 use machine::{Now, Share, Total};
+use metadata_link::topic_client::TopicClient;
 use parking_lot::Mutex;
 use replicas::cluster::Cluster;
 use replicas::memory::Work;
 use replicas::partition::{Partition, Partitions};
-use replicas::topic_client::TopicClient;
 use runtime::Clock;
 use shares::coordinator::ShareKey;
 use tasks::Group;

@@ -183,6 +183,7 @@ pub fn group_resource(mirror: &str, group: &str) -> ConfigResource {
 }
 
 /// The resource with a topic's state.
+#[inline]
 pub fn topic_resource(topic: &str) -> ConfigResource {
     ConfigResource { kind: RESOURCE_TYPE, name: topic.into() }
 }
@@ -210,6 +211,7 @@ impl ClusterImage {
     }
 
     /// The state of a topic that is or was mirrored.
+    #[inline]
     pub fn mirrored_topic(&self, name: &str) -> Option<MirroredTopic> {
         let (stored, id) = (self.configs.get(&topic_resource(name))?, self.topic_id(name)?);
         // An Apache Kafka controller leaves the state of a deleted topic behind.
@@ -218,6 +220,7 @@ impl ClusterImage {
     }
 
     /// The same, unless the topic is stopped.
+    #[inline]
     pub fn read_only_topic(&self, name: &str) -> Option<MirroredTopic> {
         self.mirrored_topic(name).filter(|it| it.state() != TopicState::Stopped)
     }

@@ -6,6 +6,8 @@
 //!
 //! A metadata transaction (BeginTransaction … EndTransaction over several batches) becomes visible as a whole: while one is
 //! open, `published` is the image from before it, and AbortTransaction goes back to that.
+//!
+//! The lookups that run for each request are `#[inline]`, so that they are optimized with the request path in every profile.
 
 pub(crate) mod acl;
 mod apply;
@@ -91,6 +93,7 @@ impl ClusterImage {
     }
 
     /// The finalized level of a feature; 0 where it is off.
+    #[inline]
     pub fn feature_level(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
     }
@@ -101,6 +104,7 @@ impl ClusterImage {
     }
 
     /// A broker's registration.
+    #[inline]
     pub fn broker(&self, id: NodeId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
     }
@@ -116,6 +120,7 @@ impl ClusterImage {
     }
 
     /// Is this broker registered, unfenced and not leaving?
+    #[inline]
     pub fn is_active(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|broker| broker.is_active())
     }
@@ -126,11 +131,13 @@ impl ClusterImage {
     }
 
     /// A topic by its name.
+    #[inline]
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(self.topic_ids.get(name)?)
     }
 
     /// A topic by its id.
+    #[inline]
     pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.topics.get(&id)
     }
@@ -161,6 +168,7 @@ impl ClusterImage {
     }
 
     /// How many partitions there are in all topics together.
+    #[inline]
     pub fn partition_count(&self) -> usize {
         self.partition_count
     }

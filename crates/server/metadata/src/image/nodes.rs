@@ -65,6 +65,7 @@ pub struct Broker {
 
 impl Broker {
     /// May it lead and be in in-sync sets?
+    #[inline]
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }

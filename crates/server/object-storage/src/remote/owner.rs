@@ -15,8 +15,8 @@ use conditions::table::store::{STORE_FOREIGN, STORE_LOST, STORE_TAKEN, STORE_WRO
 use conditions::{Condition, Raiser};
 use metadata::image::StoreClaim;
 use metadata::{Answer, Command};
+use metadata_link::live_config::is_enabled;
 use parking_lot::Mutex;
-use replicas::live_config::is_enabled;
 use store::{ErrorKind, Store, StoreError, StoreProvider};
 use tiering::{Lineage, Owner, PartitionCatalog, PartitionId, Segment};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use batch::{BatchError, BatchView, Batches, DecompressionLimit, walk_records};
-use replicas::live_config::LiveConfig;
+use metadata_link::live_config::LiveConfig;
 use replicas::partition::{Found, Partition, RemoteReads, Tiered};
 use storage::StorageError;
 use tiering::{Chain, Piece};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use conditions::table::store::BACKUP_BEHIND;
 use metadata::ClusterImage;
-use replicas::checkpoint::Checkpoint;
+use metadata_link::checkpoint::Checkpoint;
 use replicas::partition::{Diskless, Partition};
 use tiering::wal::{Mark, Marks, encode_marks};
 use tokio::sync::{Mutex, Notify};

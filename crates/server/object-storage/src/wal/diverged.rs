@@ -12,7 +12,7 @@ use records::MetadataRecord;
 use store::{Store, StoreError};
 use tiering::wal::{Key, Mark, Section, encode_marks};
 use tiering::{Cut, Lineage, MANIFEST_SUFFIX, PartitionId};
-use types::{LeaderEpoch, NO_NODE, Offset, Uuid};
+use types::{LeaderEpoch, NO_NODE, Offset, SharedSort, Uuid};
 
 use super::LostOffsets;
 use super::objects::{self, ABANDONED, MARKS, MAX_REQUESTS_IN_FLIGHT, if_readable, retried};
@@ -196,7 +196,7 @@ impl Diverged {
             cause,
         });
         let mut lost: Vec<_> = lost.collect();
-        lost.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        lost.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         lost
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use store::{Store, StoreError};
 use tiering::PartitionId;
-use types::Offset;
+use types::{Offset, SharedSort};
 
 use super::objects::{MAX_BACKUP_BYTES, MAX_REQUESTS_IN_FLIGHT, if_readable, retried};
 use super::{is_tiered, takeover};
@@ -81,7 +81,7 @@ pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<Reported
             }
         }
     }
-    found.lost.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    found.lost.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     found.is_complete = awaited.is_empty();
     Ok(found)
 }

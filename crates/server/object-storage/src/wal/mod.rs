@@ -42,12 +42,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use config::{DirectMode, RemoteOptions};
+use log_upkeep::log_manager::LogManager;
 use metadata::{ClusterImage, ConfigResource};
+use metadata_link::live_config::{LiveConfig, is_enabled, set_for};
 use observe::{Counter, Page};
 use parking_lot::Mutex;
 use replicas::fetchers::Downloads;
-use replicas::live_config::{LiveConfig, is_enabled, set_for};
-use replicas::log_manager::LogManager;
 use replicas::partition::{AppendError, Diskless, Partition, Tiered, Uploads};
 use runtime::Disk;
 use store::{Store, StoreError};

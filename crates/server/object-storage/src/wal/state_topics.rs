@@ -7,7 +7,7 @@ use conditions::Condition;
 use conditions::table::state::STATE_NOT_BACKED_UP;
 use metadata::ClusterImage;
 use metadata::state::{StateKind, StateTopic};
-use replicas::live_config::is_enabled;
+use metadata_link::live_config::is_enabled;
 
 use super::{Wal, first_active_broker};
 

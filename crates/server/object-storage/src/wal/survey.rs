@@ -10,7 +10,7 @@ use store::{ErrorKind, Store, StoreError};
 use tiering::rebuild::{self, Plan, Span};
 use tiering::wal::{Key, Mark, Section, StoredLog};
 use tiering::{Cut, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionId, Segment};
-use types::{NO_EPOCH, Offset};
+use types::{NO_EPOCH, Offset, SharedSort};
 
 use super::objects::{self, MAX_REQUESTS_IN_FLIGHT};
 use super::receipts::Receipts;
@@ -59,7 +59,7 @@ impl Survey {
             let start = inventory.plan().offsets.start;
             all.extend(inventory.segments.iter().filter(|it| it.end > start).map(|it| (index, it.clone())));
         }
-        all.sort_by_key(|it| std::cmp::Reverse(it.1.max_timestamp));
+        all.shared_sort_by_key(|it| std::cmp::Reverse(it.1.max_timestamp));
         let count = all.len();
         all.retain(|it| bytes.checked_sub(it.1.size.into()).map(|left| *bytes = left).is_some());
         for some in all.chunks(MAX_REQUESTS_IN_FLIGHT) {
@@ -80,7 +80,7 @@ impl Survey {
     pub(super) async fn verify(&mut self, downloads: &Downloads) -> Result<(), StoreError> {
         let mut planned: Vec<_> =
             self.partitions.iter().flat_map(|it| it.plan().pieces).map(|it| it.section.reference).collect();
-        planned.sort_by_key(|it| (it.object, it.position));
+        planned.shared_sort_by_key(|it| (it.object, it.position));
         let mut rest = &planned[..];
         while !rest.is_empty() {
             let (mut count, mut left) = (0, downloads.budget.limit());

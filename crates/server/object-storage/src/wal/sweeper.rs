@@ -12,7 +12,7 @@ use conditions::table::store::STORE_CLEANUP_FAILING;
 use replicas::partition::{AppendError, Tiered};
 use store::{Store, StoreError};
 use tiering::wal::{Key, ObjectId};
-use types::{LeaderEpoch, Offset, Uuid, canary};
+use types::{LeaderEpoch, Offset, SharedSort, Uuid, canary};
 
 use super::objects::{self, MAX_REQUESTS_IN_FLIGHT};
 use super::{BACKGROUND_BACKOFF, Failure, OWNER_LEASE, Wal, first_active_broker, is_tiered};
@@ -116,7 +116,7 @@ impl Wal {
                 let Some(directory) = objects::if_readable(directory)? else { continue };
                 // The smallest section is of the slowest partition, whose segment is probably tiered last.
                 let (metadata_offset, mut sections) = (directory.metadata_offset, directory.sections);
-                sections.sort_by_key(|it| it.reference.length);
+                sections.shared_sort_by_key(|it| it.reference.length);
                 let all = sections.iter().map(|it| Needed {
                     key: it.key,
                     leader_epoch: it.leader_epoch,

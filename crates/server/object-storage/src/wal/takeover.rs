@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use metadata::ClusterImage;
 use metadata::image::Endpoint;
-use replicas::checkpoint::Checkpoint;
+use metadata_link::checkpoint::Checkpoint;
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::ObjectId;
 use tiering::{Lineage, Owner};

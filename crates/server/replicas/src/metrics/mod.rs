@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use observe::{Counter, Registry};
 
-pub(crate) use conversions::Conversion;
+pub use conversions::Conversion;
 pub use delayed::Delayed;
 pub use replication::Replication;
 pub use requests::{Answered, Requests};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use observe::{Counter, Page, Summary};
 use types::ErrorCode;
-use wire::{Api, Message, UnregisterControllerResponse};
+use wire::{Api, UnregisterControllerResponse};
 
 /// The one error that the broker returns and `ErrorCode` lacks.
 const NEWER_ERROR: (i16, &str) =
@@ -86,10 +86,10 @@ impl Requests {
         self.1[usize::from(of_peers)].get_or_init(|| Box::new(OfApi::new(Api::Fetch)))
     }
 
-    /// Counts what has failed by what the answer says.
-    pub fn count_errors<M: Message>(&self, api: Api, answer: &M) {
+    /// Counts the error codes of a response, given its [`wire::Message::each_error`].
+    pub fn count_errors(&self, api: Api, each_error: impl FnOnce(&mut dyn FnMut(i16))) {
         let mut is_faulty = false;
-        answer.each_error(&mut |code| {
+        each_error(&mut |code| {
             if let Some(counts) = self.of(api) {
                 let known = if code == NEWER_ERROR.0 { code } else { ErrorCode::from_code(code).code() };
                 counts.errors[place_of(known)].add(1);
@@ -243,6 +243,8 @@ fn together(some: &Summary, others: &Summary) -> Summary {
 
 #[cfg(test)]
 mod tests {
+    use wire::Message;
+
     use super::*;
     use observe::Registry;
     use std::sync::Arc;
@@ -289,10 +291,8 @@ mod tests {
     #[test]
     fn newer_api_is_counted_under_its_own_name() {
         let requests = Requests::default();
-        requests.count_errors(
-            Api::UnregisterController,
-            &UnregisterControllerResponse { error_code: 136, ..Default::default() },
-        );
+        let response = UnregisterControllerResponse { error_code: 136, ..Default::default() };
+        requests.count_errors(Api::UnregisterController, |see| response.each_error(see));
         let page = printed(requests);
         let line = r#"errors_total{request="UnregisterController",error="CONTROLLER_ID_NOT_REGISTERED"} 1"#;
         assert!(page.contains(line) && !page.contains("UnregisterBroker"), "{page}");
@@ -307,7 +307,7 @@ mod tests {
                 codes.iter().map(|&error_code| fetch_response::Partition { error_code, ..Default::default() });
             let topic = fetch_response::Response { partitions: partitions.collect(), ..Default::default() };
             let answer = FetchResponse { responses: vec![topic], ..Default::default() };
-            requests.count_errors(Api::Fetch, &answer);
+            requests.count_errors(Api::Fetch, |see| answer.each_error(see));
             requests.answered(Api::Fetch, &answered);
         }
         let page = printed(requests);

@@ -23,7 +23,7 @@ pub struct Activity {
     /// A corrupt segment has been found.
     pub corruption: Notify,
     /// A follower's log starts later than its leader's.
-    pub(crate) later_starts: Notify,
+    pub later_starts: Notify,
     /// Since the start, a replica has been corrupt, has waited for another to compact, or has lacked the object store.
     pub has_had_alerts: AtomicBool,
 }

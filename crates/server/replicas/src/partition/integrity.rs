@@ -30,7 +30,7 @@ pub struct Awaited {
 
 impl Partition {
     /// Starts a repair if this error of a read means corruption.
-    pub(crate) fn note_damage(&self, error: &StorageError) {
+    pub fn note_damage(&self, error: &StorageError) {
         if let StorageError::Damaged { path, .. } = error {
             let segment = storage::inspect::base_offset(path).unwrap_or_else(|| self.log.closed_end());
             self.note_corruption(segment, Gaps::Allowed, error);
@@ -60,7 +60,7 @@ impl Partition {
     }
 
     /// The segment was repaired or deleted.
-    pub(crate) fn forget_corruption(&self, segment: Offset) {
+    pub fn forget_corruption(&self, segment: Offset) {
         let mut integrity = self.integrity.lock();
         integrity.corrupt.remove(&segment);
         integrity.is_replaceable &= !integrity.corrupt.is_empty();
@@ -73,14 +73,14 @@ impl Partition {
     }
 
     /// Sets whether another replica has an intact log, so that this one may be fetched again.
-    pub(crate) fn set_replaceable(&self, is_replaceable: bool) {
+    pub fn set_replaceable(&self, is_replaceable: bool) {
         self.integrity.lock().is_replaceable = is_replaceable;
         self.context.activity.directories.notify_one();
     }
 
     /// The size that the ISR must have without this replica before it is given up. A consumer would skip a hole that
     /// the log has inherited, so that is worse than an ISR that is too small for a while.
-    pub(crate) fn others_needed(&self) -> usize {
+    pub fn others_needed(&self) -> usize {
         let has_hole = self.integrity.lock().corrupt.values().any(|gaps| *gaps == Gaps::Rejected);
         if has_hole { 1 } else { self.min_in_sync() }
     }
@@ -99,7 +99,7 @@ impl Partition {
         Ok(self.log.epoch_starts()?.iter().map(|start| start.epoch).rfind(|epoch| *epoch < current).unwrap_or(last))
     }
 
-    pub(crate) fn set_awaited(&self, awaited: Vec<Awaited>) {
+    pub fn set_awaited(&self, awaited: Vec<Awaited>) {
         if !awaited.is_empty() {
             self.note_alert();
         }

@@ -127,7 +127,7 @@ impl Partition {
     }
 
     /// Takes the next step, unless the role has changed since this leader epoch.
-    pub(crate) fn set_later_start(&self, epoch: types::LeaderEpoch, next: Option<LaterStart>) {
+    pub fn set_later_start(&self, epoch: types::LeaderEpoch, next: Option<LaterStart>) {
         let mut later = self.followed_start.later.lock();
         if later.is_some() && self.leader_epoch() == epoch {
             *later = next;

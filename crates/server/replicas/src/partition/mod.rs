@@ -41,11 +41,11 @@ mod truncation;
 mod waiters;
 
 pub use acknowledge::Unacknowledged;
-pub(crate) use activity::Activity;
+pub use activity::Activity;
 pub use durability::Durability;
 pub use errors::{AppendError, ReadError};
 pub use features::{Diskless, Mirrored, RemoteRead, RemoteReads, StoreContext, Tier, TierRules, Tiered, Uploads};
-pub(crate) use integrity::Awaited;
+pub use integrity::Awaited;
 pub use lease::Lease;
 pub use log_start::{LaterStart, LogStart};
 pub use lookups::Found;
@@ -186,7 +186,7 @@ impl Partition {
     }
 
     /// The log is in another directory from now on.
-    pub(crate) fn set_directory(&self, index: usize) {
+    pub fn set_directory(&self, index: usize) {
         self.directory.store(index, Ordering::Release);
     }
 

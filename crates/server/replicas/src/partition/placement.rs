@@ -97,7 +97,7 @@ impl Partition {
         self.placement.awaits_first_fetch.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn awaits_first_fetch(&self) -> bool {
+    pub fn awaits_first_fetch(&self) -> bool {
         self.placement.awaits_first_fetch.load(Ordering::SeqCst)
     }
 

@@ -133,7 +133,7 @@ impl Partition {
 
     /// Changes the leader's state, if this broker leads, and carries out what follows. `change` returns the high
     /// watermark if it moved.
-    pub(crate) fn change_leader(self: &Arc<Partition>, change: impl FnOnce(&mut Leader) -> Option<Offset>) {
+    pub fn change_leader(self: &Arc<Partition>, change: impl FnOnce(&mut Leader) -> Option<Offset>) {
         let mut role = self.role.lock();
         let Role::Leader(_, leader) = &mut *role else { return };
         let partition_epoch = leader.view().partition_epoch;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use types::{Offset, TopicPartition};
+use types::{Offset, SharedSort, TopicPartition};
 
 use super::LogDirectory;
 use super::changes::Listing;
@@ -244,7 +244,7 @@ impl LogDirectory {
         self.health.journal.disable();
         let closed: Result<Vec<_>, _> = on_threads(threads, logs, |log| self.close_log(log)).into_iter().collect();
         let mut closed: Vec<ClosedLog> = closed?.into_iter().flatten().collect();
-        closed.sort_unstable_by(|one, other| one.partition.cmp(&other.partition));
+        closed.shared_sort_by(|one, other| one.partition.cmp(&other.partition));
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         self.write_high_watermarks(logs)?;

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use types::{CLUSTER_METADATA, Offset, TopicPartition};
+use types::{CLUSTER_METADATA, Offset, SharedSort, TopicPartition};
 
 use super::LogDirectory;
 use super::changes::{Listing, first_offset, has_lost_records};
@@ -345,7 +345,7 @@ impl LogDirectory {
                 loaded.logs.push(self.loaded(partition, summary, options));
             }
         }
-        loaded.logs.sort_by(|one, other| one.partition().cmp(other.partition()));
+        loaded.logs.shared_sort_by(|one, other| one.partition().cmp(other.partition()));
         for partition in last.with_records().into_iter().filter(|partition| is_absent(partition)) {
             tracing::error!(
                 %partition,

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use batch::{BatchView, Header};
 use runtime::Entry;
-use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, Uuid, canary};
+use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, SharedSort, Uuid, canary};
 
 use super::discarded::{CopySource, Keep, intact_batches};
 use super::gaps::GapLimits;
@@ -164,7 +164,7 @@ fn find_segments(home: &Arc<Home>, files: &[Entry]) -> (Vec<Arc<Segment>>, Seams
             _ => {}
         }
     }
-    segments.sort_unstable_by_key(|segment| segment.base_offset);
+    segments.shared_sort_by_key(|segment| segment.base_offset);
     (segments, seams)
 }
 

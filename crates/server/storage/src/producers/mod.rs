@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use batch::{EndTransactionMarker, Header};
 use foldhash::{HashMap, HashMapExt};
-use types::{Offset, TimestampMs};
+use types::{Offset, SharedSort, TimestampMs};
 
 pub(crate) use entry::{LastBatch, ProducerEntry};
 
@@ -127,7 +127,7 @@ impl Producers {
     pub(crate) fn to_snapshot(&self) -> Vec<u8> {
         let mut entries: Vec<SnapshotEntry> =
             self.entries.iter().map(|(&producer_id, entry)| entry.to_snapshot(producer_id)).collect();
-        entries.sort_unstable_by_key(|entry| entry.producer_id);
+        entries.shared_sort_by_key(|entry| entry.producer_id);
         producer_snapshot::encode(entries.into_iter())
     }
 
@@ -376,7 +376,7 @@ impl Producers {
                 transaction_start: entry.transaction_start,
             })
             .collect();
-        active.sort_unstable_by_key(|producer| producer.producer_id);
+        active.shared_sort_by_key(|producer| producer.producer_id);
         active
     }
 }

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::{ConfigChange, ConfigResource, DescribeConfigs, Execution};
 
 use crate::findings::Findings;
@@ -67,7 +68,7 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
     listing.link =
         Link::to(format!("brokers/{id}")).with("q", &listing.search).with("dynamic", context.query("dynamic"));
     entries.retain(|entry| listing.matches(&entry.key) && !(only_dynamic && entry.is_read_only));
-    entries.sort_by_key(|entry| (!entry.is_set_dynamically, entry.source == "Default"));
+    entries.shared_sort_by_key(|entry| (!entry.is_set_dynamically, entry.source == "Default"));
     let reported = survey.responses().filter(|(broker, _)| *broker == id).flat_map(|(_, it)| &it.status.log_dirs);
     let directories = reported.map(|it| Directory {
         path: it.path.to_string(),

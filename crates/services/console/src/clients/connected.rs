@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use serde::Serialize;
 use traffic::{Query, Selection};
+use types::SharedSort;
 use vltava_client::DescribeActivityRequest;
 use vltava_client::describe_activity_response::Client;
 
@@ -67,12 +68,12 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut rows = combine(&context, &Survey::require(&context, &request, "clients").await?);
     rows.retain(|row| listing.matches(&row.who.text()));
     match listing.sort.as_str() {
-        "principal" => rows.sort_by(|a, b| a.who.principal.cmp(&b.who.principal)),
-        "software" => rows.sort_by(|a, b| a.who.software.cmp(&b.who.software)),
-        "connections" => rows.sort_by_key(|row| row.connections),
-        "requests" => rows.sort_by_key(|row| row.requests),
-        "throttled" => rows.sort_by_key(|row| row.throttled_ms),
-        "since" => rows.sort_by_key(|row| row.connected_at_ms),
+        "principal" => rows.shared_sort_by(|a, b| a.who.principal.cmp(&b.who.principal)),
+        "software" => rows.shared_sort_by(|a, b| a.who.software.cmp(&b.who.software)),
+        "connections" => rows.shared_sort_by_key(|row| row.connections),
+        "requests" => rows.shared_sort_by_key(|row| row.requests),
+        "throttled" => rows.shared_sort_by_key(|row| row.throttled_ms),
+        "since" => rows.shared_sort_by_key(|row| row.connected_at_ms),
         _ => {}
     }
     let mut page = Connected {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::DescribeActivityRequest;
 use vltava_client::describe_activity_response::Denial;
 
@@ -50,8 +51,8 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut rows: Vec<Row> = matching.map(|(what, (at_ms, count))| Row { what, at_ms, count }).collect();
     match listing.sort.as_str() {
         "principal" => {}
-        "count" => rows.sort_by_key(|row| row.count),
-        _ => rows.sort_by_key(|row| row.at_ms),
+        "count" => rows.shared_sort_by_key(|row| row.count),
+        _ => rows.shared_sort_by_key(|row| row.at_ms),
     }
     context.page("Denials", &Denials { denials: listing.page_of(rows), listing })
 }

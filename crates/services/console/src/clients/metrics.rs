@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use askama::Template;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use types::SharedSort;
 use vltava_client::DescribeActivityRequest;
 
 use crate::frame::{Context, Listing, Outcome, fmt};
@@ -69,11 +70,11 @@ pub(super) async fn list(context: Context) -> Outcome {
         rows.extend(pushed.series);
     }
     // A client that has moved to another broker is on both for a while. The later push counts.
-    rows.sort_by(|a, b| (a.key(), Reverse(a.pushed_at_ms)).cmp(&(b.key(), Reverse(b.pushed_at_ms))));
+    rows.shared_sort_by(|a, b| (a.key(), Reverse(a.pushed_at_ms)).cmp(&(b.key(), Reverse(b.pushed_at_ms))));
     rows.dedup_by(|a, b| a.key() == b.key());
     match listing.sort.as_str() {
-        "metric" => rows.sort_by(|a, b| a.name.cmp(&b.name)),
-        "value" => rows.sort_by(|a, b| a.value.total_cmp(&b.value)),
+        "metric" => rows.shared_sort_by(|a, b| a.name.cmp(&b.name)),
+        "value" => rows.shared_sort_by(|a, b| a.value.total_cmp(&b.value)),
         _ => {}
     }
     context.page("Client metrics", &Metrics { series: listing.page_of(rows), listing })

@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
+use types::SharedSort;
 
 use super::fields::{self, EXTRA_FIELD, Report, Section, field_of};
 use super::secrets::{Drafts, MASK};
@@ -41,7 +42,7 @@ async fn plugins(worker: &Connect) -> Result<Vec<Plugin>, Error> {
     let listed = worker.call(Method::GET, &["connector-plugins"], "", None).await?;
     let plugin = |it: &Value| Plugin { class: text(&it["class"]), kind: text(&it["type"]) };
     let mut plugins: Vec<Plugin> = items(&listed).iter().map(plugin).collect();
-    plugins.sort_by(|a, b| a.name().cmp(b.name()));
+    plugins.shared_sort_by(|a, b| a.name().cmp(b.name()));
     Ok(plugins)
 }
 

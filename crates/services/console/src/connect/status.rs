@@ -8,7 +8,7 @@ use regex::Regex;
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::Value;
-use types::TopicPartition;
+use types::{SharedSort, TopicPartition};
 
 use super::secrets::Masker;
 use super::topics::Configured;
@@ -222,7 +222,7 @@ pub(crate) async fn list(context: Context) -> Outcome {
         let users = super::topics::users(&context, &worker, &all, topic).await;
         connectors.retain(|it| users.contains(&it.name));
     }
-    connectors.sort_by(|a, b| a.name.cmp(&b.name));
+    connectors.shared_sort_by(|a, b| a.name.cmp(&b.name));
     if listing.sort == "state" {
         connectors.sort_by_cached_key(|it| (!it.has_failed(), it.instance.state.clone()));
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use serde::Serialize;
 use traffic::{ClientRate, GroupLag, Query, Selection};
+use types::SharedSort;
 use wire::DescribeActivityRequest;
 
 use self::drawing::Drawing;
@@ -132,7 +133,7 @@ async fn show(context: Context) -> Outcome {
             peers.truncate(MAX_PEERS);
         }
     }
-    topics.sort_by_key(|topic| topic.writers.is_empty() && topic.readers.is_empty());
+    topics.shared_sort_by_key(|topic| topic.writers.is_empty() && topic.readers.is_empty());
     let (drawing, is_full) = (Drawing::of(&topics), topics.len() == MAX_TOPICS);
     context.page("Flow", &Page { topics, is_full, drawing, listing })
 }
@@ -150,7 +151,7 @@ async fn choose_topics(
 ) -> Result<BTreeMap<String, Topic>, crate::frame::Error> {
     let mut clients: Vec<&ClientRate> =
         ranked.iter().flat_map(|it| &it.clients).filter(|it| it.produced_at_ms.is_some()).collect();
-    clients.sort_by(|a, b| b.rates[0].total_cmp(&a.rates[0]));
+    clients.shared_sort_by(|a, b| b.rates[0].total_cmp(&a.rates[0]));
     let lists =
         [clients.iter().map(|it| &*it.topic).collect(), ranked.lags().iter().map(|it| &*it.topic).collect(), named];
     let longest = lists.iter().map(Vec::len).max().unwrap_or(0);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use traffic::{GroupLag, Query};
+use types::SharedSort;
 
 use super::lag::{self, Lag, Listed};
 use crate::frame::Context;
@@ -77,7 +78,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     if behind.len() == MAX_CANDIDATES {
         context.missing(format!("The overview examines {MAX_CANDIDATES} groups. More may be behind."));
     }
-    behind.sort_by_key(|it| Reverse(it.lag.ms));
+    behind.shared_sort_by_key(|it| Reverse(it.lag.ms));
     behind
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::{AclResourceType, ErrorCode, GroupDescription, GroupKind, GroupMember, TopicPartition};
 use wire::DescribeActivityRequest;
 
@@ -76,8 +77,8 @@ pub(super) async fn offsets(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "topic");
     let mut rows: Vec<_> = positions.iter().filter(|(partition, _)| listing.matches(&partition.topic)).collect();
     match listing.sort.as_str() {
-        "lag" => rows.sort_by_key(|(_, position)| position.lag),
-        "time" => rows.sort_by_key(|(_, position)| position.lag_ms),
+        "lag" => rows.shared_sort_by_key(|(_, position)| position.lag),
+        "time" => rows.shared_sort_by_key(|(_, position)| position.lag_ms),
         _ => {}
     }
     let owners: BTreeMap<&TopicPartition, &GroupMember> =
@@ -141,7 +142,7 @@ pub(super) async fn members(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "client");
     let matches = |it: &&GroupMember| listing.matches(&format!("{} {} {}", it.member_id, it.client_id, it.host));
     let mut members: Vec<&GroupMember> = group.members.iter().filter(matches).collect();
-    members.sort_by_key(|member| (&member.client_id, &member.member_id));
+    members.shared_sort_by_key(|member| (&member.client_id, &member.member_id));
     let row = |member: &GroupMember| {
         let assignment = by_topic(&member.assignment);
         let lag = Lag::of(&member.assignment.iter().filter_map(|it| Some((it.clone(), *positions.get(it)?))).collect());

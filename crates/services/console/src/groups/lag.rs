@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join, join_all};
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::{AdminError, ErrorCode, GroupDescription, IsolationLevel, OffsetSpec, TopicPartition};
 
 use crate::frame::{Context, fmt};
@@ -259,7 +260,7 @@ fn plan_fetches(groups: &[Positions]) -> Vec<BTreeMap<TopicPartition, i64>> {
     let mut wanted: BTreeMap<&TopicPartition, BTreeSet<i64>> = BTreeMap::new();
     for positions in groups {
         let mut behind: Vec<_> = positions.iter().filter(|(_, it)| it.oldest_unread().is_some()).collect();
-        behind.sort_by_key(|(_, position)| Reverse(position.lag));
+        behind.shared_sort_by_key(|(_, position)| Reverse(position.lag));
         for (partition, position) in behind.into_iter().take(probes_per_group) {
             wanted.entry(partition).or_default().extend(position.oldest_unread());
         }

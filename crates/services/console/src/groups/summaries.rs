@@ -4,6 +4,7 @@
 //! groups. Brokers without that API return all their groups with ListGroups.
 
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::{ErrorCode, GroupFilter};
 use wire::DescribeActivityRequest;
 use wire::activity_tags::{self, GROUPS_OF_TOPIC};
@@ -84,7 +85,7 @@ async fn paged_by_brokers(
             member_count: usize::try_from(group.member_count).ok(),
         }));
     }
-    found.groups.sort_by(|a, b| a.id.cmp(&b.id));
+    found.groups.shared_sort_by(|a, b| a.id.cmp(&b.id));
     // While a coordinator moves, two brokers may report the same group.
     found.groups.dedup_by(|a, b| a.id == b.id);
     Ok(Some(found))

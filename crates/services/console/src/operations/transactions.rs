@@ -3,6 +3,7 @@
 use askama::Template;
 use health::finding::some_of;
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::describe_activity_response::OpenTransaction as Blocked;
 use vltava_client::{DescribeActivityRequest, ErrorCode, TopicPartition, TransactionFilter};
 
@@ -71,7 +72,7 @@ async fn find_hanging(context: &Context, minutes: u32) -> Result<(usize, Option<
     let request = DescribeActivityRequest { include_open_transactions: true, ..Default::default() };
     let survey = Survey::require(context, &request, "transactions").await?;
     let mut blocked: Vec<&Blocked> = survey.responses().flat_map(|(_, response)| &response.open_transactions).collect();
-    blocked.sort_by_key(|it| it.last_stable_offset - it.high_watermark);
+    blocked.shared_sort_by_key(|it| it.last_stable_offset - it.high_watermark);
     if blocked.len() > MAX_SEARCHED_PARTITIONS {
         let searched = fmt::plural(MAX_SEARCHED_PARTITIONS, "partition");
         context.missing(format!("Only the {searched} with the most blocked records were searched."));
@@ -111,7 +112,7 @@ async fn list_open(context: &Context, listing: &mut Listing) -> Result<Vec<Open>
         context.missing(format!("The transactions that broker {broker} coordinates: {error}"));
     }
     listed.found.retain(|it| listing.matches(&it.transactional_id));
-    listed.found.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    listed.found.shared_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
     let shown = listing.page_of(listed.found);
     let ids: Vec<String> = shown.iter().map(|it| it.transactional_id.clone()).collect();
     let mut described = admin.describe_transactions(ids).await;

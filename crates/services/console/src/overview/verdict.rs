@@ -9,6 +9,7 @@ use health::finding::{Finding, named, named_are, some_of};
 use health::snapshot::{Broker, Liveness, Snapshot};
 use health::voters::{Voters, no_quorum};
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::describe_activity_response::LogDir as ReportedDir;
 use vltava_client::{AdminError, DescribeActivityResponse, ErrorCode, LogDir, QuorumDescription};
 
@@ -123,7 +124,7 @@ fn stopped_writes(context: &Context, snapshot: &Snapshot, down: &[i32], has_quor
         snapshot.partitions.iter().filter(|it| writes::obstacle(it.leader, &it.isr, it.min_isr, unreachable).is_some());
     let mut topics: Vec<&str> = stopped.map(|it| &*it.key.topic).collect();
     let partitions = fmt::plural(topics.len(), "partition");
-    topics.sort_by_key(|topic| (context.config().is_internal(topic), *topic));
+    topics.shared_sort_by_key(|topic| (context.config().is_internal(topic), *topic));
     topics.dedup();
     let cause = match (has_quorum, down) {
         (true, []) => "too few replicas are in sync".to_owned(),

@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 
 use formats::data::json::{write_base64, write_utf8_string};
+use types::SharedSort;
 
 const MAX_DEPTH: usize = 64;
 /// The end of a CBOR item of indefinite length.
@@ -172,7 +173,7 @@ impl<'a> Printer<'a> {
             self.value()?;
             count += 1;
         }
-        keys.sort_unstable_by(|a, b| self.out[a.clone()].cmp(&self.out[b.clone()]));
+        keys.shared_sort_by(|a, b| self.out[a.clone()].cmp(&self.out[b.clone()]));
         if keys.windows(2).any(|pair| self.out[pair[0].clone()] == self.out[pair[1].clone()]) {
             return Err("two keys of a map would be the same in JSON");
         }

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
+use types::SharedSort;
 use vltava_client::ConsumerRecord;
 use vltava_http::{ConfigError, Properties};
 
@@ -225,7 +226,7 @@ fn is_container(text: &str) -> bool {
 fn find(text: &str, paths: &[&[String]], is_embedded: bool) -> Option<Vec<Range<usize>>> {
     let mut search = Search { scanner: Scanner::new(text, Syntax::Strict, MAX_DEPTH), is_embedded, found: Vec::new() };
     search.value(paths, false)?;
-    search.found.sort_by_key(|range| range.start);
+    search.found.shared_sort_by_key(|range| range.start);
     search.found.dedup();
     search.scanner.finish().ok().map(|()| search.found)
 }

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use serde::Serialize;
+use types::SharedSort;
 
 use crate::frame::{Context, Listing, Outcome, url};
 
@@ -19,7 +20,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     let shows_internal = context.query("internal") == "true";
     topics.iter_mut().for_each(|topic| topic.is_internal |= context.config().service_topics.contains(&topic.name));
     topics.retain(|topic| listing.matches(&topic.name) && (shows_internal || !topic.is_internal));
-    topics.sort_by(|left, right| (left.is_internal, &left.name).cmp(&(right.is_internal, &right.name)));
+    topics.shared_sort_by(|left, right| (left.is_internal, &left.name).cmp(&(right.is_internal, &right.name)));
     let topics = listing.page_of(topics).into_iter().map(|topic| topic.name).collect();
     context.page("Records", &Page { topics, shows_internal, listing })
 }

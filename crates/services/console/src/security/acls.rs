@@ -3,6 +3,7 @@
 use askama::Template;
 use security::{AclHost, CLUSTER_NAME, Operation};
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::{Acl, AclFilter, AclPermission, AclResourceType, ErrorCode, Granted, PatternFilter, PatternType};
 
 use super::succeeded;
@@ -122,7 +123,7 @@ impl AclTable {
         });
         acls.sort();
         if listing.sort == "resource" {
-            acls.sort_by(|a, b| (a.resource_type, &a.resource).cmp(&(b.resource_type, &b.resource)));
+            acls.shared_sort_by(|a, b| (a.resource_type, &a.resource).cmp(&(b.resource_type, &b.resource)));
         }
         Ok(AclTable { has_authorizer: described.is_some(), acls: listing.page_of(acls), listing, create })
     }

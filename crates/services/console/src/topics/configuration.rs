@@ -2,6 +2,7 @@
 
 use askama::Template;
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, Execution};
 
 use super::{about_topic, link, only, reject};
@@ -105,6 +106,6 @@ async fn load(context: &Context, edited: &str, form: Form) -> Result<Page, Error
     let form = form.or("value", edited.as_ref().and_then(|entry| entry.value.as_deref()).unwrap_or_default());
     let listing = Listing::new(context, "");
     entries.retain(|entry| listing.matches(&entry.key));
-    entries.sort_by_key(|entry| !entry.is_set_on_topic);
+    entries.shared_sort_by_key(|entry| !entry.is_set_on_topic);
     Ok(Page { name: name.to_owned(), entries, listing, edited, form })
 }

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use serde::Serialize;
+use types::SharedSort;
 use vltava_client::{ConfigEntry, ConfigResource, DescribeConfigs};
 use wire::DescribeActivityRequest;
 
@@ -132,6 +133,6 @@ async fn sorted_here(
         "out" => |topic| topic.bytes_out_per_second,
         _ => |_| 0.0,
     };
-    topics.sort_by(|a, b| key(a).total_cmp(&key(b)));
+    topics.shared_sort_by(|a, b| key(a).total_cmp(&key(b)));
     Ok(listing.page_of(topics))
 }

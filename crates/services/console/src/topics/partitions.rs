@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use askama::Template;
 use serde::Serialize;
-use types::NodeId;
+use types::{NodeId, SharedSort};
 use vltava_client::{ConfigEntry, ConfigResource, DescribeConfigs, PartitionDescription};
 use wire::DescribeActivityRequest;
 
@@ -98,9 +98,9 @@ pub(super) async fn show(context: Context) -> Outcome {
     let without_writes = partitions.iter().filter(|it| it.obstacle.is_some()).count();
     let mut listing = Listing::new(&context, "partition");
     match listing.sort.as_str() {
-        "leader" => partitions.sort_by_key(|it| it.leader),
-        "state" => partitions.sort_by_key(|it| (it.obstacle.is_none(), it.isr.len() == it.replicas.len())),
-        "size" => partitions.sort_by_key(|it| it.bytes),
+        "leader" => partitions.shared_sort_by_key(|it| it.leader),
+        "state" => partitions.shared_sort_by_key(|it| (it.obstacle.is_none(), it.isr.len() == it.replicas.len())),
+        "size" => partitions.shared_sort_by_key(|it| it.bytes),
         _ => {}
     }
     let mut partitions = listing.page_of(partitions);

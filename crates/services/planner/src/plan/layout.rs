@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::NodeId;
+use types::{NodeId, SharedSort};
 
 use super::{Broker, Goal, MAX_PASSES, Move, Partition, State};
 
@@ -161,7 +161,7 @@ fn level_once(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64) -> b
     let (mut has_failed, mut is_finished) = (vec![vec![false; size]; size], vec![false; size]);
     let (mut order, mut has_shifted) = (brokers.to_vec(), false);
     loop {
-        order.sort_by_key(|&broker| balance.load(broker));
+        order.shared_sort_by_key(|&broker| balance.load(broker));
         let Some(&from) = order.iter().rev().find(|&&broker| !is_finished[broker]) else { return has_shifted };
         let lighter = order.iter().take_while(|&&to| balance.load(to) + tolerance < balance.load(from));
         let to = lighter.copied().find(|&to| !has_failed[from][to]);

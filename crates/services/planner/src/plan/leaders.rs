@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use types::SharedSort;
+
 use super::Goal;
 use super::layout::{Balance, Layout, level};
 
@@ -54,7 +56,7 @@ impl Leaders<'_, '_> {
                 self.handovers[from].remove(follower);
             }
         }
-        replicas.sort_by_key(|&broker| broker != to);
+        replicas.shared_sort_by_key(|&broker| broker != to);
         self.counts[from] -= 1;
         self.counts[to] += 1;
         self.offer(Candidate { is_unchanged: false, ..candidate });

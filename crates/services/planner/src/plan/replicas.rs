@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use types::NodeId;
+use types::{NodeId, SharedSort};
 
 use super::layout::{Balance, Layout, level};
 use super::{Obstacle, Obstacles};
@@ -14,7 +14,7 @@ const CANDIDATES: usize = 16;
 pub(super) fn drain(layout: &mut Layout<'_>, id: NodeId) -> Obstacles {
     let Some(from) = layout.brokers.iter().position(|broker| broker.id == id) else { return Vec::new() };
     let mut partitions: Vec<usize> = layout.brokers[from].partitions.iter().copied().collect();
-    partitions.sort_by_key(|&partition| Reverse(layout.size(partition)));
+    partitions.shared_sort_by_key(|&partition| Reverse(layout.size(partition)));
     let mut obstacles = Vec::new();
     for partition in partitions {
         match replacement(layout, partition, from) {

@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use types::SharedSort;
 use vltava_client::{
     ConfigChange, ConfigEntry, ConfigResource, ConfigResourceKind, ConfigSource, DescribeConfigs, Execution,
 };
@@ -121,7 +122,7 @@ impl Cluster {
     }
 
     fn configs_json(&self, resource: &ConfigResource, mut entries: Vec<ConfigEntry>) -> Vec<Value> {
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
         entries.iter().map(|entry| self.config_json(resource, entry)).collect()
     }
 

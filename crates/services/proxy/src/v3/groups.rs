@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use serde_json::{Value, json};
+use types::SharedSort;
 use vltava_client::{GroupDescription, GroupFilter, GroupKind, GroupMember, TopicPartition};
 use vltava_http::{Operation, Resource};
 
@@ -86,7 +87,7 @@ impl Cluster {
                 lags.push(Lag { partition, member, committed: committed.offset, end });
             }
         }
-        lags.sort_by_key(|lag| std::cmp::Reverse(lag.records()));
+        lags.shared_sort_by_key(|lag| std::cmp::Reverse(lag.records()));
         if lags.is_empty() { Err(Code::NotFound.with("the group has no committed offsets")) } else { Ok(lags) }
     }
 
@@ -174,7 +175,7 @@ pub(crate) async fn get(cluster: Cluster) -> Result<Response> {
 
 pub(crate) async fn consumers(cluster: Cluster) -> Result<Response> {
     let mut group = cluster.group().await?;
-    group.members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
+    group.members.shared_sort_by(|a, b| a.member_id.cmp(&b.member_id));
     let members = group.members.iter().map(|member| cluster.member_json(&group, member));
     cluster.list("KafkaConsumer", &address(&group).below("consumers"), members)
 }

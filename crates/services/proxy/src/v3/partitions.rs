@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use serde_json::{Value, json};
+use types::SharedSort;
 use vltava_client::PartitionDescription;
 use vltava_http::{Operation, Resource};
 
@@ -107,7 +108,7 @@ pub(crate) async fn replicas_of_broker(cluster: Cluster) -> Result<Response> {
     let broker = cluster.broker(1)?.id;
     let mut topics = cluster.admin.describe_all_topics().await?;
     topics.retain(|topic| cluster.call.who.may(Operation::Describe, Resource::topic(&topic.name)));
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
     let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (&topic.name, it)));
     let replicas = partitions.filter(|(_, partition)| partition.replicas.contains(&broker));
     let replicas = replicas.map(|(topic, partition)| cluster.replica_json(topic, partition, broker));

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use iceberg::{Field, Kind, Schema};
+use types::SharedSort;
 
 use super::{KAFKA, Rows, kafka_position};
 use crate::values::MAX_DEPTH;
@@ -31,7 +32,7 @@ impl Rows {
             return Ok(false);
         }
         // Only widening changes the rows at once, so it comes after all that can fail.
-        changes.sort_by_key(|change| matches!(change, SchemaChange::Widen(..)));
+        changes.shared_sort_by_key(|change| matches!(change, SchemaChange::Widen(..)));
         let (mut last_id, mut filled_entries) = (self.last_id, 0);
         let mut root = self.schema.root().clone();
         let mut room = Room { names: HashSet::new(), columns: MAX_COLUMNS.saturating_sub(root.columns.len()) };

@@ -6,6 +6,7 @@ use std::path::Path;
 use config::{Elsewhere, Scope, Settings, Warning};
 use terminal::exit::Failure;
 use terminal::pairs;
+use types::SharedSort;
 
 use super::{Keys, bitnami, formatting, guard};
 
@@ -70,7 +71,7 @@ impl Variables {
         let own = all.filter(|(name, value)| !is_special(name) && !is_service_link(name, value));
         let mut settings: Vec<_> = own.map(|(name, value)| (name, key_of(name), value)).collect();
         settings.retain(|(_, key, value)| !(value.trim().is_empty() && UNSET_IF_EMPTY.contains(&key.as_str())));
-        settings.sort_by_key(|(name, ..)| name.starts_with(BITNAMI_PREFIX));
+        settings.shared_sort_by_key(|(name, ..)| name.starts_with(BITNAMI_PREFIX));
         settings
     }
 

@@ -4,13 +4,12 @@
 
 use metadata::controller::{AlterPartitionReassignments, PartitionReassignment, TopicReassignment};
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::alter_partition_reassignments_request::Topic;
 use wire::alter_partition_reassignments_response::{Partition, Response};
 use wire::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

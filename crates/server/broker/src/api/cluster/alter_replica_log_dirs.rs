@@ -8,13 +8,12 @@
 
 use std::path::Path;
 
-use replicas::moves;
+use log_upkeep::moves;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::alter_replica_log_dirs_response::{Partition, Result as Told};
 use wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let allowed = context.allows(Operation::Alter, Resource::CLUSTER);

@@ -7,13 +7,13 @@
 //! Authorization: none, except for the probes and reports between nodes (`probe.rs`, `fitness.rs`).
 
 use replicas::peers::SOFTWARE_NAME;
+use request_path::request::Context;
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
 use wire::tags::VLTAVA_TAG;
 use wire::{Api, ApiVersionsRequest, ApiVersionsResponse};
 
-use crate::api::{ROWS, telemetry};
-use crate::request::{Context, Outcome};
+use crate::api::{row, telemetry};
 
 /// Vltava's client library. Other clients see exactly the APIs that Apache Kafka has.
 const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
@@ -44,9 +44,9 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         unknown_tags.push(VLTAVA_TAG, Default::default());
     }
     ApiVersionsResponse {
-        api_keys: ROWS
+        api_keys: Api::ALL
             .iter()
-            .filter(|row| row.is_served_on(context.session.is_for_controllers()))
+            .filter_map(|api| row(*api, context.session.is_for_controllers()))
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .filter(|row| !telemetry::is_hidden(&context, row.api))
             .map(|row| range(row.api, row.advertised()))
@@ -72,17 +72,6 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             .collect(),
         ..ApiVersionsResponse::default()
     }
-}
-
-/// The answer to a version that we do not know.
-pub(crate) fn unsupported(_: &Context) -> Outcome<ApiVersionsResponse> {
-    let own = range(Api::ApiVersions, Api::ApiVersions.stable_versions());
-    let response = ApiVersionsResponse {
-        error_code: ErrorCode::UnsupportedVersion.code(),
-        api_keys: vec![own],
-        ..ApiVersionsResponse::default()
-    };
-    Outcome::RespondAs(response, 0)
 }
 
 fn range(api: Api, versions: std::ops::RangeInclusive<i16>) -> Range {

@@ -3,12 +3,11 @@
 //! Version notes: 1 the type of endpoints (1 brokers, 2 controllers; a broker listener answers for brokers only); 2 fenced
 //! brokers on request. Authorization: none for the list; the operations need Describe on the cluster.
 
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::describe_cluster_response::Broker;
 use wire::{DescribeClusterRequest, DescribeClusterResponse};
-
-use crate::request::Context;
 
 /// `endpoint_type` of brokers.
 const BROKERS: i8 = 1;

@@ -6,12 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::describe_log_dirs_response::{Partition, Result as Told, Topic};
 use wire::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {

@@ -5,12 +5,11 @@
 
 use metadata::controller::{ElectLeaders, ElectionType, TopicPartitions};
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use wire::{ElectLeadersRequest, ElectLeadersResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {

@@ -2,10 +2,9 @@
 //!
 //! Authorization: ClusterAction on the cluster.
 
+use request_path::request::Context;
 use types::ErrorCode;
 use wire::{ApiVersionsRequest, ApiVersionsResponse, FitnessData};
-
-use crate::request::Context;
 
 pub(crate) fn handle(context: &Context, request: &ApiVersionsRequest) -> ApiVersionsResponse {
     let data =

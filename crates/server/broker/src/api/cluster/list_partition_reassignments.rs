@@ -3,12 +3,11 @@
 //! Authorization: Describe on the cluster.
 
 use metadata::controller::{TopicPartitions, list_partition_reassignments};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::list_partition_reassignments_response::{Partition, Topic};
 use wire::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

@@ -4,10 +4,9 @@
 
 use controller::detector::tag;
 use replicas::peers::Role;
+use request_path::request::Context;
 use types::ErrorCode;
 use wire::{ApiVersionsRequest, ApiVersionsResponse, ProbeRequest, ProbeResponse};
-
-use crate::request::Context;
 
 pub(crate) fn handle(context: &Context, request: &ApiVersionsRequest) -> ApiVersionsResponse {
     let response = respond(context, request)

@@ -1,11 +1,10 @@
 //! UnregisterBroker (64), version 0: forgets a broker that will not come back. Authorization: Alter on the cluster.
 
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let (code, message) = if !context.allows(Operation::Alter, Resource::CLUSTER) {

@@ -2,11 +2,10 @@
 //! Authorization: Alter on the cluster.
 
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::{UnregisterControllerRequest, UnregisterControllerResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: UnregisterControllerRequest) -> UnregisterControllerResponse {
     let id = request.controller_id;

@@ -9,12 +9,11 @@ use metadata::controller::{FeatureUpdate, UpdateFeatures, UpgradeType};
 use metadata::features::KRAFT_VERSION;
 use metadata::image::FeatureRange;
 use metadata::{Answer, Command, Refusal};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::update_features_response::Result as Told;
 use wire::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {

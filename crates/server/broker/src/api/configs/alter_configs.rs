@@ -4,6 +4,7 @@
 use metadata::controller::{AlterConfigs, ResourceConfigs};
 use metadata::image::ResourceType;
 use metadata::{Answer, Command, ConfigResource};
+use request_path::request::Context;
 use security::Operation;
 use types::ErrorCode;
 use wire::alter_configs_response::Response;
@@ -11,7 +12,6 @@ use wire::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::refusal::{Refused, as_told, authorize, check_alterable, check_group_value, check_node, check_tiering};
 use super::trial;
-use crate::request::Context;
 
 pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let (mut asked, mut to_forward, forwards) = (Vec::new(), Vec::new(), context.forwards());

@@ -5,12 +5,14 @@
 //! Version notes: 1+ synonyms; 3+ types and documentation.
 //! Authorization: DescribeConfigs on the topic, the group or the cluster.
 
+use broker_state::telemetry::Subscription;
 use config::{Resolved, Scope, Settings};
 use metadata::ConfigResource;
 use metadata::image::ResourceType;
 use metadata::state::lineage::Lineage;
-use replicas::live_config::{LiveConfig, set_for};
+use metadata_link::live_config::{LiveConfig, set_for};
 use replicas::memory::NAMED_BYTES;
+use request_path::request::Context;
 use security::Operation;
 use types::{ErrorCode, Str};
 use wire::describe_configs_request::Resource as Asked;
@@ -20,8 +22,6 @@ use wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 use super::loggers;
 use super::refusal::{Refused, authorize};
 use crate::api::once::once;
-use crate::request::Context;
-use crate::telemetry::Subscription;
 
 /// About so many groups without settings of their own can be asked at once: any name is that of a group, and the answer is much longer than it.
 const UNSET_GROUPS: usize = 10_000;

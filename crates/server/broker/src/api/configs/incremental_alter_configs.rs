@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use metadata::controller::{ConfigChange, ConfigOperation, IncrementalAlterConfigs, ResourceChanges};
 use metadata::image::ResourceType;
 use metadata::{Answer, Command, ConfigResource};
+use request_path::request::Context;
 use security::Operation;
 use types::{ErrorCode, Str};
 use wire::incremental_alter_configs_request::Resource as Asked;
@@ -17,7 +18,6 @@ use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::refusal::{Refused, as_told, authorize, check_alterable, check_group_value, check_node, check_tiering};
 use super::{loggers, trial};
-use crate::request::Context;
 
 pub(crate) async fn handle(
     mut context: Context,

@@ -4,12 +4,11 @@
 //! none meaning all. Authorization: DescribeConfigs on the cluster.
 
 use metadata::image::ResourceType;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::list_config_resources_response::ConfigResource as Listed;
 use wire::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-
-use crate::request::Context;
 
 const TYPES: [ResourceType; 5] = [
     ResourceType::TOPIC,

@@ -12,9 +12,9 @@ use wire::describe_configs_response::Config;
 use wire::incremental_alter_configs_request::Resource as Altered;
 
 use super::refusal::{Refused, authorize};
-use crate::request::Context;
 use metadata::controller::ConfigOperation;
 use metadata::image::ResourceType;
+use request_path::request::Context;
 
 /// Code of a level's source in answers: it was set for this broker's logger.
 const SOURCE: i8 = 6;

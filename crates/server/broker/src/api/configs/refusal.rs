@@ -5,10 +5,9 @@ use metadata::image::ResourceType;
 use metadata::{ConfigResource, Refusal};
 use object_storage::topic_rules::ends_compacted_tiering;
 use replicas::peers::SOFTWARE_NAME;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
-
-use crate::request::Context;
 
 /// Why a resource is refused: the code and words.
 pub(super) type Refused = (ErrorCode, Str);

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use broker_state::authentication::Door;
 use metadata::ConfigResource;
 use metadata::controller::{ConfigOperation, ResourceChanges, ResourceConfigs};
-use replicas::live_config::{in_file, set_for};
+use metadata_link::live_config::{in_file, set_for};
+use request_path::request::Context;
 use types::ErrorCode;
 
 use super::refusal::Refused;
-use crate::authentication::Door;
-use crate::request::Context;
 
 /// Is this the node itself?
 pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {

@@ -5,12 +5,11 @@
 use metadata::controller::AllocateProducerIds;
 use metadata::image::StoreClaim;
 use metadata::{Answer, Command, Refusal};
+use request_path::request::Context;
 use types::ErrorCode;
 use wire::mirrors::Tagged;
 use wire::tags::STORE_CLAIM_TAG;
 use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport, MirrorUpdate, UnknownTags};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
     if MirrorUpdate::is_in(&request.unknown_tags) {

@@ -4,10 +4,9 @@
 
 use metadata::controller::{AlterPartition, AlterPartitionTopic, AlteredPartition, IsrMember, NewPartitionState};
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use wire::alter_partition_response::{Partition, Topic};
 use wire::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_request};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AlterPartitionRequest) -> AlterPartitionResponse {
     let topics = request.topics.into_iter().map(|topic| AlterPartitionTopic {

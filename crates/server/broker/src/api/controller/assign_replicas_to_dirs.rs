@@ -2,10 +2,9 @@
 
 use metadata::controller::{AssignReplicasToDirs, AssignedTopic, DirectoryAssignment, TopicAssignment};
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use wire::assign_replicas_to_dirs_response::{Directory, Partition, Topic};
 use wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse {
     let directories = request.directories.into_iter().map(|directory| {

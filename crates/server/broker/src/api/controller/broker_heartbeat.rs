@@ -4,10 +4,9 @@
 
 use metadata::controller::BrokerHeartbeat;
 use metadata::{Answer, Command};
-use replicas::controller_link::report_tag;
+use metadata_link::controller_link::report_tag;
+use request_path::request::Context;
 use wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
     if let Err(code) = context.require_cluster_action() {

@@ -6,11 +6,10 @@ use metadata::controller::RegisterBroker;
 use metadata::image::{Endpoint, FeatureRange};
 use metadata::{Answer, Command};
 use observe::Seldom;
+use request_path::request::Context;
 use types::ErrorCode;
 use wire::tags::VLTAVA_TAG;
 use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
-
-use crate::request::Context;
 
 /// Listeners, features or log directories of one node. The metadata log keeps them for good.
 pub(super) const MAX_ENTRIES: usize = 1_000;

@@ -3,11 +3,11 @@
 use metadata::controller::RegisterController;
 use metadata::image::{Endpoint, FeatureRange};
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use types::ErrorCode;
 use wire::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 
 use super::broker_registration::MAX_ENTRIES;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ControllerRegistrationRequest) -> ControllerRegistrationResponse {
     if request.controller_id < 0 || request.listeners.len().max(request.features.len()) > MAX_ENTRIES {

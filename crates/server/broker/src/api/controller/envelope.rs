@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use net::{Answer, Reply, Segment};
+use request_path::request::{Context, Forwarded};
 use types::ErrorCode;
 use wire::frame::{self, LENGTH_SIZE};
 use wire::{Api, EnvelopeRequest, EnvelopeResponse};
-
-use crate::request::{Context, Forwarded};
 
 pub(crate) async fn handle(context: Context, request: EnvelopeRequest) -> EnvelopeResponse {
     let rejected = |code: ErrorCode| EnvelopeResponse { error_code: code.code(), ..Default::default() };
@@ -29,7 +28,7 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     let forwarded = Arc::new(Forwarded::of(&request)?);
     let bytes = request.request_data.len();
     let (api, header, body) = frame::split_request(request.request_data).map_err(|_| ErrorCode::InvalidRequest)?;
-    let row = crate::api::row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
+    let row = crate::api::own_row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
     if !api.stable_versions().contains(&header.request_api_version) {
         return Err(ErrorCode::UnsupportedVersion);
     }

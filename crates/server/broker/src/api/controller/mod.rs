@@ -10,9 +10,8 @@ pub(crate) mod controller_registration;
 pub(crate) mod envelope;
 
 use metadata::{Answer, Command, Refusal};
+use request_path::request::Context;
 use types::ErrorCode;
-
-use crate::request::Context;
 
 /// Authorizes and submits a command. `pick` takes the result out of its answer.
 async fn submit<T>(

@@ -6,6 +6,8 @@
 use groups::{
     Answer, Command, ConsumerGroupDescription, ConsumerMemberDescription, DescribeConsumerGroups, Partitions,
 };
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str, Uuid};
 use wire::consumer_group_describe_response::{
@@ -13,10 +15,8 @@ use wire::consumer_group_describe_response::{
 };
 use wire::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
-use super::ask;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 /// How answers name the protocol of a member.
 const CLASSIC_MEMBER: i8 = 0;

@@ -6,13 +6,14 @@
 //! Authorization: Read on the group, Describe on each topic that is named; a pattern stands for topics that may be described.
 
 use groups::{Answer, Command, ConsumerHeartbeat, ConsumerHeartbeatAnswer, Viewer};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str, Uuid};
 use wire::consumer_group_heartbeat_response::{Assignment, TopicPartition};
 use wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::{ask, heartbeat};
-use crate::request::Context;
+use super::heartbeat;
 
 pub(crate) async fn handle(context: Context, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
     if !ask::serves_consumer_protocol(&context) {

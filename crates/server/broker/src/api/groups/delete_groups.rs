@@ -1,15 +1,15 @@
 //! DeleteGroups (42), versions 0–3: removes empty groups and their offsets. Authorization: Delete on each group.
 
 use groups::{Answer, Command, DeleteGroups};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::delete_groups_response::Result as Deleted;
 use wire::{DeleteGroupsRequest, DeleteGroupsResponse};
 
-use super::ask;
 use crate::api::share_groups;
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());

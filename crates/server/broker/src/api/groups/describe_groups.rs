@@ -4,15 +4,15 @@
 //! (KIP-1043). Authorization: Describe on each group.
 
 use groups::{Answer, Command, DescribeGroups, DescribedGroup};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::describe_groups_response::{Group, Member};
 use wire::{DescribeGroupsRequest, DescribeGroupsResponse};
 
-use super::ask;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let named = once(&request.groups, |group_id| group_id.as_str());

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use coordinators::coordinator::partition_of;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use shares::coordinator::ShareKey;
 use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
@@ -14,7 +15,6 @@ use wire::{FindCoordinatorRequest, FindCoordinatorResponse};
 
 use crate::api::topics::auto_create::{self, auto_create};
 use crate::api::topics::listed_brokers::GRACE_PERIOD;
-use crate::request::Context;
 use crate::survey;
 
 const GROUP: i8 = 0;

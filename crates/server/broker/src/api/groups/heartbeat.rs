@@ -8,12 +8,11 @@
 //! Version notes: 3+ static members. Authorization: Read on the group.
 
 use groups::{Answer, Command, Heartbeat};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::{HeartbeatRequest, HeartbeatResponse};
-
-use super::ask;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: HeartbeatRequest) -> HeartbeatResponse {
     let code = beat(&context, request).await;

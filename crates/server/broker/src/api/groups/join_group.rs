@@ -5,13 +5,12 @@
 //! Authorization: Read on the group.
 
 use groups::{Answer, Command, JoinAnswer, JoinGroup, new_member_id};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::join_group_response::Member;
 use wire::{JoinGroupRequest, JoinGroupResponse};
-
-use super::ask;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: JoinGroupRequest) -> JoinGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {

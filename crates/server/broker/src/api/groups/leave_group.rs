@@ -3,13 +3,12 @@
 //! Version notes: 3+ several members, also by instance id (KIP-345). Authorization: Read on the group.
 
 use groups::{Answer, Command, LeaveAnswer, LeaveGroup, LeavingMember};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::leave_group_response::Member;
 use wire::{LeaveGroupRequest, LeaveGroupResponse};
-
-use super::ask;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {

@@ -4,12 +4,11 @@
 //! groups that may be described.
 
 use groups::{Answer, Command, ListGroups};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::list_groups_response::Group;
 use wire::{ListGroupsRequest, ListGroupsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ListGroupsRequest) -> ListGroupsResponse {
     let command = Command::List(ListGroups { states: request.states_filter, types: request.types_filter });
@@ -20,7 +19,7 @@ pub(crate) async fn handle(context: Context, request: ListGroupsRequest) -> List
         match answer {
             Answer::List(Ok(listed)) => groups.extend(listed),
             Answer::List(Err(code)) | Answer::Done(code) => error = code,
-            _ => error = super::ask::UNEXPECTED,
+            _ => error = request_path::api::groups::ask::UNEXPECTED,
         }
     }
     let sees_all = context.would_allow(Operation::Describe, Resource::CLUSTER);

@@ -1,6 +1,5 @@
 //! Consumer groups and their offsets.
 
-pub(super) mod ask;
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;
 pub(crate) mod delete_groups;
@@ -10,7 +9,6 @@ pub(crate) mod heartbeat;
 pub(crate) mod join_group;
 pub(crate) mod leave_group;
 pub(crate) mod list_groups;
-pub(crate) mod offset_commit;
 pub(crate) mod offset_delete;
 pub(crate) mod offset_fetch;
 pub(crate) mod streams_group_describe;

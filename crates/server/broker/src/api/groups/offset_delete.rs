@@ -5,14 +5,13 @@
 use std::collections::{BTreeSet, HashMap};
 
 use groups::{Answer, Command, DeleteOffsets};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::offset_delete_request::Topic as Asked;
 use wire::offset_delete_response::{Partition, Topic};
 use wire::{OffsetDeleteRequest, OffsetDeleteResponse};
-
-use super::ask;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     if !context.allows(Operation::Delete, Resource::group(&request.group_id)) {

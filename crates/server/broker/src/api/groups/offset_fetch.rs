@@ -6,6 +6,8 @@
 //! Authorization: Describe on each group, Describe on each topic; topics that may not be seen are left out of "all".
 
 use groups::{Answer, Command, FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_EPOCH, NO_OFFSET, Str, Uuid};
 use wire::offset_fetch_request::{Group as AskedGroup, GroupTopic as AskedTopic};
@@ -14,10 +16,8 @@ use wire::offset_fetch_response::{
 };
 use wire::{OffsetFetchRequest, OffsetFetchResponse};
 
-use super::ask;
 use crate::api::once::{Seen, once};
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if context.version() >= 8 {

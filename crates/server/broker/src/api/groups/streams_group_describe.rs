@@ -4,16 +4,16 @@
 //! Authorization: Describe on each group and on all topics of its topology.
 
 use groups::{Answer, Command, StreamsGroupDescription, StreamsMemberDescription, TaskSets};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use streams_plan::Subtopology;
 use types::{ErrorCode, Str};
 use wire::streams_group_describe_response::{self as response, Group};
 use wire::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
-use super::ask;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 const DESCRIPTION_NOT_STORED: i8 = 1;
 

@@ -12,6 +12,8 @@ use std::time::Duration;
 use groups::{Answer, Command, StreamsHeartbeat, StreamsHeartbeatAnswer, StreamsStatus, Task, TaskSets};
 use metadata::ConfigResource;
 use records::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use streams_plan::InternalTopic;
 use types::{CONSUMER_OFFSETS, ErrorCode, Str};
@@ -19,10 +21,8 @@ use wire::create_topics_request::{Config, Topic};
 use wire::streams_group_heartbeat_request::Topology;
 use wire::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams_group_heartbeat_response as response};
 
-use super::ask;
 use crate::api::together::{AT_ONCE, together};
 use crate::api::topics::auto_create;
-use crate::request::Context;
 
 /// How long a heartbeat waits for its internal topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,13 +3,12 @@
 //! Like Kafka without a plug-in, the broker never requests a description, and rejects one with UNSUPPORTED_VERSION.
 //! Authorization: Read on the group.
 
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request, StreamsGroupTopologyDescriptionUpdateResponse as Response,
 };
-
-use crate::request::Context;
 
 const NO_PLUGIN: &str = "Vltava has no topology description plugin. Print Topology.describe() in the application.";
 

@@ -4,12 +4,11 @@
 //! Authorization: Read on the group.
 
 use groups::{Answer, Command, SyncGroup};
+use request_path::api::groups::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::{SyncGroupRequest, SyncGroupResponse};
-
-use super::ask;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: SyncGroupRequest) -> SyncGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {

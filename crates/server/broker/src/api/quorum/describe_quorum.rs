@@ -4,11 +4,10 @@
 //! Authorization: Describe on the cluster.
 
 use quorum::message::{DescribeQuorumResponse as Status, Request, Response};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::{DescribeQuorumRequest, DescribeQuorumResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {

@@ -3,11 +3,11 @@
 //! Version notes: Vote 2 has pre-votes (KIP-996). Authorization: ClusterAction on the cluster.
 
 use quorum::message::{self, LogSummary, Request, Response};
+use request_path::request::{Context, Outcome};
 use wire::{BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest, EndQuorumEpochResponse};
 use wire::{VoteRequest, VoteResponse};
 
 use super::serve;
-use crate::request::{Context, Outcome};
 
 pub(crate) async fn vote(context: Context, request: VoteRequest) -> Outcome<VoteResponse> {
     let sender = LogSummary::read(&request.unknown_tags);

@@ -3,11 +3,11 @@
 //! Authorization: ClusterAction on the cluster.
 
 use quorum::message::{self, FetchedRecords, LogSummary, Request, Response, SnapshotBytes};
+use request_path::request::{Context, Outcome};
 use types::ErrorCode;
 use wire::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, Records};
 
 use super::serve;
-use crate::request::{Context, Outcome};
 
 /// The first version of Fetch that can carry the quorum's fields.
 const MIN_VERSION: i16 = 12;

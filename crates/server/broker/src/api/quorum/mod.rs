@@ -7,9 +7,8 @@ pub(crate) mod voters;
 
 use controller::kraft::Tagged;
 use quorum::message::{LogSummary, Request, Response};
+use request_path::request::{Context, Outcome};
 use types::ErrorCode;
-
-use crate::request::{Context, Outcome};
 
 /// Checks ClusterAction and passes a request to the quorum. `convert` makes the response, and `rejected` the one with
 /// a top-level error. A peer that sends the summary of its log gets this node's.

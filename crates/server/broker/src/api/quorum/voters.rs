@@ -3,13 +3,13 @@
 //! Authorization: Alter on the cluster to add or remove a voter; ClusterAction for a voter's update of its listeners.
 
 use quorum::message::{self, LogSummary, Request, Response};
+use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::{AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use wire::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 
 use super::serve;
-use crate::request::{Context, Outcome};
 
 pub(crate) async fn add(context: Context, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
     match alter(&context, Request::AddVoter(message::AddVoterRequest::from_wire(&request))).await {

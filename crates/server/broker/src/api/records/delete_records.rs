@@ -8,15 +8,14 @@
 
 use std::sync::Arc;
 
+use broker_state::node::Node;
 use object_storage::catalog_topic::CATALOG_TOPIC;
 use replicas::partition::Partition;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_OFFSET, TopicPartition};
 use wire::delete_records_response::{Partition as PartitionResponse, Topic};
 use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
-
-use crate::node::Node;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let (mut changed, deadline) = (Vec::new(), context.node.deadline_in(request.timeout_ms));

@@ -4,13 +4,13 @@
 //! `kafka-transactions find-hanging --broker-id` queries every replica on a broker.
 //! Authorization: Read on each topic.
 
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::describe_producers_response::{ActiveProducer, Partition, Topic};
 use wire::{DescribeProducersRequest, DescribeProducersResponse};
 
 use crate::api::once::Seen;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let mut seen = Seen::default();

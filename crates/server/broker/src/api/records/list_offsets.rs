@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use object_storage::tier::start;
 use replicas::partition::{Isolation, Partition};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs};
 use wire::list_offsets_request::Partition as Asked;
@@ -20,7 +21,6 @@ use wire::list_offsets_response::{Partition as Answer, Topic};
 use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
 use crate::api::once::Seen;
-use crate::request::Context;
 
 const LATEST: TimestampMs = -1;
 const EARLIEST: TimestampMs = -2;

@@ -5,12 +5,11 @@
 //! Authorization: ClusterAction on the cluster, or Describe on each topic.
 
 use replicas::peers::query;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     if let Some(Ok(query)) = query::decode(&request.unknown_tags) {

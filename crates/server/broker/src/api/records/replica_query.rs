@@ -4,15 +4,14 @@
 
 use std::sync::Arc;
 
+use log_upkeep::scrub::READ_BYTES;
 use replicas::partition::{Durability, LogStart, Partition, gaps};
-use replicas::scrub::READ_BYTES;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
 use wire::tags::LOG_START_TAG;
 use wire::{ReplicaQuery, ReplicaReport};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaReport {
     if !context.allows(Operation::ClusterAction, Resource::CLUSTER) {

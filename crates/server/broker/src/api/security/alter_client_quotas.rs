@@ -6,13 +6,12 @@
 use metadata::controller::{AlterClientQuotas, QuotaChanges};
 use metadata::image::QuotaEntity;
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::alter_client_quotas_request::Entry;
 use wire::alter_client_quotas_response::{Entity as ToldEntity, Entry as Told};
 use wire::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let entries: Vec<QuotaChanges> = request.entries.into_iter().map(read).collect();

@@ -6,14 +6,13 @@
 use metadata::controller::{AlterScramCredentials, NewScramCredential};
 use metadata::image::ScramKey;
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::sasl::{ScramCredential, ScramHash};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::alter_user_scram_credentials_request::Upsertion;
 use wire::alter_user_scram_credentials_response::Result as Altered;
 use wire::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

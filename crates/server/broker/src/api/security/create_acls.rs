@@ -4,16 +4,15 @@
 //! An entry with a number that nobody knows is INVALID_REQUEST. So is the whole request if it denies a group something
 //! while a broker ignores groups. Authorization: Alter on the cluster.
 
+use broker_state::authorization::groups;
 use metadata::controller::CreateAcls;
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Acl, Granted, Operation, PatternType, Permission, Resource, ResourceType};
 use types::{ErrorCode, NodeId, Str};
 use wire::create_acls_request::Creation;
 use wire::create_acls_response::Result as Created;
 use wire::{CreateAclsRequest, CreateAclsResponse};
-
-use crate::authorization::groups;
-use crate::request::Context;
 
 /// The client's broker checks this, because the controller may be one that does not know groups.
 pub(crate) fn is_admitted(context: &Context, request: &CreateAclsRequest) -> bool {

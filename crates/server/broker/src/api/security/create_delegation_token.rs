@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use metadata::controller::CreateDelegationToken;
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Operation, Principal, Resource, ResourceType};
 use types::{ErrorCode, Str, Uuid};
 use wire::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 
 use super::tokens::{TELLS_REQUESTER_SINCE, may_ask};
-use crate::request::Context;
 
 /// The only kind of principal that may renew a token.
 const USER: &str = "User";

@@ -5,13 +5,12 @@
 
 use metadata::controller::DeleteAcls;
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use security::{Acl, AclFilter, Operation, RawFilter, Resource};
 use types::{ErrorCode, Str};
 use wire::delete_acls_request::Filter;
 use wire::delete_acls_response::{FilterResult, MatchingAcl};
 use wire::{DeleteAclsRequest, DeleteAclsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let refuse_all = |code: ErrorCode, message: &'static str| DeleteAclsResponse {

@@ -4,12 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use request_path::request::Context;
 use security::{Acl, AclFilter, Operation, RawFilter, Resource};
 use types::{ErrorCode, Str};
 use wire::describe_acls_response::{Acl as AclDescription, Resource as Described};
 use wire::{DescribeAclsRequest, DescribeAclsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> DescribeAclsResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {

@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 use metadata::ClusterImage;
 use metadata::image::QuotaEntity;
 use metadata::image::quota::{CLIENT_ID, IP, USER};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::describe_client_quotas_request::Component;
 use wire::describe_client_quotas_response::{Entity, Entry, Value};
 use wire::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
-
-use crate::request::Context;
 
 /// What a component asks of an entity's name of its type.
 #[derive(Debug)]

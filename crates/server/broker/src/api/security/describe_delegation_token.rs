@@ -7,13 +7,13 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use records::DelegationTokenRecord;
+use request_path::request::Context;
 use security::{Operation, Principal, Resource, ResourceType};
 use types::{ErrorCode, Str};
 use wire::describe_delegation_token_response::{Renewer, Token};
 use wire::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 
 use super::tokens::{TELLS_REQUESTER_SINCE, may_ask};
-use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

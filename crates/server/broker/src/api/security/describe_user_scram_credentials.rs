@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::describe_user_scram_credentials_response::{CredentialInfo, Result as Described};
 use wire::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
-
-use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

@@ -3,11 +3,11 @@
 //! Authorization: the token's owner and its renewers, who have shown who they are, and not by a token.
 
 use metadata::{Answer, Command};
+use request_path::request::Context;
 use types::ErrorCode;
 use wire::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use super::tokens::change;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: RenewDelegationTokenRequest) -> RenewDelegationTokenResponse {
     let told = |(code, expiry_timestamp_ms): (ErrorCode, i64)| RenewDelegationTokenResponse {

@@ -5,22 +5,23 @@
 //! follows when the client has taken note. Version notes: 1+ how long the session lasts (`connections.max.reauth.ms`).
 //! Authorization: none.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::authentication::{Bearer, Heard, TokenOwner};
+use broker_state::node::Node;
 use bytes::Bytes;
 use metadata::ClusterImage;
 use metadata::image::ScramKey;
+use net::{Answer, Reply, Segment};
 use observe::Seldom;
+use request_path::request::Session;
+use request_path::request::{Context, NodeRef, Outcome};
 use security::Principal;
 use security::jwt::TokenError;
 use security::sasl::{ScramCredential, ScramHash, ScramName};
 use types::{ErrorCode, Str};
 use wire::{SaslAuthenticateRequest, SaslAuthenticateResponse};
-
-use crate::authentication::{Bearer, Heard, TokenOwner};
-use crate::node::Node;
-use crate::request::Session;
-use crate::request::{Context, Outcome};
 
 /// Among so many credentials one is looked for whose form that of a user who does not exist can have: anybody can ask for this.
 const LOOKED_AT: usize = 1_000;
@@ -55,8 +56,30 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
     }
 }
 
+/// A token without header, as it follows SaslHandshake 0: its answer is a token too, and there is no word for a failure.
+pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now: Duration) -> Reply {
+    Box::pin(async move {
+        session.authentication().verify_ticket(session.door(), &token).await;
+        match hear(&node, &session, &token, now, false) {
+            // GSSAPI ends without a last token, and its clients would read an empty one as their next response.
+            Heard::Done { .. } if session.authentication().uses_gssapi() => Answer::Nothing,
+            Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } | Heard::Done { token, .. } => {
+                let mut frame = Vec::with_capacity(4 + token.len());
+                frame.extend_from_slice(&(token.len() as u32).to_be_bytes());
+                frame.extend_from_slice(&token);
+                Answer::Send(vec![Segment::Bytes(frame.into())])
+            }
+            Heard::Refused { .. } | Heard::Retry { .. } => {
+                tokio::time::sleep(session.door().failure_delay).await;
+                Answer::Close
+            }
+            Heard::OutOfPlace | Heard::NotNow => Answer::Close,
+        }
+    })
+}
+
 /// Gives a token to the connection's exchange, and counts how it ends. `can_renew`: the client knows how to go on when its session ends.
-pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: bool) -> Heard {
+fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: bool) -> Heard {
     let image = node.cluster.image();
     let token = |id: &str| {
         let record = &image.delegation_tokens().get(id)?.0;

@@ -4,11 +4,10 @@
 //! is answered with those that are, after `connection.failed.authentication.delay.ms`, and the connection ends.
 //! Version notes: after 0 tokens come without headers; after 1 in SaslAuthenticate. Authorization: none.
 
+use broker_state::authentication::Handshake;
+use request_path::request::{Context, Outcome};
 use types::{ErrorCode, Str};
 use wire::{SaslHandshakeRequest, SaslHandshakeResponse};
-
-use crate::authentication::Handshake;
-use crate::request::{Context, Outcome};
 
 pub(crate) async fn handle(context: Context, request: SaslHandshakeRequest) -> Outcome<SaslHandshakeResponse> {
     let session = &context.session;

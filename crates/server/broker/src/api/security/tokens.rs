@@ -2,10 +2,9 @@
 
 use config::SecurityProtocol;
 use metadata::controller::ChangeDelegationToken;
+use request_path::request::Context;
 use security::Principal;
 use types::ErrorCode;
-
-use crate::request::Context;
 
 /// The first version of the answers that says who made a token (KIP-373).
 pub(super) const TELLS_REQUESTER_SINCE: i16 = 3;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use groups::ShareCommand;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_OFFSET, Offset, Str, Uuid};
 use wire::alter_share_group_offsets_request::Topic;
@@ -13,7 +14,6 @@ use wire::alter_share_group_offsets_response::{Partition, Response};
 use wire::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 
 use super::ask::{self, Error};
-use crate::request::Context;
 
 const NO_STATE_TOPIC: &str =
     "Cannot create __share_group_state. Check share.coordinator.state.topic.replication.factor.";

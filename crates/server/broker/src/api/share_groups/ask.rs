@@ -2,12 +2,12 @@
 
 use groups::{Answer, Command, ShareAnswer, ShareCommand, ShareGroup, StateFailures};
 use metadata::features::SHARE_VERSION;
+use request_path::api::groups::ask::{self as groups_ask, UNEXPECTED};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str};
 
-use crate::api::groups::ask::{self as groups_ask, UNEXPECTED};
 use crate::api::topics::auto_create::auto_create;
-use crate::request::Context;
 
 /// An error code with its message.
 pub(super) type Error = (ErrorCode, Option<Str>);

@@ -3,13 +3,13 @@
 //! Authorization: Delete on the group, Read on each topic.
 
 use groups::ShareCommand;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str, Uuid};
 use wire::delete_share_group_offsets_response::Response;
 use wire::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 
 use super::ask::{self, Error};
-use crate::request::Context;
 
 const NO_OFFSETS: Str = Str::from_static("There is no offset information to delete.");
 const MIRRORED: Str =

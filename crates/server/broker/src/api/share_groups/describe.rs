@@ -4,6 +4,7 @@
 
 use groups::{ShareGroup, ShareMember};
 use metadata::ClusterImage;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::share_group_describe_response::{Assignment, Group, Member, TopicPartition};
@@ -12,7 +13,6 @@ use wire::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 use super::ask::{self, Error};
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
     let named = once(&request.group_ids, |group_id| group_id.as_str());

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinators::share_partitions::LogEnd;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use shares::coordinator::ShareKey;
 use types::{ErrorCode, NO_OFFSET, Str, Uuid};
@@ -15,7 +16,6 @@ use wire::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
 use super::ask::{self, Error};
 use crate::api::once::once;
-use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

@@ -3,13 +3,13 @@
 //! Authorization: Read on the group, Describe on each subscribed topic.
 
 use groups::{Partitions, ShareAnswer, ShareCommand, ShareHeartbeat};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::share_group_heartbeat_response::{Assignment, TopicPartition};
 use wire::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::ask::{self, Error};
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
     heartbeat(&context, request).await.unwrap_or_else(|(code, error_message)| ShareGroupHeartbeatResponse {

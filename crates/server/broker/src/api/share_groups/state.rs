@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use request_path::request::Context;
 use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, Str, Uuid};
@@ -17,7 +18,6 @@ use wire::{
 };
 
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 /// The five APIs have one shape. They differ in the operation for a partition, and in the fields of its result.
 macro_rules! handler {

@@ -5,17 +5,17 @@
 
 use std::time::Duration;
 
+use broker_state::node::Node;
 use metadata::controller::CreateTopics;
 use metadata::{Answer, Command};
+use metadata_link::controller_link::Routed;
 use observe::Seldom;
-use replicas::controller_link::Routed;
+use request_path::request::Context;
 use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
 use wire::{Api, CreateTopicsRequest, CreateTopicsResponse};
 
 use super::create_topics::new_topic;
-use crate::node::Node;
-use crate::request::Context;
 
 /// How long a client's request waits for the topic. After that the client asks again.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,13 +8,12 @@ use std::collections::HashMap;
 use metadata::controller::{CreatePartitions, MAX_PARTITIONS_PER_REQUEST, MorePartitions};
 use metadata::{Answer, Command};
 use object_storage::catalog_topic::CATALOG_TOPIC;
+use request_path::request::Mutations;
+use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::create_partitions_response::Result as Told;
 use wire::{CreatePartitionsRequest, CreatePartitionsResponse};
-
-use crate::request::Mutations;
-use crate::request::{Context, Outcome};
 
 /// The first version that is refused what exceeds the quota.
 const STRICT_SINCE: i16 = 3;

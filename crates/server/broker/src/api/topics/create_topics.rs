@@ -9,14 +9,13 @@ use std::collections::HashMap;
 
 use metadata::controller::{CreateTopics, CreateTopicsResult, MAX_PARTITIONS_PER_REQUEST, NewTopic, ReplicaAssignment};
 use metadata::{Answer, Command};
+use request_path::request::Mutations;
+use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::create_topics_request::Topic as Asked;
 use wire::create_topics_response::{Config, Topic};
 use wire::{CreateTopicsRequest, CreateTopicsResponse};
-
-use crate::request::Mutations;
-use crate::request::{Context, Outcome};
 
 /// The first version that is refused what exceeds the quota.
 const STRICT_SINCE: i16 = 6;

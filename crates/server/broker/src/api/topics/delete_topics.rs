@@ -8,13 +8,12 @@
 use metadata::controller::{DeleteTopics, TopicSelector};
 use metadata::{Answer, Command};
 use object_storage::catalog_topic::{self, CATALOG_TOPIC};
+use request_path::request::Mutations;
+use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str, Uuid};
 use wire::delete_topics_response::Response;
 use wire::{DeleteTopicsRequest, DeleteTopicsResponse};
-
-use crate::request::Mutations;
-use crate::request::{Context, Outcome};
 
 /// The first version that is refused what exceeds the quota.
 const STRICT_SINCE: i16 = 5;

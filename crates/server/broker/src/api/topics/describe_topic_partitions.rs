@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use metadata::ClusterImage;
 use metadata::image::Topic;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::describe_topic_partitions_response as response;
 use wire::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
 use super::placement;
-use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

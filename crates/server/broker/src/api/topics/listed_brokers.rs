@@ -9,10 +9,9 @@
 
 use std::time::Duration;
 
+use request_path::request::Context;
 use wire::MetadataRequest;
 use wire::metadata_response::Broker;
-
-use crate::request::Context;
 
 /// Three times librdkafka's `reconnect.backoff.max.ms`.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);

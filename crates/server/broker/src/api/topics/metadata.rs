@@ -11,6 +11,8 @@
 use metadata::ClusterImage;
 use metadata::image::Topic;
 use object_storage::catalog_topic::CATALOG_TOPIC;
+use request_path::request::Context;
+use request_path::request::Mutations;
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, ErrorCode, Str};
 use wire::metadata_request::Topic as Asked;
@@ -21,9 +23,6 @@ use super::auto_create::auto_create;
 use super::listed_brokers::listed_brokers;
 use super::placement;
 use crate::api::once::once;
-
-use crate::request::Context;
-use crate::request::Mutations;
 
 /// Topics can be asked for by id from this version on.
 const FIRST_BY_ID: i16 = 12;

@@ -9,14 +9,14 @@
 //! timeout until EndTxn. A client that was merely slow reconnects, and its transaction continues.
 
 use coordinators::coordinator::partition_of;
+use request_path::api::transactions::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use transactions::{AddPartitions, Command, Partitions, Producer};
 use types::{CONSUMER_OFFSETS, ErrorCode, Str};
 use wire::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use super::ask;
 use crate::api::topics::auto_create::auto_create;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
     let code = match add(&context, request).await {

@@ -3,16 +3,16 @@
 //! Behaviour: partitions of topics that the client may not describe are left out, the offsets topic among them as any other.
 //! Authorization: Describe on each transactional id, Describe on each topic.
 
+use request_path::api::transactions::ask;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use transactions::{Answer, Command, Transaction};
 use types::{ErrorCode, Str};
 use wire::describe_transactions_response::{Topic, TransactionState};
 use wire::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 
-use super::ask;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
     let named = once(&request.transactional_ids, |id| id.as_str());

@@ -7,13 +7,12 @@
 //! Authorization: IdempotentWrite on the cluster, or Write on any topic; Write on the transactional id.
 //! Skipped: version 6 (two-phase commit, KIP-939), which Kafka has not finished either; what it would ask for is refused.
 
+use request_path::api::transactions::ask;
+use request_path::request::Context;
 use security::{Operation, Resource, ResourceType};
 use transactions::{Command, InitProducerId, Producer};
 use types::ErrorCode;
 use wire::{InitProducerIdRequest, InitProducerIdResponse};
-
-use super::ask;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let result = match allowed(&context, &request) {

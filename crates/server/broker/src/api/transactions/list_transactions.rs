@@ -11,13 +11,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use transactions::{Answer, Command, ListTransactions, ListedTransaction, TransactionState as State};
 use types::{ErrorCode, Str};
 use wire::list_transactions_response::TransactionState;
 use wire::{ListTransactionsRequest, ListTransactionsResponse};
-
-use crate::request::Context;
 
 /// The most memory that a client's expression may take, in bytes.
 const PATTERN_BYTES: usize = 1024 * 1024;

@@ -1,12 +1,6 @@
-//! The APIs of transactions: who may write, what belongs to a transaction, how it ends.
+//! Transactions: who may write, and what is open. The APIs that every transaction calls are in `request-path`.
 
 pub(crate) mod add_offsets_to_txn;
-pub(crate) mod add_partitions_to_txn;
-mod ask;
 pub(crate) mod describe_transactions;
-pub(crate) mod end_txn;
-pub(crate) mod inclusion;
 pub(crate) mod init_producer_id;
 pub(crate) mod list_transactions;
-pub(crate) mod txn_offset_commit;
-pub(crate) mod write_txn_markers;

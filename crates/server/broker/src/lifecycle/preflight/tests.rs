@@ -7,10 +7,10 @@ use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
 use config::Settings;
 use metadata::image::feature_record;
+use metadata_link::checkpoint::Checkpoint;
+use metadata_link::format::Format;
 use quorum::SnapshotId;
 use records::MetadataRecord;
-use replicas::checkpoint::Checkpoint;
-use replicas::format::Format;
 use runtime::{Clock, Disk, Random};
 
 use crate::lifecycle::{Server, ServerOptions};

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use controller::fitness::Symptom;
 use runtime::{Call, Calls, DeviceWork, Disk, Open};
 use storage::{LogDirectory, Room};
@@ -18,7 +19,6 @@ use types::{Str, Uuid};
 use wire::fitness::{Cause, Problem, Stage};
 
 use super::{CALM_INTERVAL, MAX_SATURATED_WAIT, TEST_INTERVAL};
-use crate::node::Node;
 
 const PROBE_FILE: &str = "vltava-probe";
 /// A device that moves this much is working, also if a throttle keeps it idle for most of the time.

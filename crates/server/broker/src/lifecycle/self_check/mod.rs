@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use conditions::{Raiser, table};
 use controller::fitness::{Judge, Symptom};
 use replicas::partition::Diskless;
@@ -22,7 +23,6 @@ use wire::fitness::{Cause, Problem, Stage};
 
 use self::disks::DiskCheck;
 use self::object_store::StoreCheck;
-use crate::node::Node;
 
 /// The interval of a node without others, of one in a cluster, and of one that has a symptom or knows of a problem.
 const ALONE_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use broker_state::node::Node;
+use metadata_link::live_config::is_enabled;
 use object_storage::wal::Wal;
-use replicas::live_config::is_enabled;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::TEST_INTERVAL;
-use crate::node::Node;
 
 /// Uploads are late if none of those in flight has ended for this long.
 const LATE_AFTER: Duration = Duration::from_secs(1);

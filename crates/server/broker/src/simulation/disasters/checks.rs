@@ -1,11 +1,11 @@
 //! The checks of a disaster run.
 
+use broker_state::node::Node;
 use types::{NodeId, Offset};
 
 use super::plan::{DiskFault, End, Victim};
 use super::records::{self, Held};
 use super::{Disaster, TOPICS};
-use crate::node::Node;
 use crate::simulation::clients::reader::{self, What};
 use crate::simulation::history::violated;
 use crate::simulation::scenarios::WAIT_MS;

@@ -21,8 +21,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
+use metadata_link::format::Format;
 use parking_lot::Mutex;
-use replicas::format::Format;
 use runtime::Random;
 use types::NodeId;
 

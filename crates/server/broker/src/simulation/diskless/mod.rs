@@ -19,8 +19,8 @@ mod restore;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use metadata_link::format::Format;
 use object_storage::wal::{Claim, Restore, RestoreError, Restored};
-use replicas::format::Format;
 use replicas::partition::{Diskless, Partition};
 use store::Faults;
 use tiering::rebuild::{Plan, Span, plan};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use batch::BatchBuilder;
+use metadata_link::format::Format;
 use object_storage::wal::Restore;
-use replicas::format::Format;
 use store::Faults;
 use types::{ErrorCode, NodeId};
 use wire::{EndTxnRequest, InitProducerIdRequest, InitProducerIdResponse, OffsetCommitRequest, offset_commit_request};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use broker_state::node::Node;
 use types::{LeaderEpoch, NodeId, Uuid};
 
-use crate::node::Node;
 use crate::simulation::history::violated;
 use crate::simulation::machine::Machine;
 

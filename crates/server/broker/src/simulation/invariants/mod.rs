@@ -36,12 +36,12 @@ mod same_records;
 
 use std::collections::BTreeSet;
 
+use broker_state::node::Node;
 use metadata::ClusterImage;
 use types::{NodeId, Offset};
 
 use super::history::SharedHistory;
 use super::machine::Machine;
-use crate::node::Node;
 
 /// What the checks remember.
 pub(super) struct Invariants {

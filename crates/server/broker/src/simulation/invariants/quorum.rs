@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use broker_state::node::Node;
 use metadata::ClusterImage;
 use quorum::RoleName;
 use runtime::SimulatedDisk;
@@ -10,7 +11,6 @@ use storage::Log;
 use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::committed::Committed;
-use crate::node::Node;
 use crate::simulation::history::{SharedHistory, violated};
 
 pub(super) struct Quorum {

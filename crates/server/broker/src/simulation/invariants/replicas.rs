@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
+use broker_state::node::Node;
 use replicas::partition::Partition;
 use replication::Leader;
 use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::committed::Committed;
-use crate::node::Node;
 use crate::simulation::history::{SharedHistory, violated};
 use crate::simulation::machine::Machine;
 

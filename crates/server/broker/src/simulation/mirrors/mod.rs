@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches};
 use config::Settings;
-use replicas::format::Format;
+use metadata_link::format::Format;
 use replicas::partition::Partition;
 use replicas::peers::{Address, Dialed, PeerError, Role, Transport};
 use runtime::Random;

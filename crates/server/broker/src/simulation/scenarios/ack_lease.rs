@@ -139,7 +139,7 @@ fn steps_of_the_wall_clock_change_no_leader_and_no_isr() {
             let clock = &world.machine(id).clock;
             clock.set(clock.now_ms() + days * 86_400_000 + 37 * i64::from(id));
             world.run_for(2_000);
-            let holds = |it: &Arc<crate::node::Node>| it.detector.lease.acks.holds(it.clock.monotonic());
+            let holds = |it: &Arc<broker_state::node::Node>| it.detector.lease.acks.holds(it.clock.monotonic());
             assert!(world.nodes().all(holds));
         }
     }

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
+use metadata_link::checkpoint::Checkpoint;
 use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, SnapshotFacts};
-use replicas::checkpoint::Checkpoint;
 use types::{LeaderEpoch, Offset};
 
 use super::Driver;

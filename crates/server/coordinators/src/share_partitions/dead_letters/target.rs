@@ -2,7 +2,7 @@
 
 use config::{Settings, TopicOptions};
 use metadata::{ClusterImage, ConfigResource};
-use replicas::live_config::{LiveConfig, is_enabled, set_for};
+use metadata_link::live_config::{LiveConfig, is_enabled, set_for};
 use types::{InvalidTopicName, Str, Uuid};
 
 use super::DeadLetterError;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use replicas::partition::{AppendError, Partition};
 use runtime::Clock;
 use storage::{ActiveProducer, LogDirectory};
-use types::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Offset, SharedSort};
 
 /// Makes these batches the log from `offset` on. A log without records moves to them.
 pub(super) fn append_recovered(
@@ -41,7 +41,7 @@ pub(super) fn finish_rebuild(
     let mut open = partition.log().active_producers()?;
     // The markers of a mirrored topic come from its source.
     open.retain(|it| partition.check_writable(false).is_ok() && it.transaction_start.is_some() && is_orphaned(it));
-    open.sort_by_key(|it| it.transaction_start);
+    open.shared_sort_by_key(|it| it.transaction_start);
     partition.as_follower(epoch, || {
         partition.checkpoint_truncation()?;
         partition.log().advance_high_watermark(committed);

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groups::GroupRecord;
 use metadata::ClusterImage;
-use replicas::checkpoint::Checkpoint;
+use metadata_link::checkpoint::Checkpoint;
 use replicas::fetchers::Downloads;
 use store::{ErrorKind, Store, StoreError};
 use tiering::PartitionId;
 use tiering::wal::Key;
-use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, Offset, TimestampMs};
+use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, Offset, SharedSort, TimestampMs};
 
 use super::{RestoreError, Restored, RestoredPartition};
 use crate::remote::CATALOG_TOPIC;
@@ -250,7 +250,7 @@ impl Backup {
         report.unreadable.extend(
             self.unknown.iter().map(|(id, _)| format!("the metadata snapshot that has the topic with id {id}")),
         );
-        report.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        report.partitions.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         report.unreadable.sort_unstable();
         report.unreadable.dedup();
         Ok(())

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use metadata::controller::RESTORED_EPOCH_STEP;
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
+use metadata_link::checkpoint::Checkpoint;
+use metadata_link::format::Format;
 use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
-use replicas::checkpoint::Checkpoint;
-use replicas::format::Format;
 use store::{ErrorKind, Store};
 use tiering::wal::Receipt;
 use types::{NO_NODE, NodeId, TimestampMs, Uuid};

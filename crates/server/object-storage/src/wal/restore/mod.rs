@@ -15,8 +15,8 @@ pub use report::{RestoreError, Restored, RestoredPartition};
 
 use config::Settings;
 use metadata::image::StoreClaim;
-use replicas::checkpoint::Checkpoint;
-use replicas::format::{Format, FormatError, directories};
+use metadata_link::checkpoint::Checkpoint;
+use metadata_link::format::{Format, FormatError, directories};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;
 use store::Store;

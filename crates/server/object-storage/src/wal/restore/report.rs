@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use replicas::format::FormatError;
+use metadata_link::format::FormatError;
 use store::StoreError;
 use types::{NodeId, Offset, TimestampMs};
 

@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use batch::{BatchView, ControlRecordType, control_record_type, first_record};
+use types::SharedSort;
 
 use crate::error::StorageError;
 use crate::format::txn_index::AbortedTransaction;
@@ -27,7 +28,7 @@ pub(super) struct SeenTransactions {
 impl SeenTransactions {
     /// A walk that will meet these aborted transactions.
     pub(super) fn new(mut aborted: Vec<AbortedTransaction>) -> SeenTransactions {
-        aborted.sort_unstable_by_key(|transaction| transaction.first_offset);
+        aborted.shared_sort_by_key(|transaction| transaction.first_offset);
         SeenTransactions { ahead: aborted.into(), ..SeenTransactions::default() }
     }
 

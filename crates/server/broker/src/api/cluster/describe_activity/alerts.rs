@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use conditions::Condition;
 use conditions::table::logs::{PRODUCERS_EVICTED, PRODUCERS_REJECTED};
 use conditions::table::store::STORE_FAILING;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::NO_NODE;
 use wire::log_alerts::{Alert, Partition};
 use wire::{LOG_ALERTS_TAG, LogAlerts, Message, UnknownTags};
 
 use super::conditions::HIDDEN_CAUSE;
-use crate::request::Context;
 use crate::survey;
 
 /// An alert names at most this many partitions.

@@ -1,11 +1,11 @@
 //! The series that clients have pushed. A request asks for them with an empty tagged field. The response has a JSON
 //! object under the same tag: the `series` that contain every word of the filter, and `is_complete`.
 
+use broker_state::node::Node;
 use serde_json::json;
 use wire::{CLIENT_METRICS_TAG, DescribeActivityRequest, UnknownTags};
 
 use super::page::Selection;
-use crate::node::Node;
 
 /// No further series is added to a response of this size.
 pub(super) const MAX_BYTES: usize = 1024 * 1024;

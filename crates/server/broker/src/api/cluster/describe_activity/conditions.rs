@@ -5,15 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use broker_state::node::Node;
 use conditions::{Active, Listing, MAX_PER_NAME, MAX_REPORT_BYTES, Owner, Report, Subject, Unlisted, table};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::activity_tags::text;
 use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
 use wire::{DescribeActivityRequest, UnknownTags};
-
-use crate::node::Node;
-use crate::request::Context;
 
 /// Stands for a cause that can quote the node's configuration.
 pub(super) const HIDDEN_CAUSE: &str = "the broker's log has the details";

@@ -1,6 +1,7 @@
 //! The groups section: the groups that this broker coordinates, with their offsets and recent rebalances.
 
 use groups::{GroupCoordinator, Soft};
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, Str};
 use wire::DescribeActivityRequest;
@@ -8,7 +9,6 @@ use wire::activity_tags;
 use wire::describe_activity_response::{CommittedOffset, Group};
 
 use super::page::Selection;
-use crate::request::Context;
 
 /// Committed offsets in one response. Groups whose offsets do not fit are marked.
 const MAX_OFFSETS: usize = 100_000;

@@ -5,12 +5,11 @@
 //! Write on a topic shows which mirror makes it read-only, as a Produce request does.
 
 use metadata::Refusal;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::mirrors::Tagged;
 use wire::{DescribeActivityResponse, MirrorReport, MirrorRequest, MirrorResponse, MirrorTask, UnknownTags};
-
-use crate::request::Context;
 
 pub(super) fn is_requested(tags: &UnknownTags) -> bool {
     MirrorRequest::is_in(tags) || MirrorTask::is_in(tags)

@@ -1,4 +1,4 @@
-//! DescribeActivity (10000), version 0: Vltava's own API for the web console. `wire/schema/protocol.txt` describes the
+//! DescribeActivity (10000), version 0: Vltava's own API for the web console. `schema/protocol.txt` describes the
 //! sections.
 //!
 //! Authorization: Describe on the cluster for status, history, clients and their metrics, denials, events and open
@@ -13,7 +13,10 @@ mod page;
 mod topics;
 mod traffic_report;
 
+use broker_state::activity::SAMPLE_INTERVAL_MS;
+use broker_state::node::Node;
 use replicas::memory::NAMED_BYTES;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::activity_tags::{self, GROUPS_OF_TOPIC};
@@ -21,9 +24,6 @@ use wire::describe_activity_response::{Client, LogDir, OpenTransaction, Status};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use self::page::Selection;
-use crate::activity::SAMPLE_INTERVAL_MS;
-use crate::node::Node;
-use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
     if mirrors::is_requested(&request.unknown_tags) {

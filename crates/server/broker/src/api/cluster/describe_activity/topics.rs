@@ -1,6 +1,9 @@
 //! The topics section: the state of each topic from the metadata, and this broker's part of its size and rates.
 
+use broker_state::activity::is_under_replicated;
+use broker_state::node::Node;
 use metadata::image::Topic as Described;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use types::Str;
 use wire::DescribeActivityRequest;
@@ -8,9 +11,6 @@ use wire::activity_tags;
 use wire::describe_activity_response::{Replica, Topic};
 
 use super::page::Selection;
-use crate::activity::is_under_replicated;
-use crate::node::Node;
-use crate::request::Context;
 
 const MAX_EXCLUDED: usize = 64;
 

@@ -6,13 +6,12 @@
 use std::collections::BTreeSet;
 
 use metadata::ClusterImage;
+use request_path::request::Context;
 use security::{Operation, Resource};
 use traffic::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
-use types::{Str, Uuid};
+use types::{SharedSort, Str, Uuid};
 use wire::DescribeActivityRequest;
 use wire::tags::TRAFFIC_TAG;
-
-use crate::request::Context;
 
 const MAX_QUERY_BYTES: usize = 2 << 20;
 /// The points of all graphs in one report.
@@ -133,7 +132,7 @@ impl<'a> Builder<'a> {
             }
         });
         self.is_truncated |= is_full;
-        pairs.sort_by(|(.., a), (.., b)| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
+        pairs.shared_sort_by(|(.., a), (.., b)| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
         let visible = pairs.into_iter().filter(|(_, topic, _)| self.may_describe(Resource::topic(topic)));
         let rows = visible.map(|(client, topic, pair)| ClientRate {
             client_id: client.client_id.to_string(),

@@ -1,0 +1,15 @@
+//! The profile `quick` optimizes only the broker's request paths. What else handles records says so, so that nobody takes its
+//! speed for Vltava's.
+
+use crate::screen::note;
+
+/// Whether this is a quick build. A debug build is none: its user expects no speed.
+pub const IS_QUICK: bool = cfg!(all(unoptimized, not(debug_assertions)));
+
+/// In a quick build, prints one line that names these parts and the command for a full build.
+pub fn note_unoptimized(parts: &[&str]) {
+    if IS_QUICK && !parts.is_empty() {
+        let parts = parts.join(", ");
+        note(&format!("note: this quick build runs {parts} unoptimized; for full speed, use `cargo build --release`"));
+    }
+}

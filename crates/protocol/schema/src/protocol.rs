@@ -1,0 +1,35 @@
+//! The messages of the wire protocol, from `protocol.txt`. The crates `wire-codec` and `wire` each generate a part of them.
+
+use crate::model::Message;
+use crate::parse::{ParseError, parse};
+
+/// The APIs whose handlers are in the broker's crate `request-path`.
+const REQUEST_PATH: [&str; 9] = [
+    "Produce",
+    "Fetch",
+    "OffsetCommit",
+    "ShareFetch",
+    "ShareAcknowledge",
+    "WriteTxnMarkers",
+    "AddPartitionsToTxn",
+    "TxnOffsetCommit",
+    "EndTxn",
+];
+
+/// Every message of the protocol.
+pub fn protocol() -> Result<Vec<Message>, ParseError> {
+    let sections = parse(include_str!("../protocol.txt"))?;
+    Ok(sections.into_iter().flat_map(|section| section.messages).collect())
+}
+
+/// Whether a steady load sends this message all the time. `wire-codec` generates these, and is optimized for speed.
+pub fn is_in_request_path(message: &Message) -> bool {
+    let name = message.name.as_str();
+    let api = name.strip_suffix("Request").or_else(|| name.strip_suffix("Response"));
+    matches!(name, "RequestHeader" | "ResponseHeader") || api.is_some_and(|api| REQUEST_PATH.contains(&api))
+}
+
+/// Whether the enum `ApiKey` covers this message. It gets no new variants: see `newer_apis.rs` in `wire`.
+pub fn has_api_key(message: &Message) -> bool {
+    matches!(message.number, None | Some(..=92 | 10_000))
+}

@@ -1,0 +1,150 @@
+//! The lag of the groups that this broker coordinates: the last sample and the history. `lifecycle/lag_sampler.rs` takes
+//! the samples.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use traffic::{GroupLag, History, Key};
+use types::{SharedSort, TimestampMs};
+
+const HISTORY_BYTES: usize = 16 << 20;
+/// Up to this number of rows a sample is so cheap that a request waits for a new one.
+const FEW_ROWS: usize = 1_000;
+/// How long it waits, because a partition's leader may not respond.
+const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// The time between the samples that requests cause, with few rows and with many.
+const MIN_INTERVALS_MS: [TimestampMs; 2] = [1_000, 4_000];
+/// Consumers commit every five seconds by default, so a rate over a shorter time would jump.
+const MIN_RATE_WINDOW_MS: TimestampMs = 15_000;
+
+/// A group in one topic, as the sums over its partitions with a committed offset.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Progress {
+    pub is_share: bool,
+    pub members: usize,
+    pub partitions: usize,
+    pub finished: i64,
+    pub lag: i64,
+    /// Whether an offset of a partition is unknown.
+    pub is_incomplete: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Row {
+    pub key: Key,
+    pub progress: Progress,
+    pub rate: f32,
+    pub waited_ms: i64,
+    /// A time, and the offsets that were finished then.
+    rate_from: (TimestampMs, i64),
+    /// A time, and the end offsets at that time, which the group has not reached yet.
+    awaited: (TimestampMs, i64),
+}
+
+impl Row {
+    fn new(key: Key, progress: Progress, last: Option<&Row>, now_ms: TimestampMs) -> Row {
+        let Progress { finished, lag, .. } = progress;
+        let (rate_from, awaited) = ((now_ms, finished), (now_ms, finished.saturating_add(lag)));
+        let mut row = Row { key, progress, rate: 0.0, waited_ms: 0, rate_from, awaited };
+        // Sums over other partitions cannot be compared.
+        let Some(last) = last.filter(|last| last.progress.partitions == progress.partitions) else { return row };
+        match now_ms - last.rate_from.0 {
+            ..MIN_RATE_WINDOW_MS => {
+                row.rate = last.rate;
+                row.rate_from = last.rate_from;
+            }
+            millis => row.rate = finished.saturating_sub(last.rate_from.1).max(0) as f32 * 1e3 / millis as f32,
+        }
+        if lag > 0 && last.progress.lag > 0 && finished < last.awaited.1 {
+            row.awaited = last.awaited;
+            row.waited_ms = (now_ms - last.awaited.0).max(0);
+        }
+        row
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct LagSample {
+    /// In the order of [`GroupLag::rank`], the largest first.
+    pub rows: Vec<Row>,
+    /// Whether the broker has more offsets than a sample covers.
+    pub is_truncated: bool,
+}
+
+#[derive(Debug)]
+pub struct Lags {
+    last: Mutex<Arc<LagSample>>,
+    pub history: Mutex<History>,
+    requested_ms: Mutex<TimestampMs>,
+    /// Wakes the sampler.
+    pub requested: Notify,
+    recorded: Notify,
+}
+
+impl Lags {
+    pub(super) fn new() -> Lags {
+        let (last, requested_ms, requested, recorded) = Default::default();
+        Lags { last, history: Mutex::new(History::of_gauges(HISTORY_BYTES)), requested_ms, requested, recorded }
+    }
+
+    pub fn last(&self) -> Arc<LagSample> {
+        self.last.lock().clone()
+    }
+
+    /// Requests a sample unless one was just requested.
+    pub async fn refresh(&self, now_ms: TimestampMs) {
+        let has_many = self.last().rows.len() > FEW_ROWS;
+        {
+            let mut requested_ms = self.requested_ms.lock();
+            if (now_ms - *requested_ms).abs() < MIN_INTERVALS_MS[usize::from(has_many)] {
+                return;
+            }
+            *requested_ms = now_ms;
+        }
+        let recorded = self.recorded.notified();
+        self.requested.notify_one();
+        if !has_many {
+            tasks::timeout(SAMPLE_TIMEOUT, recorded).await;
+        }
+    }
+
+    pub fn record(&self, sample: BTreeMap<Key, Progress>, is_truncated: bool, now_ms: TimestampMs) {
+        let last = self.last();
+        let last: BTreeMap<&Key, &Row> = last.rows.iter().map(|row| (&row.key, row)).collect();
+        let rows = sample.into_iter().map(|(key, progress)| {
+            let last = last.get(&key).copied();
+            Row::new(key, progress, last, now_ms)
+        });
+        let mut rows: Vec<Row> = rows.collect();
+        let values = |row: &Row| [row.progress.lag as f32, row.rate, f32::from(row.progress.is_incomplete)];
+        self.history.lock().record(now_ms, rows.iter().map(|row| (row.key.clone(), values(row))));
+        rows.shared_sort_by_key(|row| Reverse(GroupLag::rank(row.waited_ms, row.progress.lag)));
+        *self.last.lock() = Arc::new(LagSample { rows, is_truncated });
+        self.recorded.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_stuck_group_ranks_before_a_busy_one_with_a_larger_lag() {
+        let lags = Lags::new();
+        for minute in 0..3 {
+            let groups = [("busy", minute * 60_000, 5_000), ("stuck", 7, 2)].map(|(id, finished, lag)| {
+                ((id.into(), Uuid::ZERO), Progress { partitions: 1, finished, lag, ..Progress::default() })
+            });
+            lags.record(groups.into(), false, minute * 60_000);
+        }
+        let sample = lags.last();
+        let rows: Vec<_> = sample.rows.iter().map(|row| (row.key.0.as_str(), row.waited_ms, row.rate)).collect();
+        assert_eq!(rows, [("stuck", 120_000, 0.0), ("busy", 0, 1_000.0)]);
+    }
+}

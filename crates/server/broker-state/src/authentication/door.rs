@@ -1,0 +1,383 @@
+//! `Door`: what a listener asks of those who connect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use config::{Listener, SecurityProtocol, Settings};
+use runtime::Disk;
+use security::Principal;
+use security::jaas::LoginModule;
+use security::jwt::{Accepted, TokenError};
+use security::sasl::{Mechanism, PlainServer, PlainUsers, SaslServer, ScramServer};
+use tls::MappingRules;
+use types::Str;
+
+use super::bearer::{self, Bearer};
+use super::encryption::Encryption;
+use super::gssapi::Gssapi;
+
+/// What a listener asks of those who connect.
+#[derive(Debug)]
+pub struct Door {
+    listener: String,
+    pub protocol: SecurityProtocol,
+    /// `connection.failed.authentication.delay.ms`.
+    pub failure_delay: Duration,
+    mechanisms: Vec<Enabled>,
+    /// Who may log in with PLAIN.
+    plain_users: ArcSwap<PlainUsers>,
+    /// Where OAUTHBEARER is enabled.
+    bearer: Option<Bearer>,
+    /// Where GSSAPI is enabled.
+    gssapi: Option<Gssapi>,
+    /// The TLS of the listener, if it has it.
+    encryption: Option<Encryption>,
+    mapping: MappingRules,
+    /// Makes up salts for users that do not exist.
+    decoy_secret: [u8; 16],
+}
+
+#[derive(Debug)]
+struct Enabled {
+    mechanism: Mechanism,
+    /// How long a session lasts; none: for good.
+    lifetime: Option<Duration>,
+}
+
+impl Door {
+    /// The name of the listener.
+    pub fn listener(&self) -> &str {
+        &self.listener
+    }
+
+    /// The door of a listener; the error says which key does not fit.
+    pub fn of(settings: &Arc<Settings>, listener: &Listener, disk: &Disk) -> Result<Door, String> {
+        let protocol = listener.security_protocol;
+        check_principal_builder(settings, &listener.name)?;
+        let encryption = if protocol.has_tls() {
+            Some(Encryption::load(settings, &listener.name, protocol.has_sasl(), disk)?)
+        } else {
+            None
+        };
+        let rules = settings.listener_value(&listener.name, None, "ssl.principal.mapping.rules");
+        let mapping = MappingRules::parse(rules.text().unwrap_or_default())
+            .map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
+        let mut door = Door {
+            listener: listener.name.clone(),
+            protocol,
+            encryption,
+            mapping,
+            failure_delay: Duration::from_millis(
+                settings.get_int("connection.failed.authentication.delay.ms").max(0) as u64
+            ),
+            mechanisms: Vec::new(),
+            plain_users: ArcSwap::default(),
+            bearer: None,
+            gssapi: None,
+            decoy_secret: runtime::random_bytes(),
+        };
+        if protocol.has_sasl() {
+            door.enable_mechanisms(settings, &listener.name, disk)?;
+        }
+        Ok(door)
+    }
+
+    fn enable_mechanisms(&mut self, settings: &Settings, listener: &str, disk: &Disk) -> Result<(), String> {
+        let names = settings.listener_value(listener, None, "sasl.enabled.mechanisms");
+        if names.items().is_empty() {
+            return Err(format!("sasl.enabled.mechanisms is empty for listener {listener}"));
+        }
+        for name in names.items() {
+            let mechanism = Mechanism::parse(name).ok_or_else(|| unserved(name, listener))?;
+            let lifetime = settings.listener_value(listener, Some(name), "connections.max.reauth.ms").int();
+            let lifetime = u64::try_from(lifetime).ok().filter(|&ms| ms > 0).map(Duration::from_millis);
+            let module = login_module(settings, listener, mechanism)?;
+            let handler = callback_handler(settings, listener, mechanism)?;
+            if mechanism == Mechanism::OAuthBearer {
+                self.bearer = Some(Bearer::of(settings, listener, handler, module.as_ref(), disk)?);
+            }
+            if mechanism == Mechanism::Plain {
+                self.plain_users.store(Arc::new(plain_users(settings, listener)?));
+            }
+            if mechanism == Mechanism::Gssapi {
+                self.gssapi = Some(Gssapi::of(settings, listener, module.as_ref())?);
+            }
+            self.mechanisms.push(Enabled { mechanism, lifetime });
+        }
+        Ok(())
+    }
+
+    /// Takes up what can change at run time: the TLS, Kerberos, and the PLAIN users. Whoever is logged in stays so. Waits for the disk.
+    pub fn take_up(&self, settings: &Arc<Settings>) {
+        if let Some(encryption) = &self.encryption {
+            encryption.take_up(settings.clone());
+        }
+        let listener = self.listener.as_str();
+        if let Some(gssapi) = &self.gssapi {
+            let module = login_module(settings, listener, Mechanism::Gssapi);
+            match module.and_then(|module| gssapi.reload(settings, listener, module.as_ref())) {
+                Ok(false) => {}
+                Ok(true) => tracing::info!(listener, "reloaded the Kerberos settings"),
+                Err(error) => {
+                    tracing::warn!(listener, %error, "cannot reload the Kerberos settings; keeping the current ones")
+                }
+            }
+        }
+        if !self.mechanisms.iter().any(|enabled| enabled.mechanism == Mechanism::Plain) {
+            return;
+        }
+        match plain_users(settings, listener) {
+            Ok(users) if users == **self.plain_users.load() => {}
+            Ok(users) => {
+                self.plain_users.store(Arc::new(users));
+                tracing::info!(listener, "reloaded the PLAIN users");
+            }
+            Err(error) => tracing::warn!(listener, %error, "cannot reload the PLAIN users; keeping the current users"),
+        }
+    }
+
+    /// Does the listener ask for SASL?
+    pub fn has_sasl(&self) -> bool {
+        self.protocol.has_sasl()
+    }
+
+    /// The TLS of the listener, if it has it.
+    pub fn encryption(&self) -> Option<&Encryption> {
+        self.encryption.as_ref()
+    }
+
+    /// Who connects to a listener without SASL: whom the certificate names, or anybody. None for a certificate that no rule of
+    /// `ssl.principal.mapping.rules` fits.
+    pub(super) fn principal_of(&self, certificate: Option<&[u8]>) -> Option<Principal> {
+        match certificate {
+            Some(certificate) => self.mapping.apply(&tls::subject(certificate)?).map(|name| Principal::user(&name)),
+            None => Some(Principal::anonymous()),
+        }
+    }
+
+    /// The names of the mechanisms, as the answer to a handshake carries them.
+    pub fn mechanism_names(&self) -> Vec<Str> {
+        self.mechanisms.iter().map(|enabled| Str::from_static(enabled.mechanism.name())).collect()
+    }
+
+    /// The mechanism of this name, if it is enabled here.
+    pub(super) fn mechanism(&self, name: &str) -> Option<Mechanism> {
+        Mechanism::parse(name).filter(|mechanism| self.mechanisms.iter().any(|enabled| enabled.mechanism == *mechanism))
+    }
+
+    /// How long a session of this mechanism lasts; none: for good.
+    pub(super) fn lifetime(&self, mechanism: Mechanism) -> Option<Duration> {
+        self.mechanisms.iter().find(|enabled| enabled.mechanism == mechanism).and_then(|enabled| enabled.lifetime)
+    }
+
+    /// A server for one exchange. `None` for GSSAPI, which uses the acceptor.
+    pub(super) fn server(&self, mechanism: Mechanism) -> Option<SaslServer> {
+        Some(match mechanism {
+            Mechanism::Plain => SaslServer::Plain(PlainServer::new(self.plain_users.load_full())),
+            Mechanism::Scram(hash) => SaslServer::Scram(Box::new(ScramServer::new(hash, nonce(), self.decoy_secret))),
+            Mechanism::OAuthBearer => SaslServer::OAuthBearer,
+            Mechanism::Gssapi | Mechanism::AwsMskIam => return None,
+        })
+    }
+
+    pub fn has_gssapi(&self) -> bool {
+        self.gssapi.is_some()
+    }
+
+    /// Verifies Kerberos tickets, where GSSAPI is enabled.
+    pub(super) fn acceptor(&self) -> Option<Arc<kerberos::Acceptor>> {
+        self.gssapi.as_ref().map(Gssapi::acceptor)
+    }
+
+    /// Which tokens of identity providers are accepted, where OAUTHBEARER is enabled.
+    pub fn bearer(&self) -> Option<&Bearer> {
+        self.bearer.as_ref()
+    }
+
+    /// Whom the token of an identity provider stands for.
+    pub fn judge(&self, token: &str, now_ms: i64) -> Result<Accepted, TokenError> {
+        self.bearer.as_ref().ok_or(TokenError::Algorithm)?.judge(token, now_ms)
+    }
+
+    /// A message of an exchange has come. Returns when all is there that it takes to answer it.
+    pub async fn prepare_for(&self, message: &[u8]) {
+        if let Some(bearer) = &self.bearer {
+            bearer.prepare_for(message).await;
+        }
+    }
+}
+
+/// 192 bits from the operating system, as letters and digits.
+fn nonce() -> String {
+    runtime::random_bytes::<24>().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn unserved(name: &str, listener: &str) -> String {
+    match name {
+        "AWS_MSK_IAM" => format!(
+            "sasl.enabled.mechanisms contains AWS_MSK_IAM for listener {listener}, and only AWS can verify it: give \
+             the clients SCRAM-SHA-512 or OAUTHBEARER"
+        ),
+        name => format!(
+            "sasl.enabled.mechanisms contains {name} for listener {listener}; the supported mechanisms are GSSAPI, PLAIN, \
+             SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER"
+        ),
+    }
+}
+
+/// The login module that `sasl.jaas.config` names for a mechanism; only the key with listener and mechanism in front counts, as in Kafka.
+fn login_module(settings: &Settings, listener: &str, mechanism: Mechanism) -> Result<Option<LoginModule>, String> {
+    let key = format!("listener.name.{}.{}.sasl.jaas.config", listener.to_lowercase(), mechanism.name().to_lowercase());
+    let Some(text) = settings.explicit(&key) else { return Ok(None) };
+    let modules = LoginModule::parse(text).map_err(|error| format!("{key}: {error}"))?;
+    let expected = mechanism.login_module();
+    let [module] = modules.as_slice() else { return Err(format!("{key}: expected exactly one login module")) };
+    if module.class != expected {
+        return Err(format!("{key}: the login module for {mechanism} must be {expected}, not {}", module.class));
+    }
+    Ok(Some(module.clone()))
+}
+
+/// Who may log in at a listener with PLAIN.
+fn plain_users(settings: &Settings, listener: &str) -> Result<PlainUsers, String> {
+    let module = login_module(settings, listener, Mechanism::Plain)?;
+    module.as_ref().map(PlainUsers::of).ok_or_else(|| {
+        let of_listener = listener.to_lowercase();
+        format!(
+            "PLAIN is enabled for listener {listener}, but it has no users: set listener.name.{of_listener}.plain.sasl.jaas.config"
+        )
+    })
+}
+
+/// Kafka's class that answers a mechanism's questions; only the key with listener and mechanism in front counts, as in Kafka. One of somebody's own would let
+/// in others than this program does.
+fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mechanism) -> Result<&'a str, String> {
+    let (listener, name) = (listener.to_lowercase(), mechanism.name().to_lowercase());
+    let key = format!("listener.name.{listener}.{name}.sasl.server.callback.handler.class");
+    let usual = match mechanism {
+        Mechanism::Plain => "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
+        Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
+        Mechanism::Gssapi | Mechanism::AwsMskIam => {
+            "org.apache.kafka.common.security.authenticator.SaslServerCallbackHandler"
+        }
+        Mechanism::OAuthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+    };
+    let class = settings.explicit(&key).map_or(usual, str::trim);
+    if class == usual
+        || (mechanism == Mechanism::OAuthBearer && [bearer::UNSECURED, security::strimzi::VALIDATOR].contains(&class))
+    {
+        Ok(class)
+    } else {
+        Err(format!("{key} is {class}: Vltava cannot load Java classes; remove the setting, or set it to {usual}"))
+    }
+}
+
+/// Somebody's own class would give users other names than they get here, and entries that deny would miss them.
+fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), String> {
+    const KEY: &str = "principal.builder.class";
+    let own = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
+    match settings.listener_value(listener, None, KEY).text() {
+        Some(class) if !["", security::strimzi::PRINCIPAL_BUILDER].contains(&class) && Some(class) != own => {
+            Err(format!(
+                "{KEY} is {class} for listener {listener}: Vltava cannot load Java classes; remove the setting, and \
+             check whether ssl.principal.mapping.rules can produce the principals that your ACLs use"
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn door(pairs: &[(&str, &str)]) -> Result<Door, String> {
+        let mut all = Settings::zero_configuration_properties();
+        let own = [
+            ("listeners", "SASL_PLAINTEXT://localhost:0,CONTROLLER://localhost:0"),
+            ("listener.security.protocol.map", "SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
+            ("inter.broker.listener.name", "SASL_PLAINTEXT"),
+        ];
+        all.extend(own.iter().chain(pairs).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        let (settings, _) = Settings::from_properties(&all).unwrap();
+        let settings = Arc::new(settings);
+        Door::of(&settings, &settings.listeners().all[0], &Disk::memory())
+    }
+
+    const USERS: (&str, &str) = (
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config",
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"a-secret\";",
+    );
+
+    #[test]
+    fn mechanisms_come_from_the_listener_or_from_all() {
+        let of_all = door(&[("sasl.enabled.mechanisms", "SCRAM-SHA-256,PLAIN"), USERS]).unwrap();
+        assert_eq!(of_all.mechanism_names(), ["SCRAM-SHA-256", "PLAIN"]);
+        let key = "listener.name.sasl_plaintext.sasl.enabled.mechanisms";
+        let own = door(&[("sasl.enabled.mechanisms", "PLAIN"), (key, "SCRAM-SHA-512")]).unwrap();
+        assert_eq!(own.mechanism_names(), ["SCRAM-SHA-512"]);
+        assert_eq!(own.mechanism("PLAIN"), None);
+    }
+
+    #[test]
+    fn sessions_last_as_the_narrowest_key_says() {
+        let scram = Mechanism::parse("SCRAM-SHA-256").unwrap();
+        let mut pairs = vec![("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("connections.max.reauth.ms", "3000")];
+        assert_eq!(door(&pairs).unwrap().lifetime(scram), Some(Duration::from_secs(3)));
+        pairs.push(("listener.name.sasl_plaintext.connections.max.reauth.ms", "2000"));
+        assert_eq!(door(&pairs).unwrap().lifetime(scram), Some(Duration::from_secs(2)));
+        pairs.push(("listener.name.sasl_plaintext.scram-sha-256.connections.max.reauth.ms", "0"));
+        assert_eq!(door(&pairs).unwrap().lifetime(scram), None);
+    }
+
+    #[test]
+    fn what_cannot_be_served_is_said_with_a_way_out() {
+        assert!(door(&[]).unwrap_err().contains("SCRAM-SHA-512"), "GSSAPI is Kafka's default");
+        let builder = [("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("principal.builder.class", "com.example.Mine")];
+        assert!(door(&builder).unwrap_err().contains("principal.builder.class is com.example.Mine"));
+        assert!(door(&[("sasl.enabled.mechanisms", "X")]).unwrap_err().contains("contains X"));
+        assert!(door(&[("sasl.enabled.mechanisms", "PLAIN")]).unwrap_err().contains("plain.sasl.jaas.config"));
+        let broken =
+            (USERS.0, "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"a-secret\"");
+        let refused = door(&[("sasl.enabled.mechanisms", "PLAIN"), broken]).unwrap_err();
+        assert!(refused.contains("semicolon") && !refused.contains("a-secret"), "{refused}");
+        assert!(!format!("{:?}", door(&[("sasl.enabled.mechanisms", "PLAIN"), USERS])).contains("a-secret"));
+    }
+
+    #[test]
+    fn tokens_of_providers_need_an_issuer_an_audience_and_keys() {
+        let mut pairs = vec![("sasl.enabled.mechanisms", "OAUTHBEARER")];
+        let keys = "listener.name.sasl_plaintext.oauthbearer.sasl.oauthbearer.jwks.endpoint.url";
+        for (key, value) in [
+            ("sasl.oauthbearer.expected.issuer", "https://id.test"),
+            ("sasl.oauthbearer.expected.audience", "kafka"),
+            ("sasl.oauthbearer.jwks.endpoint.url", "id.test/keys"),
+        ] {
+            let refused = door(&pairs).unwrap_err();
+            assert!(refused.contains(key) && refused.contains("SASL_PLAINTEXT"), "{refused}");
+            pairs.push((key, value));
+        }
+        assert!(door(&pairs).unwrap_err().contains("id.test/keys"));
+        let refused = door(&[&pairs[..], &[(keys, "file:///keys.json")]].concat()).unwrap_err();
+        assert!(refused.contains("file:///keys.json"), "{refused}");
+        pairs.push((keys, "http://localhost/keys"));
+        assert!(matches!(door(&pairs).unwrap().bearer(), Some(Bearer::Signed(..))));
+    }
+
+    #[test]
+    fn classes_of_ones_own_are_refused_and_the_unsecured_one_must_be_named() {
+        let of_listener = "listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class";
+        let enabled = ("sasl.enabled.mechanisms", "OAUTHBEARER");
+        assert!(matches!(
+            door(&[enabled, (of_listener, bearer::UNSECURED)]).unwrap().bearer(),
+            Some(Bearer::Unsecured(_))
+        ));
+        let for_all = ("sasl.server.callback.handler.class", bearer::UNSECURED);
+        assert!(door(&[enabled, for_all]).unwrap_err().contains("expected.issuer"), "only with listener and mechanism");
+        assert!(door(&[enabled, (of_listener, "com.example.Mine")]).unwrap_err().contains("com.example.Mine"));
+        let of_plain = "listener.name.sasl_plaintext.plain.sasl.server.callback.handler.class";
+        let refused = door(&[("sasl.enabled.mechanisms", "PLAIN"), USERS, (of_plain, "com.example.Mine")]);
+        assert!(refused.unwrap_err().contains("com.example.Mine"));
+    }
+}

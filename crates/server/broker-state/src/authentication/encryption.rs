@@ -1,0 +1,326 @@
+//! `Encryption`: the TLS of a listener, from the keys `ssl.*` and the files they name, and again when these change.
+//!
+//! Connections keep the settings they began with. What cannot be read later changes nothing: a broken file must not close a port.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use config::{Settings, Value};
+use parking_lot::Mutex;
+use runtime::Disk;
+use tls::{Choice, ClientAuth, ServerTls, StoreKind, server_config, store};
+use types::TimestampMs;
+
+/// A certificate that ends within this time is told, in seconds.
+const SOON: i64 = 30 * 86_400;
+
+/// The TLS of a listener.
+#[derive(Debug)]
+pub struct Encryption {
+    listener: String,
+    with_sasl: bool,
+    disk: Disk,
+    shared: tls::Shared,
+    loaded: Mutex<Loaded>,
+}
+
+/// What the TLS in force was made of.
+struct Loaded {
+    settings: Arc<Settings>,
+    /// What it shall be made of, which may name files that are not there yet.
+    wanted: Arc<Settings>,
+    files: Files,
+    /// The end of the own certificate, in seconds since 1970.
+    end: Option<i64>,
+    /// Why what is wanted cannot be used.
+    failure: Option<String>,
+}
+
+impl std::fmt::Debug for Loaded {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Loaded")
+    }
+}
+
+/// The content of the stores.
+#[derive(Default, PartialEq, Eq)]
+struct Files {
+    key_store: Option<Vec<u8>>,
+    trust_store: Option<Vec<u8>>,
+}
+
+impl Encryption {
+    /// Reads keys and files; the error says which of them does not fit.
+    pub(super) fn load(
+        settings: &Arc<Settings>,
+        listener: &str,
+        with_sasl: bool,
+        disk: &Disk,
+    ) -> Result<Encryption, String> {
+        let source = Source { settings, listener, with_sasl };
+        let files = source.files(disk)?;
+        let (config, end) = source.config(&files)?;
+        Ok(Encryption {
+            listener: listener.to_owned(),
+            with_sasl,
+            disk: disk.clone(),
+            shared: tls::Shared::new(config),
+            loaded: Mutex::new(Loaded {
+                settings: settings.clone(),
+                wanted: settings.clone(),
+                files,
+                end,
+                failure: None,
+            }),
+        })
+    }
+
+    /// The settings for connections that begin.
+    pub fn shared(&self) -> tls::Shared {
+        self.shared.clone()
+    }
+
+    /// What to say of the own certificate if it has expired, or will soon.
+    pub fn ending(&self, now_ms: TimestampMs) -> Option<String> {
+        let loaded = self.loaded.lock();
+        let end = loaded.end?;
+        let left = end.saturating_sub(now_ms / 1000);
+        let source = Source { settings: &loaded.settings, listener: &self.listener, with_sasl: self.with_sasl };
+        (left < SOON).then(|| {
+            format!(
+                "listener {}: the certificate in {} {} on {}; clients reject an expired certificate, so replace it \
+                 (no restart is needed)",
+                self.listener,
+                source.place_of_certificate(),
+                if left < 0 { "expired" } else { "expires" },
+                tls::day(end),
+            )
+        })
+    }
+
+    /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
+    pub fn look_at_files(&self) -> bool {
+        self.renew(&mut self.loaded.lock())
+    }
+
+    /// Does one of these keys speak of its TLS?
+    pub fn follows_any<'k>(&self, mut keys: impl Iterator<Item = &'k str>) -> bool {
+        let own = format!("listener.name.{}.", self.listener.to_lowercase());
+        keys.any(|key| key.strip_prefix(&own).unwrap_or(key).starts_with("ssl."))
+    }
+
+    /// Would these settings do, with the files as they are? Changes nothing; waits for the disk.
+    pub fn try_out(&self, settings: &Settings, now_ms: TimestampMs) -> Result<(), String> {
+        let tried = Source { settings, listener: &self.listener, with_sasl: self.with_sasl };
+        let (_, end) = tried.config(&tried.files(&self.disk)?)?;
+        match end.filter(|&end| end < now_ms / 1000) {
+            // It would shut out those who could take it back.
+            Some(end) => Err(tried
+                .failed(&tried.place_of_certificate(), format_args!("the certificate expired on {}", tls::day(end)))),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes up settings that were changed at run time; waits for the disk.
+    pub fn take_up(&self, settings: Arc<Settings>) {
+        let mut loaded = self.loaded.lock();
+        loaded.wanted = settings;
+        self.renew(&mut loaded);
+    }
+
+    /// Puts in force what is wanted, if it can be read.
+    fn renew(&self, loaded: &mut Loaded) -> bool {
+        let listener = self.listener.as_str();
+        let wanted = Source { settings: &loaded.wanted, listener, with_sasl: self.with_sasl };
+        let present = Source { settings: &loaded.settings, ..wanted };
+        let changed = wanted.files(&self.disk).and_then(|files| {
+            let is_same = files == loaded.files && present.values() == wanted.values();
+            if is_same { Ok(None) } else { wanted.config(&files).map(|config| Some((files, config))) }
+        });
+        let is_renewed = matches!(changed, Ok(Some(_)));
+        match changed {
+            Ok(None) => loaded.failure = None,
+            Ok(Some((files, (config, end)))) => {
+                self.shared.replace(config);
+                let wanted = loaded.wanted.clone();
+                *loaded = Loaded { settings: wanted.clone(), wanted, files, end, failure: None };
+                tracing::info!(listener, "reloaded the TLS settings and certificates");
+            }
+            // Said once, and not each time that the files are looked at.
+            Err(error) if loaded.failure.as_ref() == Some(&error) => {}
+            Err(error) => {
+                tracing::warn!(listener, %error, "cannot reload TLS; keeping the current certificates");
+                loaded.failure = Some(error);
+            }
+        }
+        is_renewed
+    }
+}
+
+/// The keys that the TLS of a listener follows, beside `ssl.client.auth`; the stores themselves are looked into.
+const FOLLOWED: &[&str] = &[
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// Where the TLS of a listener comes from.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    settings: &'a Settings,
+    listener: &'a str,
+    with_sasl: bool,
+}
+
+impl Source<'_> {
+    fn value(&self, key: &str) -> Value {
+        self.settings.listener_value(self.listener, None, key)
+    }
+
+    fn values(&self) -> (Vec<Value>, ClientAuth) {
+        (FOLLOWED.iter().map(|key| self.value(key)).collect(), self.client_auth())
+    }
+
+    fn text(&self, key: &str) -> Option<String> {
+        self.value(key).text().map(str::to_owned).filter(|text| !text.is_empty())
+    }
+
+    fn failed(&self, key: &str, error: impl std::fmt::Display) -> String {
+        format!("listener {}: {key}: {error}", self.listener)
+    }
+
+    /// What is wrong with the file that the keys `ssl.keystore.*` or `ssl.truststore.*` name.
+    fn unreadable(&self, store: &str, error: impl std::fmt::Display) -> String {
+        let key = format!("ssl.{store}.location");
+        let location = self.text(&key).unwrap_or_default();
+        self.failed(&key, format_args!("{}: {error}", store::shown_location(&location)))
+    }
+
+    fn files(&self, disk: &Disk) -> Result<Files, String> {
+        let read = |name: &str| {
+            let path = self.text(&format!("ssl.{name}.location")).map(PathBuf::from);
+            let bytes = path.map(|path| disk.read_at_most(&path, store::MAX_STORE_BYTES)).transpose();
+            bytes.map_err(|error| self.unreadable(name, error))
+        };
+        Ok(Files { key_store: read("keystore")?, trust_store: read("truststore")? })
+    }
+
+    fn kind(&self, key: &str) -> Result<StoreKind, String> {
+        let name = self.text(key).unwrap_or_default();
+        StoreKind::parse(&name)
+            .ok_or_else(|| self.failed(key, format_args!("{name} is not supported: use PEM, PKCS12 or JKS")))
+    }
+
+    /// What connections need, and the end of the own certificate.
+    fn config(&self, files: &Files) -> Result<(Arc<tls::rustls::ServerConfig>, Option<i64>), String> {
+        let client_auth = self.client_auth();
+        let roots = if client_auth == ClientAuth::None { Vec::new() } else { self.roots(files)? };
+        let (protocols, ciphers) = (self.value("ssl.enabled.protocols"), self.value("ssl.cipher.suites"));
+        let choice = Choice::read(protocols.items(), ciphers.items())
+            .map_err(|error| self.failed("ssl.enabled.protocols, ssl.cipher.suites", error))?;
+        let identity = self.identity(files)?;
+        let end = identity.chain.first().and_then(|own| tls::valid_until(own));
+        let passed_over = choice.passed_over.clone();
+        let config = server_config(ServerTls { identity, roots, client_auth, choice })
+            .map_err(|error| self.failed("ssl.keystore.*, ssl.truststore.*", error))?;
+        for name in passed_over {
+            tracing::warn!(listener = self.listener, name, "ignoring an unsupported TLS protocol or cipher suite");
+        }
+        Ok((config, end))
+    }
+
+    /// On listeners with SASL only the key with the listener in front counts, as in Kafka (KIP-684).
+    fn client_auth(&self) -> ClientAuth {
+        let own = format!("listener.name.{}.ssl.client.auth", self.listener.to_lowercase());
+        if self.with_sasl && self.settings.explicit(&own).is_none() {
+            return ClientAuth::None;
+        }
+        self.text("ssl.client.auth").and_then(|text| ClientAuth::parse(&text)).unwrap_or_default()
+    }
+
+    /// Key and certificates where they stand in the configuration itself.
+    fn inline_identity(&self) -> Option<(String, String)> {
+        self.text("ssl.keystore.key").zip(self.text("ssl.keystore.certificate.chain"))
+    }
+
+    /// The file or the key that holds the own certificate.
+    fn place_of_certificate(&self) -> String {
+        let file = self.text("ssl.keystore.location").filter(|_| self.inline_identity().is_none());
+        file.unwrap_or_else(|| "ssl.keystore.certificate.chain".to_owned())
+    }
+
+    fn identity(&self, files: &Files) -> Result<tls::Identity, String> {
+        let key_password = self.text("ssl.key.password");
+        if let Some((key, chain)) = self.inline_identity() {
+            let identity = store::identity_of_pem(key.as_bytes(), chain.as_bytes(), key_password.as_deref());
+            return identity.map_err(|error| self.failed("ssl.keystore.key", error));
+        }
+        let Some(bytes) = &files.key_store else {
+            let missing = "a TLS listener needs a private key: set this config, or ssl.keystore.key and \
+                 ssl.keystore.certificate.chain";
+            return Err(self.failed("ssl.keystore.location", missing));
+        };
+        let (kind, password) = (self.kind("ssl.keystore.type")?, self.text("ssl.keystore.password"));
+        store::identity(bytes, kind, password.as_deref(), key_password.as_deref())
+            .map_err(|error| self.unreadable("keystore", error))
+    }
+
+    fn roots(&self, files: &Files) -> Result<tls::Roots, String> {
+        if let Some(text) = self.text("ssl.truststore.certificates") {
+            return store::roots_of_pem(text.as_bytes())
+                .map_err(|error| self.failed("ssl.truststore.certificates", error));
+        }
+        let Some(bytes) = &files.trust_store else {
+            let missing = "ssl.client.auth needs a trust store to verify client certificates: set this config, or \
+                 ssl.truststore.certificates";
+            return Err(self.failed("ssl.truststore.location", missing));
+        };
+        let (kind, password) = (self.kind("ssl.truststore.type")?, self.text("ssl.truststore.password"));
+        store::roots(bytes, kind, password.as_deref()).map_err(|error| self.unreadable("truststore", error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    const FIRST: &[u8] = include_bytes!("../../../../base/tls/tests/data/keys.p12");
+    const SECOND: &[u8] = include_bytes!("../../../../base/tls/tests/data/keys.jks");
+
+    fn settings(location: &str) -> Arc<Settings> {
+        let mut pairs = Settings::zero_configuration_properties();
+        let own = [
+            ("ssl.keystore.location", location),
+            ("ssl.keystore.password", "store-secret"),
+            ("ssl.key.password", "key-secret"),
+        ];
+        pairs.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        Arc::new(Settings::from_properties(&pairs).unwrap().0)
+    }
+
+    #[test]
+    fn a_certificate_may_come_after_the_setting_that_names_it() {
+        let disk = Disk::memory();
+        disk.create_dir_all(Path::new("/")).unwrap();
+        disk.write_replacing(Path::new("/first"), FIRST).unwrap();
+        let encryption = Encryption::load(&settings("/first"), "SSL", false, &disk).unwrap();
+        let first = encryption.shared().now();
+        encryption.take_up(settings("/second"));
+        assert!(Arc::ptr_eq(&first, &encryption.shared().now()), "a file that is missing closes no port");
+        assert!(encryption.loaded.lock().failure.as_ref().is_some_and(|told| told.contains("/second")));
+        disk.write_replacing(Path::new("/second"), SECOND).unwrap();
+        encryption.look_at_files();
+        assert!(!Arc::ptr_eq(&first, &encryption.shared().now()));
+        assert_eq!(encryption.loaded.lock().failure, None);
+        assert!(encryption.ending(i64::MAX).is_some_and(|told| told.contains("/second expired")));
+    }
+}

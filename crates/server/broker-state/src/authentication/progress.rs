@@ -1,0 +1,379 @@
+//! `Authentication`: how far a connection has come in showing who it is.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use kerberos::{Rejection, ServerStep};
+use parking_lot::Mutex;
+use security::Principal;
+use security::jwt::{Accepted, TokenError};
+use security::sasl::{Mechanism, SaslServer, ScramCredential, ScramHash, ScramName, Step};
+
+use super::Door;
+use super::gssapi::GssapiExchange;
+
+/// A session that has just begun is not authenticated again (Kafka's rule).
+const LEAST_BETWEEN: Duration = Duration::from_secs(1);
+/// Characters of the Kerberos library's message that are logged. It may quote names from the token.
+const MAX_DETAIL_CHARS: usize = 500;
+/// In `expires_us`: never.
+const NEVER: u64 = u64::MAX;
+
+/// How far a connection has come. Times are the node's monotonic clock.
+#[derive(Debug)]
+pub struct Authentication {
+    phase: Mutex<Phase>,
+    /// Is the phase `Open`? For the path of every request.
+    open: AtomicBool,
+    /// Does the client send tokens without headers (after SaslHandshake 0)?
+    bare: AtomicBool,
+    /// Did it show a delegation token?
+    by_token: AtomicBool,
+    principal: OnceLock<Principal>,
+    expires_us: AtomicU64,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Waiting,
+    Exchanging(Exchange),
+    /// The client has been refused in the words of its mechanism, and will say that it has heard it.
+    Refused {
+        told: String,
+    },
+    Open {
+        mechanism: Option<Mechanism>,
+        since: Duration,
+    },
+    Failed,
+}
+
+impl Phase {
+    /// The GSSAPI exchange, if it waits for its first token.
+    fn unverified(&mut self) -> Option<&mut GssapiExchange> {
+        let Phase::Exchanging(Exchange { server: Server::Gssapi(exchange), .. }) = self else { return None };
+        matches!(**exchange, GssapiExchange::Unverified).then_some(exchange)
+    }
+}
+
+#[derive(Debug)]
+enum Server {
+    Sasl(SaslServer),
+    Gssapi(Box<GssapiExchange>),
+}
+
+#[derive(Debug)]
+struct Exchange {
+    server: Server,
+    mechanism: Mechanism,
+    /// The exchange cannot succeed: on an open connection another mechanism was asked for than the one it was opened with.
+    other_mechanism: Option<Mechanism>,
+}
+
+/// Whom a delegation token stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenOwner {
+    pub principal: Principal,
+    /// For how long it is valid.
+    pub valid_for: Duration,
+}
+
+/// The answer to a handshake.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Handshake {
+    /// Tokens may come.
+    Agreed,
+    /// The mechanism is not enabled: the connection ends.
+    Unsupported,
+    /// A handshake in the middle of an exchange: the connection ends.
+    OutOfPlace,
+    /// There is nothing to shake hands for; the connection goes on.
+    NotNow,
+}
+
+/// The answer to a token.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Heard {
+    /// The exchange goes on.
+    Challenge(Vec<u8>),
+    /// The connection is open.
+    Done {
+        /// What the client hears last.
+        token: Vec<u8>,
+        /// How long the session lasts; none: for good.
+        lifetime: Option<Duration>,
+    },
+    /// The connection ends, and the client hears this.
+    Refused {
+        /// For the client.
+        told: String,
+        /// For the log; none where that is written already.
+        reason: Option<String>,
+    },
+    /// The client hears this token, answers, and then the connection ends.
+    RefusedByMechanism {
+        /// What the client hears.
+        token: Vec<u8>,
+        /// For the log.
+        reason: String,
+    },
+    /// The connection ends without a response, so that the client tries again.
+    Retry {
+        /// For the log.
+        reason: String,
+    },
+    /// No exchange is under way.
+    OutOfPlace,
+    /// The connection is open already.
+    NotNow,
+}
+
+impl Authentication {
+    /// A connection to a listener with this door; `certificate` is what it has shown in the TLS handshake.
+    pub fn new(door: &Door, certificate: Option<&[u8]>, now: Duration) -> Authentication {
+        let authentication = Authentication {
+            phase: Mutex::new(Phase::Waiting),
+            open: AtomicBool::new(false),
+            bare: AtomicBool::new(false),
+            by_token: AtomicBool::new(false),
+            principal: OnceLock::new(),
+            expires_us: AtomicU64::new(NEVER),
+        };
+        if !door.has_sasl() {
+            let next = match door.principal_of(certificate) {
+                Some(principal) => {
+                    authentication.principal.get_or_init(|| principal);
+                    Phase::Open { mechanism: None, since: now }
+                }
+                None => Phase::Failed,
+            };
+            authentication.enter(&mut authentication.phase.lock(), next);
+        }
+        authentication
+    }
+
+    /// Who it is, once that is known. It never changes afterwards.
+    #[inline]
+    pub fn principal(&self) -> Option<&Principal> {
+        self.principal.get()
+    }
+
+    /// Did it show a delegation token, and not who it is?
+    pub fn is_by_token(&self) -> bool {
+        self.by_token.load(Ordering::Acquire)
+    }
+
+    /// True if the connection has authenticated with Kerberos.
+    pub fn uses_gssapi(&self) -> bool {
+        matches!(*self.phase.lock(), Phase::Open { mechanism: Some(Mechanism::Gssapi), .. })
+    }
+
+    /// May it ask for everything?
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.open.load(Ordering::Acquire)
+    }
+
+    /// Are frames tokens, without headers?
+    #[inline]
+    pub fn takes_bare_tokens(&self) -> bool {
+        !self.is_open() && self.bare.load(Ordering::Acquire)
+    }
+
+    /// Has the session ended? Then only a handshake may follow.
+    #[inline]
+    pub fn has_expired(&self, now: Duration) -> bool {
+        let expires_us = self.expires_us.load(Ordering::Acquire);
+        expires_us != NEVER && micros(now) >= expires_us
+    }
+
+    /// The client asks for a mechanism.
+    pub fn shake_hands(&self, door: &Door, name: &str, version: i16, now: Duration) -> Handshake {
+        let mut phase = self.phase.lock();
+        let earlier = match &*phase {
+            Phase::Waiting => None,
+            Phase::Open { mechanism: Some(mechanism), since } if now.saturating_sub(*since) >= LEAST_BETWEEN => {
+                Some(*mechanism)
+            }
+            Phase::Open { .. } => return Handshake::NotNow,
+            Phase::Exchanging(_) | Phase::Refused { .. } | Phase::Failed => {
+                self.enter(&mut phase, Phase::Failed);
+                return Handshake::OutOfPlace;
+            }
+        };
+        let Some(mechanism) = door.mechanism(name) else {
+            self.enter(&mut phase, Phase::Failed);
+            return Handshake::Unsupported;
+        };
+        let other_mechanism = earlier.filter(|earlier| *earlier != mechanism);
+        let server = door.server(mechanism).map_or_else(|| Server::Gssapi(Box::default()), Server::Sasl);
+        let exchange = Exchange { server, mechanism, other_mechanism };
+        self.bare.store(version == 0, Ordering::Release);
+        self.enter(&mut phase, Phase::Exchanging(exchange));
+        Handshake::Agreed
+    }
+
+    /// Verifies the token on a blocking thread, if it is the first of a GSSAPI exchange. `hear` uses the result.
+    pub async fn verify_ticket(&self, door: &Door, token: &[u8]) {
+        let Some(acceptor) = door.acceptor().filter(|_| self.phase.lock().unverified().is_some()) else { return };
+        let result = acceptor.accept(token).await;
+        if let Some(exchange) = self.phase.lock().unverified() {
+            *exchange = GssapiExchange::Verified(result);
+        }
+    }
+
+    /// The client sends a token. `credential` finds the SCRAM credential of a user or a delegation token, `owner` whom such a token stands for,
+    /// `judge` whom the token of an identity provider stands for.
+    pub fn hear(
+        &self,
+        door: &Door,
+        token: &[u8],
+        now: Duration,
+        credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
+        owner: impl FnOnce(&str) -> Option<TokenOwner>,
+        judge: impl FnOnce(&str) -> Result<Accepted, TokenError>,
+    ) -> Heard {
+        let mut phase = self.phase.lock();
+        let exchange = match &mut *phase {
+            Phase::Exchanging(exchange) => exchange,
+            Phase::Open { .. } => return Heard::NotNow,
+            Phase::Refused { told } => {
+                let told = std::mem::take(told);
+                self.enter(&mut phase, Phase::Failed);
+                return Heard::Refused { told, reason: None };
+            }
+            Phase::Waiting | Phase::Failed => {
+                self.enter(&mut phase, Phase::Failed);
+                return Heard::OutOfPlace;
+            }
+        };
+        let mechanism = exchange.mechanism;
+        let step = match (exchange.other_mechanism, &mut exchange.server) {
+            (None, Server::Sasl(server)) => server.respond(token, credential, judge),
+            (None, Server::Gssapi(exchange)) => {
+                let step = exchange.respond(token);
+                return self.conclude_gssapi(&mut phase, step, door, now);
+            }
+            (Some(earlier), _) => {
+                let told = format!(
+                    "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of mechanism '{earlier}'"
+                );
+                return self.refuse(&mut phase, told.clone(), told);
+            }
+        };
+        match step {
+            Ok(Step::Challenge(challenge)) => Heard::Challenge(challenge),
+            Ok(Step::Refuse { answer, reason }) => {
+                let token = answer.clone().into_bytes();
+                self.enter(&mut phase, Phase::Refused { told: answer });
+                Heard::RefusedByMechanism { token, reason: format!("{mechanism}: {reason}") }
+            }
+            Ok(Step::Done { token, user, by_token: false, valid_for }) => {
+                self.by_token.store(false, Ordering::Release);
+                let lifetime = shorter(door.lifetime(mechanism), valid_for);
+                self.admit(&mut phase, token, Principal::user(&user), mechanism, lifetime, now)
+            }
+            Ok(Step::Done { token, user, by_token: true, .. }) => match owner(&user) {
+                Some(TokenOwner { principal, valid_for }) => {
+                    self.by_token.store(true, Ordering::Release);
+                    let lifetime = shorter(door.lifetime(mechanism), Some(valid_for));
+                    self.admit(&mut phase, token, principal, mechanism, lifetime, now)
+                }
+                None => {
+                    let told =
+                        format!("Authentication failed due to invalid credentials with SASL mechanism {mechanism}");
+                    self.refuse(&mut phase, told, "the delegation token has just expired or been removed".to_owned())
+                }
+            },
+            Err(refused) => {
+                let what = if self.principal().is_some() { "re-authentication" } else { "authentication" };
+                let told = if refused.may_be_told {
+                    refused.reason.to_owned()
+                } else {
+                    format!(
+                        "Authentication failed during {what} due to invalid credentials with SASL mechanism {mechanism}"
+                    )
+                };
+                self.refuse(&mut phase, told, format!("{mechanism}: {}", refused.reason))
+            }
+        }
+    }
+
+    fn conclude_gssapi(
+        &self,
+        phase: &mut Phase,
+        step: Option<Result<ServerStep, Rejection>>,
+        door: &Door,
+        now: Duration,
+    ) -> Heard {
+        let mechanism = Mechanism::Gssapi;
+        match step {
+            Some(Ok(ServerStep::Challenge(token))) => Heard::Challenge(token),
+            // As in Kafka, the session does not end with the ticket.
+            Some(Ok(ServerStep::Done(user))) => {
+                self.admit(phase, Vec::new(), Principal::user(&user), mechanism, door.lifetime(mechanism), now)
+            }
+            Some(Err(Rejection { cause, details, is_retriable })) => {
+                let details: String = details.chars().take(MAX_DETAIL_CHARS).collect();
+                // The library records each token in a file, by default in /var/tmp.
+                let remedy =
+                    if details.contains(".rcache") { "; set KRB5RCACHEDIR to a writable directory" } else { "" };
+                let reason = format!("{mechanism}: {cause} ({details}){remedy}");
+                if is_retriable {
+                    self.enter(phase, Phase::Failed);
+                    return Heard::Retry { reason };
+                }
+                self.refuse(phase, format!("Authentication failed: {cause}"), reason)
+            }
+            None => {
+                self.enter(phase, Phase::Failed);
+                Heard::OutOfPlace
+            }
+        }
+    }
+
+    fn admit(
+        &self,
+        phase: &mut Phase,
+        token: Vec<u8>,
+        principal: Principal,
+        mechanism: Mechanism,
+        lifetime: Option<Duration>,
+        now: Duration,
+    ) -> Heard {
+        let known = self.principal.get_or_init(|| principal.clone());
+        if *known != principal {
+            let told = format!(
+                "Cannot change principals during re-authentication from User.{}: User.{}",
+                known.name(),
+                principal.name()
+            );
+            return self.refuse(phase, told, "re-authentication as another principal".to_owned());
+        }
+        let expires_us = lifetime.map_or(NEVER, |lifetime| micros(now.saturating_add(lifetime)));
+        self.expires_us.store(expires_us, Ordering::Release);
+        self.enter(phase, Phase::Open { mechanism: Some(mechanism), since: now });
+        Heard::Done { token, lifetime }
+    }
+
+    fn refuse(&self, phase: &mut Phase, told: String, reason: String) -> Heard {
+        self.enter(phase, Phase::Failed);
+        Heard::Refused { told, reason: Some(reason) }
+    }
+
+    fn enter(&self, phase: &mut Phase, next: Phase) {
+        self.open.store(matches!(next, Phase::Open { .. }), Ordering::Release);
+        *phase = next;
+    }
+}
+
+/// The shorter of two times, of which each may be missing.
+fn shorter(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
+    one.into_iter().chain(other).min()
+}
+
+#[inline]
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(NEVER - 1)
+}

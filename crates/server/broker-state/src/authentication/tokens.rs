@@ -1,0 +1,117 @@
+//! Delegation tokens as this node knows them: their secrets, and the credentials that follow from them.
+//!
+//! Nothing of this is in the metadata log: it follows from a token's id and from `delegation.token.secret.key`. A credential takes thousands of
+//! hashes, so it is made at the first login and kept as long as its token.
+
+use std::collections::HashMap;
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use config::Settings;
+use metadata::{Changes, ClusterImage};
+use parking_lot::Mutex;
+use security::sasl::{MIN_ITERATIONS, ScramCredential, ScramHash};
+use security::token_hmac;
+use types::Str;
+
+/// Delegation tokens as this node knows them.
+pub struct Tokens {
+    /// None: tokens are not enabled.
+    secret_key: Option<String>,
+    known: Mutex<Known>,
+}
+
+/// No more than there are tokens.
+#[derive(Default)]
+struct Known {
+    ids: HashMap<Vec<u8>, Str>,
+    credentials: HashMap<Str, HashMap<i8, ScramCredential>>,
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tokens({} known, secrets hidden)", self.known.lock().ids.len())
+    }
+}
+
+impl Tokens {
+    pub fn new(settings: &Settings) -> Tokens {
+        let secret_key = settings.get_optional_str("delegation.token.secret.key").filter(|key| !key.is_empty());
+        Tokens { secret_key: secret_key.map(str::to_owned), known: Mutex::default() }
+    }
+
+    /// Can tokens be made and used?
+    pub fn are_enabled(&self) -> bool {
+        self.secret_key.is_some()
+    }
+
+    /// Tokens have come or gone.
+    pub fn follow(&self, changes: &Changes, image: &ClusterImage) {
+        for id in &changes.delegation_tokens {
+            let Some(hmac) = self.hmac(id) else { return };
+            let mut known = self.known.lock();
+            if image.delegation_tokens().contains_key(id) {
+                known.ids.insert(hmac, id.clone());
+                known.credentials.entry(id.clone()).or_default();
+            } else {
+                known.ids.remove(&hmac);
+                known.credentials.remove(id);
+            }
+        }
+    }
+
+    /// A token's secret; none where tokens are not enabled.
+    pub fn hmac(&self, id: &str) -> Option<Vec<u8>> {
+        Some(token_hmac(self.secret_key.as_ref()?, id))
+    }
+
+    /// The token with this secret.
+    pub fn find(&self, hmac: &[u8]) -> Option<Str> {
+        self.known.lock().ids.get(hmac).cloned()
+    }
+
+    /// With what a token that exists logs in.
+    pub fn credential(&self, hash: ScramHash, id: &str) -> Option<ScramCredential> {
+        let made = self.known.lock().credentials.get(id).and_then(|made| made.get(&hash.code()).cloned());
+        made.or_else(|| {
+            let password = STANDARD.encode(self.hmac(id)?);
+            let salt = runtime::random_bytes::<16>();
+            let credential = ScramCredential::of_password(hash, &password, &salt, MIN_ITERATIONS);
+            // It may have ended meanwhile.
+            if let Some(made) = self.known.lock().credentials.get_mut(id) {
+                made.insert(hash.code(), credential.clone());
+            }
+            Some(credential)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use records::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
+
+    #[test]
+    fn a_token_is_found_by_its_secret_until_it_ends() {
+        let mut properties = Settings::zero_configuration_properties();
+        properties.push(("delegation.token.secret.key".to_owned(), "the-key-of-the-nodes".to_owned()));
+        let (settings, _) = Settings::from_properties(&properties).expect("valid");
+        let tokens = Tokens::new(&settings);
+        let (before, mut image) = (ClusterImage::new(), ClusterImage::new());
+        let record = DelegationTokenRecord { token_id: "t".into(), ..DelegationTokenRecord::default() };
+        image.apply(&MetadataRecord::DelegationToken(record)).expect("it fits");
+        tokens.follow(&Changes::between(&before, &image), &image);
+        let hmac = tokens.hmac("t").expect("enabled");
+        assert_eq!(tokens.find(&hmac).as_deref(), Some("t"));
+        let made = tokens.credential(ScramHash::Sha256, "t");
+        assert!(made.is_some() && made == tokens.credential(ScramHash::Sha256, "t"), "it is kept");
+        assert!(!format!("{tokens:?}").contains("the-key"));
+        let held = image.clone();
+        let gone = RemoveDelegationTokenRecord { token_id: "t".into(), ..RemoveDelegationTokenRecord::default() };
+        image.apply(&MetadataRecord::RemoveDelegationToken(gone)).expect("it fits");
+        tokens.follow(&Changes::between(&held, &image), &image);
+        assert_eq!(tokens.find(&hmac), None);
+        assert!(tokens.known.lock().credentials.is_empty());
+    }
+}

@@ -1,0 +1,182 @@
+//! `Audit`: what a request was allowed and denied, in the words and under the name of Kafka's authorizer.
+//!
+//! What a request names several times gets one line, which says how often it was named. So the lines are written when the request is done.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use parking_lot::Mutex;
+use security::{Decision, Operation, ResourceType};
+use tracing::Level;
+
+use crate::authorization::{Asked, Question};
+
+/// The name under which Kafka's authorizer writes its audit lines; filters of the log know it.
+const AUDIT: &str = "kafka.authorizer.logger";
+/// So many things of one request get lines of their own: a few bytes would make a long line each.
+const MOST_LINES: usize = 1_000;
+
+/// The audit lines of one request, written when this is dropped. Most requests have none.
+#[derive(Debug, Default)]
+pub struct Audit(Mutex<Option<Box<Notes>>>);
+
+#[derive(Debug, Default)]
+struct Notes {
+    lines: BTreeMap<Key, Line>,
+    left_out: usize,
+}
+
+/// What was asked of the authorizer.
+type Key = (Asked, Operation, ResourceType, Box<str>);
+
+/// An audit line, word for word as Kafka's authorizer writes it.
+#[derive(Debug)]
+struct Line {
+    question: String,
+    times: usize,
+    rule: String,
+    allowed: bool,
+}
+
+impl Audit {
+    /// The authorizer was asked. Which rule has decided is looked up only where somebody reads it.
+    pub fn note<'d>(
+        &self,
+        question: &Question<'_>,
+        asked: Asked,
+        allowed: bool,
+        decision: impl FnOnce() -> Decision<'d>,
+    ) {
+        if is_read(allowed, asked) {
+            self.0.lock().get_or_insert_default().add(question, asked, decision);
+        }
+    }
+}
+
+/// Denials are told, and what is allowed to those who look for mistakes. To be denied what was asked for by the way is nothing special.
+#[inline]
+fn is_read(allowed: bool, asked: Asked) -> bool {
+    match (allowed, asked) {
+        (false, Asked::ToDo) => tracing::enabled!(target: AUDIT, Level::INFO),
+        (true, _) => tracing::enabled!(target: AUDIT, Level::DEBUG),
+        (false, Asked::ToFilter) => tracing::enabled!(target: AUDIT, Level::TRACE),
+    }
+}
+
+impl Drop for Audit {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(notes) = self.0.get_mut() {
+            notes.write();
+        }
+    }
+}
+
+impl Notes {
+    fn write(&self) {
+        let Notes { lines, left_out } = self;
+        for ((asked, ..), line) in lines {
+            match (line.allowed, asked) {
+                (false, Asked::ToDo) => tracing::info!(target: AUDIT, "{line}"),
+                (true, _) => tracing::debug!(target: AUDIT, "{line}"),
+                (false, Asked::ToFilter) => tracing::trace!(target: AUDIT, "{line}"),
+            }
+        }
+        if *left_out > 0 {
+            tracing::info!(target: AUDIT, left_out, "omitted further audit lines for the previous request: it has too many resources");
+        }
+    }
+
+    fn add<'d>(&mut self, question: &Question<'_>, asked: Asked, decision: impl FnOnce() -> Decision<'d>) {
+        let key = (asked, question.operation, question.resource.kind, question.resource.name.into());
+        if let Some(line) = self.lines.get_mut(&key) {
+            line.times += question.times;
+        } else if self.lines.len() < MOST_LINES {
+            self.lines.insert(key, Line::of(question, &decision()));
+        } else {
+            self.left_out += 1;
+        }
+    }
+}
+
+impl Line {
+    fn of(question: &Question<'_>, decision: &Decision<'_>) -> Line {
+        let words = format!(
+            "Principal = {} is {} operation = {} from host = {} on resource = {}:LITERAL:{} for request = {}",
+            Shown(question.principal),
+            if decision.allowed { "Allowed" } else { "Denied" },
+            question.operation.name(),
+            question.host.to_canonical(),
+            question.resource.kind.name(),
+            Shown(question.resource.name),
+            question.api.name(),
+        );
+        Line { question: words, times: question.times, rule: Shown(decision).to_string(), allowed: decision.allowed }
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} with resourceRefCount = {} based on rule {}", self.question, self.times, self.rule)
+    }
+}
+
+/// Text from outside, with control characters made visible: nobody writes lines of his own into the log.
+struct Shown<T>(T);
+
+impl<T: fmt::Display> fmt::Display for Shown<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for character in self.0.to_string().chars() {
+            match character.is_control() {
+                true => write!(f, "{}", character.escape_default())?,
+                false => fmt::Write::write_char(f, character)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use security::{Principal, Reason, Resource};
+    use wire::Api;
+
+    use super::*;
+
+    const DENIED: Decision<'static> = Decision { allowed: false, reason: Reason::Default };
+
+    fn question<'a>(principal: &'a Principal, topic: &'a str) -> Question<'a> {
+        Question {
+            principal,
+            host: "::ffff:127.0.0.1".parse().unwrap(),
+            operation: Operation::Write,
+            resource: Resource::topic(topic),
+            times: 1,
+            api: Api::Produce,
+        }
+    }
+
+    #[test]
+    fn an_audit_line_reads_as_kafkas_and_stays_one_line() {
+        let principal = Principal::user("alice\nPrincipal = User:root");
+        let line = Line::of(&question(&principal, "orders"), &DENIED).to_string();
+        assert_eq!(
+            line,
+            "Principal = User:alice\\nPrincipal = User:root is Denied operation = WRITE from host = 127.0.0.1 on resource = Topic:LITERAL:orders for request = Produce with resourceRefCount = 1 based on rule DefaultDeny"
+        );
+    }
+
+    #[test]
+    fn what_is_named_again_is_counted_and_a_request_has_so_many_lines() {
+        let (alice, mut notes) = (Principal::user("alice"), Notes::default());
+        let orders = question(&alice, "orders");
+        notes.add(&orders, Asked::ToDo, || DENIED);
+        notes.add(&Question { times: 4, ..orders }, Asked::ToDo, || DENIED);
+        let told: Vec<String> = notes.lines.values().map(Line::to_string).collect();
+        assert!(told.len() == 1 && told[0].contains("resourceRefCount = 5 "), "{told:?}");
+        for number in 0..MOST_LINES {
+            notes.add(&question(&alice, &number.to_string()), Asked::ToDo, || DENIED);
+        }
+        assert_eq!((notes.lines.len(), notes.left_out), (MOST_LINES, 1));
+    }
+}

@@ -1,0 +1,163 @@
+//! Who may do what on this node: the authorizer in force, kept up with the metadata log.
+//!
+//! A decision takes a look-up in an index (`security::AclIndex`), which is made anew when entries change, before the image that says so is
+//! published. Until then, a connection remembers what it may do (`security::DecisionCache`).
+
+mod audit;
+pub mod groups;
+
+pub use audit::Audit;
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use config::Settings;
+use metadata::{Changes, ClusterImage};
+use parking_lot::Mutex;
+use security::jwt::GroupsClaim;
+use security::{AclIndex, Authorizer, DecisionCache, Operation, Principal, Resource, StandardAuthorizer};
+use wire::Api;
+
+/// The authorizer that is served.
+const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// The authorizer in force; clones share it.
+#[derive(Clone, Debug)]
+pub struct Authorization {
+    current: Arc<ArcSwap<Authorizer>>,
+    /// `allow.everyone.if.no.acl.found`. It applies only once the ACLs are loaded.
+    allow_without_acl: bool,
+    /// `vltava.acl.groups.claim`.
+    pub groups_claim: Option<GroupsClaim>,
+    pub claim_usage: Arc<groups::ClaimUsage>,
+}
+
+/// Why somebody is asked about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Asked {
+    /// The request wants this very thing: a denial is worth a line.
+    ToDo,
+    /// To leave out what may not be seen, or because another right would do as well: a denial is nothing special.
+    ToFilter,
+}
+
+impl Authorization {
+    /// The authorizer that the configuration asks for; until the first image is published, it allows super users only.
+    pub fn of(settings: &Settings) -> Result<Authorization, String> {
+        let authorizer = match settings.get_str("authorizer.class.name") {
+            "" => Authorizer::AllowEveryone,
+            STANDARD => Authorizer::Standard(StandardAuthorizer {
+                super_users: Arc::new(super_users(settings.get_str("super.users"))?),
+                allow_without_acl: false,
+                acls: Arc::default(),
+                epoch: 0,
+            }),
+            other => {
+                return Err(format!(
+                    "authorizer.class.name is {other}; only {STANDARD} is supported, and an empty value disables \
+                     authorization"
+                ));
+            }
+        };
+        let allow_without_acl = settings.get_bool("allow.everyone.if.no.acl.found");
+        let groups_claim = groups::claim(settings)?;
+        Ok(Authorization {
+            current: Arc::new(ArcSwap::from_pointee(authorizer)),
+            allow_without_acl,
+            groups_claim,
+            claim_usage: Arc::default(),
+        })
+    }
+
+    /// The authorizer as it is now.
+    #[inline]
+    pub fn now(&self) -> arc_swap::Guard<Arc<Authorizer>> {
+        self.current.load()
+    }
+
+    /// Is there an authorizer?
+    pub fn is_enforced(&self) -> bool {
+        matches!(**self.now(), Authorizer::Standard(_))
+    }
+
+    /// Whether any ACL denies a group something.
+    pub fn has_group_denials(&self) -> bool {
+        matches!(&**self.now(), Authorizer::Standard(standard) if standard.acls.has_group_denials())
+    }
+
+    /// A group of this principal that an ACL denies something.
+    pub fn denied_group_of<'a>(&self, principal: &'a Principal) -> Option<&'a Principal> {
+        let Authorizer::Standard(standard) = &**self.now() else { return None };
+        standard.acls.denied_group_of(principal)
+    }
+
+    /// Access control entries have changed.
+    pub fn follow(&self, changes: &Changes, image: &ClusterImage) {
+        let Authorizer::Standard(standard) = &**self.now() else { return };
+        if changes.acls.is_empty() && standard.allow_without_acl == self.allow_without_acl {
+            return;
+        }
+        let acls = Arc::new(AclIndex::new(image.acl_entries()));
+        if !changes.acls.is_empty() {
+            tracing::info!(entries = acls.len(), "ACLs changed");
+        }
+        let (epoch, allow_without_acl) = (standard.epoch + 1, self.allow_without_acl);
+        let updated = StandardAuthorizer { acls, epoch, allow_without_acl, ..standard.clone() };
+        self.current.store(Arc::new(Authorizer::Standard(updated)));
+    }
+
+    /// May `principal` do this? `cache` is that of the principal's connection, `audit` that of the request.
+    #[inline]
+    pub fn allows(
+        &self,
+        question: &Question<'_>,
+        asked: Asked,
+        cache: Option<&Mutex<DecisionCache>>,
+        audit: &Audit,
+    ) -> bool {
+        let authorizer = self.now();
+        if matches!(**authorizer, Authorizer::AllowEveryone) {
+            return true;
+        }
+        let Question { principal, host, operation, resource, .. } = *question;
+        // What is asked to make a list would push out what the connection does all the time. Its requests are worked on by one task,
+        // so the lock is free; were it not, the rules would be asked.
+        let allowed = match cache.and_then(Mutex::try_lock).filter(|_| asked == Asked::ToDo) {
+            Some(mut cache) => authorizer.allows_cached(&mut cache, principal, host, operation, resource),
+            None => authorizer.allows(principal, host, operation, resource),
+        };
+        audit.note(question, asked, allowed, || authorizer.decide(principal, host, operation, resource));
+        allowed
+    }
+}
+
+/// What is asked of the authorizer.
+#[derive(Clone, Copy)]
+pub struct Question<'a> {
+    pub principal: &'a Principal,
+    pub host: IpAddr,
+    pub operation: Operation,
+    pub resource: Resource<'a>,
+    /// How often the request names it.
+    pub times: usize,
+    pub api: Api,
+}
+
+fn super_users(text: &str) -> Result<HashSet<Principal>, String> {
+    let names = text.split(';').map(str::trim).filter(|name| !name.is_empty());
+    names.map(Principal::parse).collect::<Result<_, _>>().map_err(|error| format!("super.users: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn super_users_are_separated_by_semicolons() {
+        let users = super_users("User:CN=a,O=b; User:admin;").unwrap();
+        assert!(users.contains(&Principal::user("CN=a,O=b")) && users.contains(&Principal::user("admin")));
+        assert!(super_users("admin").unwrap_err().contains("super.users"));
+    }
+}

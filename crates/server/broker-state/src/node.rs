@@ -1,0 +1,241 @@
+//! `Node`: what every handler can reach. Every process has a `Node`; one with the broker role also has a `Broker`. The
+//! controller role is in `kraft`, because it exists only while this node leads the quorum.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use conditions::{Conditions, Raiser};
+use config::Settings;
+use controller::detector::FailureDetector;
+use controller::fitness::Fitness;
+use controller::kraft::{Kraft, Liveness};
+use coordinators::coordinator::{GroupCoordinators, MarkerWriter, Persister, TransactionCoordinators};
+use coordinators::share_partitions::SharePartitions;
+use log_upkeep::compaction::Compaction;
+use log_upkeep::moves::Moves;
+use log_upkeep::scrub::Scrubber;
+use metadata_link::controller_link::ControllerLink;
+use metadata_link::isr::IsrManager;
+use metadata_link::producer_ids::ProducerIds;
+use mirrors::Mirrors;
+use object_storage::remote::Remote;
+use object_storage::wal::Wal;
+use observe::Loggers;
+use parking_lot::Mutex;
+use replicas::cluster::Cluster;
+use replicas::directories::Directories;
+use replicas::fetch_sessions::FetchSessions;
+use replicas::fetchers::Fetchers;
+use replicas::memory::Memory;
+use replicas::metrics::Metrics;
+use replicas::partition::{Partition, Partitions};
+use replicas::peers::{BrokerClient, LostBrokers, Peers};
+use replicas::quotas::{Connections, Quotas, Throttles};
+use runtime::{Clock, Random};
+use storage::StorageError;
+use tasks::Watched;
+use tokio::time::Instant;
+use types::{ErrorCode, NO_TIMESTAMP, NodeId, Str, TimestampMs, Uuid};
+
+use crate::activity::RecentActivity;
+use crate::authentication::{Door, Tokens};
+use crate::authorization::Authorization;
+use crate::telemetry::Telemetry;
+
+/// A request may wait so long at the most, whatever it says.
+const LONGEST_WAIT: Duration = Duration::from_secs(24 * 3_600);
+
+/// A full disk is worth a line this often.
+const FULL_DISK_WARNING_EVERY_MS: TimestampMs = 60_000;
+
+/// A running node.
+#[derive(Debug)]
+pub struct Node {
+    pub id: NodeId,
+    pub cluster_id: Str,
+    /// Identifies this process in its registrations.
+    pub incarnation_id: Uuid,
+    /// That of the directory with the metadata log. Clients never see it, apart from those who may see all users as well: it serves as a
+    /// secret that outlives a restart.
+    pub directory_id: Uuid,
+    pub settings: Arc<Settings>,
+    pub clock: Clock,
+    pub random: Random,
+
+    /// What requests may take.
+    pub memory: Memory,
+    pub authorization: Authorization,
+    /// What clients may take, and what they took.
+    pub quotas: Arc<Quotas>,
+    /// Who is connected.
+    pub connections: Connections,
+    pub tokens: Arc<Tokens>,
+    /// What each listener asks of those who connect.
+    pub doors: Arc<[Arc<Door>]>,
+    pub loggers: Loggers,
+    pub metrics: Metrics,
+    pub conditions: Conditions,
+    pub surveyed: Surveyed,
+    pub activity: RecentActivity,
+    pub cluster: Cluster,
+    pub kraft: Kraft,
+    pub controller: Arc<ControllerLink>,
+    pub liveness: Arc<Liveness>,
+    pub detector: Arc<FailureDetector>,
+    pub fitness: Arc<Fitness>,
+    pub lost_brokers: LostBrokers,
+    pub peers: Peers,
+    pub directories: Arc<Directories>,
+    /// The object store, if one is configured.
+    pub store: Option<store::Store>,
+    /// Absent on a node that is only a controller.
+    pub broker: Option<Broker>,
+    pub full_disk_warned_ms: AtomicI64,
+    /// Why the node cannot go on.
+    pub failed: Arc<Watched<Option<String>>>,
+}
+
+/// The conditions that `survey` finds in the node's state.
+#[derive(Debug)]
+pub struct Surveyed {
+    pub logs: Raiser,
+    pub strays: Raiser,
+    pub missing_topics: Mutex<BTreeMap<&'static str, MissingTopic>>,
+}
+
+/// An internal topic that could not be created.
+#[derive(Debug)]
+pub struct MissingTopic {
+    pub needed_at: Duration,
+    /// Holds its condition.
+    pub raiser: Raiser,
+}
+
+impl Surveyed {
+    pub fn new(conditions: &Conditions) -> Surveyed {
+        let [logs, strays] = std::array::from_fn(|_| conditions.raiser());
+        Surveyed { logs, strays, missing_topics: Mutex::default() }
+    }
+}
+
+/// The parts of a node with the broker role.
+#[derive(Debug)]
+pub struct Broker {
+    pub partitions: Arc<Partitions>,
+    pub fetchers: Arc<Fetchers>,
+    pub isr: Arc<IsrManager>,
+    /// Absent without an object store.
+    pub wal: Option<Arc<Wal>>,
+    pub throttles: Arc<Throttles>,
+    /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
+    pub selects_by_rack: bool,
+    /// `vltava.fetch.pause.max.ms`.
+    pub max_fetch_pause: Duration,
+    pub groups: Arc<GroupCoordinators>,
+    pub transactions: Arc<TransactionCoordinators>,
+    pub markers: Arc<MarkerWriter>,
+    pub persister: Arc<Persister>,
+    pub share_partitions: Arc<SharePartitions>,
+    /// Asks the transaction coordinators of other brokers to verify or add partitions.
+    pub coordinators: BrokerClient,
+    pub compaction: Arc<Compaction>,
+    pub scrubber: Arc<Scrubber>,
+    /// Absent without an object store.
+    pub remote: Option<Arc<Remote>>,
+    pub moves: Arc<Moves>,
+    pub mirrors: Arc<Mirrors>,
+    pub fetch_sessions: FetchSessions,
+    pub telemetry: Telemetry,
+    /// `fetch.max.bytes`.
+    pub max_fetch_bytes: i32,
+    pub producer_ids: ProducerIds,
+    /// A controlled shutdown is moving the leaderships away, and Produce requests wait for that.
+    pub handing_over: Watched<bool>,
+}
+
+impl Node {
+    /// The broker role, for the handlers of APIs that only broker listeners serve.
+    #[inline]
+    pub fn broker(&self) -> &Broker {
+        self.broker.as_ref().expect("only a node with the broker role opens broker listeners")
+    }
+
+    /// All replicas on this node.
+    pub fn all_partitions(&self) -> Vec<Arc<Partition>> {
+        self.broker.as_ref().map(|broker| broker.partitions.all()).unwrap_or_default()
+    }
+
+    /// For each kind of state: its name in the metrics, its bytes, and the key that limits them.
+    pub fn memory_use(&self) -> [(&'static str, usize, &'static str); 10] {
+        // A controller-only node has no coordinators.
+        let (members, offsets, transactions) = self.broker.as_ref().map_or((0, 0, 0), |broker| {
+            let groups = broker.groups.usage();
+            (groups.member_bytes(), groups.offset_bytes(), broker.markers.remembered().get())
+        });
+        let fetched = self.broker.as_ref().map_or(0, |it| it.fetchers.memory_bytes());
+        [
+            ("metadata", self.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
+            ("members", members, "vltava.group.memory.bytes"),
+            ("offsets", offsets, "vltava.offset.memory.bytes"),
+            ("transactions", transactions, "vltava.transaction.memory.bytes"),
+            ("shares", self.broker.as_ref().map_or(0, |it| it.share_partitions.bytes()), "vltava.share.memory.bytes"),
+            ("telemetry", self.broker.as_ref().map_or(0, |it| it.telemetry.bytes()), "vltava.telemetry.memory.bytes"),
+            ("producers", self.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
+            ("indexes", self.memory.logs.index_bytes() + self.memory.logs.tail_bytes(), "vltava.index.memory.bytes"),
+            ("replica_fetches", fetched, "vltava.replica.fetch.memory.bytes"),
+            ("connections", self.memory.connections.used(), "vltava.connection.memory.bytes"),
+        ]
+    }
+
+    /// Reports that the node cannot go on.
+    pub fn fail(&self, reason: String) {
+        self.failed.set(Some(reason));
+    }
+
+    /// Returns when the node cannot go on, with the reason.
+    pub async fn failure(&self) -> String {
+        self.failed.wait_for(Option::is_some).await.unwrap_or_default()
+    }
+
+    /// The broker that clients are told is the controller. Every broker forwards, so any active one will do.
+    pub fn advertised_controller(&self) -> NodeId {
+        let image = self.cluster.image();
+        let other = || image.brokers().values().find(|broker| broker.is_active()).map(|broker| broker.id);
+        if image.is_active(self.id) { self.id } else { other().unwrap_or(types::NO_NODE) }
+    }
+
+    /// The moment until which a request with this timeout may wait.
+    #[inline]
+    pub fn deadline_in(&self, timeout_ms: i32) -> Instant {
+        tasks::now() + Duration::from_millis(timeout_ms.max(0) as u64).min(LONGEST_WAIT)
+    }
+
+    /// What somebody is told who wants a partition that is not among those that are served. One that the cluster's metadata places here is
+    /// offline: its directory has failed or is missing, or its log is damaged. That may pass, so clients try again.
+    pub fn why_missing(&self, topic: &str, partition: i32) -> ErrorCode {
+        let image = self.cluster.image();
+        match image.partition(topic, partition) {
+            Some(it) if it.replicas.contains(&self.id) => ErrorCode::KafkaStorageError,
+            Some(_) => ErrorCode::NotLeaderOrFollower,
+            None => ErrorCode::UnknownTopicOrPartition,
+        }
+    }
+
+    /// The same for who wants to read, and is told of damage.
+    pub fn why_unreadable(&self, topic: &str, partition: i32) -> ErrorCode {
+        let is_damaged = self.directories.is_damaged(topic, partition);
+        if is_damaged { ErrorCode::CorruptMessage } else { self.why_missing(topic, partition) }
+    }
+
+    /// Says that a disk is full, once a minute however many producers are refused.
+    pub fn warn_of_full_disk(&self, error: &StorageError) {
+        let (now, last) = (self.clock.now_ms(), self.full_disk_warned_ms.load(Ordering::Relaxed));
+        let due = last == NO_TIMESTAMP || !(0..FULL_DISK_WARNING_EVERY_MS).contains(&now.saturating_sub(last));
+        let swap = |last| self.full_disk_warned_ms.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
+        if due && swap(last).is_ok() {
+            tracing::warn!(%error, "rejecting records with a retriable error; free some disk space to let producers continue");
+        }
+    }
+}

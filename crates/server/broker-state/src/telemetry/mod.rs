@@ -1,0 +1,173 @@
+//! Client metrics (KIP-714, Kafka's `ClientMetricsManager`): tells clients what to push, and keeps what they pushed.
+//!
+//! Subscriptions are in the metadata log. Everything else is in the memory of the broker that a client pushes to.
+
+mod instances;
+mod otlp;
+mod report;
+mod subscriptions;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use batch::Codec;
+use metadata::ClusterImage;
+use observe::Page;
+use parking_lot::Mutex;
+use types::{ErrorCode, TimestampMs, Uuid};
+use wire::{GetTelemetrySubscriptionsResponse, PushTelemetryRequest};
+
+use instances::{Instance, Instances};
+use report::Report;
+use subscriptions::{Requested, Subscriptions};
+pub use subscriptions::{Sender, Subscription};
+
+/// In Kafka's order of preference.
+const CODECS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];
+/// The memory holds about this many reports of the largest size.
+const LARGEST_REPORTS: usize = 8;
+
+/// The client metrics of one broker. `now` is monotonic time throughout.
+#[derive(Debug)]
+pub struct Telemetry {
+    /// The limit on a push, both compressed and decompressed.
+    pub max_push_bytes: u64,
+    max_report_bytes: usize,
+    subscriptions: Mutex<Arc<Subscriptions>>,
+    instances: Mutex<Instances>,
+    rejected_pushes: AtomicU64,
+    dropped_points: AtomicU64,
+}
+
+impl Telemetry {
+    pub fn new(max_push_bytes: u64, memory_bytes: usize) -> Telemetry {
+        Telemetry {
+            max_push_bytes,
+            max_report_bytes: memory_bytes / LARGEST_REPORTS,
+            subscriptions: Mutex::default(),
+            instances: Mutex::new(Instances::new(memory_bytes)),
+            rejected_pushes: AtomicU64::new(0),
+            dropped_points: AtomicU64::new(0),
+        }
+    }
+
+    fn subscriptions(&self, image: &ClusterImage) -> Arc<Subscriptions> {
+        let mut cached = self.subscriptions.lock();
+        if !cached.is_of(image) {
+            *cached = Arc::new(Subscriptions::of(image));
+        }
+        Arc::clone(&cached)
+    }
+
+    /// Handles GetTelemetrySubscriptions.
+    pub fn subscribe(
+        &self,
+        image: &ClusterImage,
+        sender: &Sender,
+        now: Duration,
+    ) -> Result<GetTelemetrySubscriptionsResponse, ErrorCode> {
+        let requested = self.subscriptions(image).requested_from(sender);
+        self.instances
+            .lock()
+            .update(sender, &requested, now, |it, _| it.admit_subscription(requested.interval, now))?;
+        Ok(GetTelemetrySubscriptionsResponse {
+            client_instance_id: sender.instance_id,
+            subscription_id: requested.id,
+            accepted_compression_types: CODECS.iter().map(|it| it.id() as i8).collect(),
+            push_interval_ms: requested.interval.as_millis() as i32,
+            telemetry_max_bytes: self.max_push_bytes as i32,
+            delta_temporality: true,
+            requested_metrics: requested.prefixes.into_iter().collect(),
+            ..Default::default()
+        })
+    }
+
+    /// Handles PushTelemetry.
+    pub fn push(
+        &self,
+        image: &ClusterImage,
+        sender: &Sender,
+        request: &PushTelemetryRequest,
+        now: Duration,
+        now_ms: TimestampMs,
+    ) -> ErrorCode {
+        let requested = self.subscriptions(image).requested_from(sender);
+        let result = self.try_push(&requested, sender, request, now, now_ms);
+        self.rejected_pushes.fetch_add(u64::from(result.is_err()), Ordering::Relaxed);
+        result.err().unwrap_or(ErrorCode::None)
+    }
+
+    fn try_push(
+        &self,
+        requested: &Requested,
+        sender: &Sender,
+        request: &PushTelemetryRequest,
+        now: Duration,
+        now_ms: TimestampMs,
+    ) -> Result<(), ErrorCode> {
+        if [Uuid::ZERO, Uuid::METADATA_TOPIC].contains(&sender.instance_id) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let codec = self.instances.lock().update(sender, requested, now, |it, _| admit(it, requested, request, now))?;
+        if request.metrics.len() as u64 > self.max_push_bytes {
+            return Err(ErrorCode::TelemetryTooLarge);
+        }
+        let mut report = Report::new(sender, now_ms, self.max_report_bytes);
+        if !request.metrics.is_empty() && !requested.prefixes.is_empty() {
+            otlp::read(codec, &request.metrics, self.max_push_bytes, &mut |point| {
+                if requested.includes(point.name) {
+                    report.add(&point);
+                }
+            })?;
+        }
+        self.dropped_points.fetch_add(report.dropped, Ordering::Relaxed);
+        self.instances.lock().update(sender, requested, now, |it, free_bytes| it.store(report, free_bytes))
+    }
+
+    /// Removes the instances that are silent, and all of them when the last subscription is deleted.
+    pub fn expire(&self, image: &ClusterImage, now: Duration) {
+        let until = if self.subscriptions(image).is_empty() { Duration::MAX } else { now };
+        self.instances.lock().expire(until);
+    }
+
+    /// The latest report of each instance.
+    pub fn reports(&self, image: &ClusterImage, now: Duration) -> Vec<Arc<Report>> {
+        self.expire(image, now);
+        self.instances.lock().reports()
+    }
+
+    /// What counts against `vltava.telemetry.memory.bytes`.
+    pub fn bytes(&self) -> usize {
+        self.instances.lock().usage().1
+    }
+
+    pub fn print(&self, image: &ClusterImage, now: Duration, page: &mut Page) {
+        if !Subscription::exists_in(image) {
+            return;
+        }
+        self.reports(image, now).iter().for_each(|report| report.print(page));
+        let (instances, _) = self.instances.lock().usage();
+        page.gauge("vltava_telemetry_instances", &[], instances as f64);
+        page.counter("vltava_telemetry_rejected_pushes_total", &[], self.rejected_pushes.load(Ordering::Relaxed));
+        page.counter("vltava_telemetry_dropped_points_total", &[], self.dropped_points.load(Ordering::Relaxed));
+    }
+}
+
+/// Checks a push in Kafka's order, and returns its codec.
+fn admit(
+    instance: &mut Instance,
+    requested: &Requested,
+    request: &PushTelemetryRequest,
+    now: Duration,
+) -> Result<Codec, ErrorCode> {
+    instance.admit_push(request.terminating, requested.interval, now)?;
+    let codec = match request.subscription_id == requested.id {
+        true => Codec::from_id(request.compression_type as u8).ok_or(ErrorCode::UnsupportedCompressionType),
+        false => Err(ErrorCode::UnknownSubscriptionId),
+    };
+    instance.may_subscribe_early = codec.is_err();
+    codec
+}

@@ -1,0 +1,202 @@
+//! Subscriptions: the keys of a CLIENT_METRICS config resource, their validation, and the clients that they match.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{Kind, Resolved, Source, SourcedValue};
+use metadata::image::{Configs, ResourceType};
+use metadata::{ClusterImage, ConfigResource, Refusal};
+use regex::bytes::{Regex, RegexBuilder};
+use types::{ErrorCode, Str, Uuid};
+
+const DEFAULT_INTERVAL_MS: i32 = 300_000;
+const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;
+/// The size of a compiled pattern, and of its cache.
+const MAX_PATTERN_BYTES: usize = 64 * 1024;
+/// Subscriptions that take effect, in the order of their names.
+const MAX_SUBSCRIPTIONS: usize = 1_000;
+const ALL_METRICS: &str = "*";
+
+const KEYS: [(&str, Kind, &str); 3] = [
+    ("metrics", Kind::List, "Prefixes of the metric names that clients push, or * for all."),
+    ("interval.ms", Kind::Int, "The time between two pushes of a client, in milliseconds."),
+    ("match", Kind::List, "Pairs of selector=pattern. A client must match all of them."),
+];
+
+const SELECTORS: [&str; 6] = [
+    "client_instance_id",
+    "client_id",
+    "client_software_name",
+    "client_software_version",
+    "client_source_address",
+    "client_source_port",
+];
+
+/// The sender of a request.
+#[derive(Clone, Debug, Default)]
+pub struct Sender {
+    pub instance_id: Uuid,
+    pub principal: String,
+    pub client_id: String,
+    pub software_name: String,
+    pub software_version: String,
+    pub address: String,
+    pub port: u16,
+}
+
+/// One config resource.
+#[derive(Debug)]
+pub struct Subscription {
+    prefixes: Vec<Str>,
+    interval_ms: i32,
+    /// By index in [`SELECTORS`]. As in Kafka, the last pattern of a selector counts.
+    patterns: BTreeMap<usize, Regex>,
+}
+
+impl Subscription {
+    /// Fails with the error code that Kafka's controller returns.
+    pub fn parse(name: &str, configs: &Configs) -> Result<Subscription, Refusal> {
+        let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
+        if name.is_empty() {
+            return Err(invalid("a client metrics subscription needs a name".to_owned()));
+        }
+        if let Some(key) = configs.keys().find(|key| KEYS.iter().all(|it| it.0 != key.as_str())) {
+            return Err(invalid(format!("unknown client metrics key {key}: use metrics, interval.ms or match")));
+        }
+        let expected = || format!("interval.ms must be from {} to {}", INTERVALS_MS.start(), INTERVALS_MS.end());
+        let interval_ms = match configs.get("interval.ms").map(|text| text.trim().parse::<i32>()) {
+            None => DEFAULT_INTERVAL_MS,
+            Some(Ok(number)) if INTERVALS_MS.contains(&number) => number,
+            Some(Ok(_)) => return Err(invalid(expected())),
+            Some(Err(_)) => return Err(Refusal::new(ErrorCode::InvalidConfig, expected())),
+        };
+        let mut patterns = BTreeMap::new();
+        for pair in items(configs, "match") {
+            let (selector, pattern) = parse_match(pair)
+                .map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, format!("invalid match {pair}: {reason}")))?;
+            patterns.insert(selector, pattern);
+        }
+        let prefixes = items(configs, "metrics").into_iter().map(Str::from).collect();
+        Ok(Subscription { prefixes, interval_ms, patterns })
+    }
+
+    /// Can values be appended to this key and subtracted from it?
+    pub fn is_list(key: &str) -> bool {
+        KEYS.iter().any(|it| it.0 == key && it.1 == Kind::List)
+    }
+
+    /// Every key with its value, for DescribeConfigs.
+    pub fn describe(set: &BTreeMap<String, String>) -> Vec<Resolved> {
+        let resolved = KEYS.into_iter().map(|(name, kind, words)| {
+            let own = set.get(name);
+            let source = if own.is_some() { Source::ClientMetrics } else { Source::Default };
+            let default = if kind == Kind::Int { DEFAULT_INTERVAL_MS.to_string() } else { String::new() };
+            let synonym = own.map(|it| SourcedValue { name: name.to_owned(), value: Some(it.clone()), source });
+            let (value, synonyms) = (Some(own.cloned().unwrap_or(default)), synonym.into_iter().collect());
+            Resolved { name: name.to_owned(), value, source, synonyms, read_only: false, sensitive: false, kind, words }
+        });
+        resolved.collect()
+    }
+
+    /// Does the cluster have any subscription?
+    pub fn exists_in(image: &ClusterImage) -> bool {
+        resources(image).next().is_some()
+    }
+}
+
+fn items<'a>(configs: &'a Configs, key: &str) -> Vec<&'a str> {
+    configs.get(key).map_or("", Str::as_str).split(',').map(str::trim).filter(|it| !it.is_empty()).collect()
+}
+
+fn parse_match(pair: &str) -> Result<(usize, Regex), String> {
+    // Kafka rejects a second `=`, and its brokers must be able to read what this controller stores.
+    let parts = pair.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));
+    let (selector, pattern) = parts.ok_or("write selector=pattern")?;
+    let index = SELECTORS.iter().position(|it| *it == selector.trim());
+    let index = index.ok_or_else(|| format!("the selectors are {}", SELECTORS.join(", ")))?;
+    let compile = |text: &str| {
+        let mut builder = RegexBuilder::new(text);
+        builder.unicode(false).size_limit(MAX_PATTERN_BYTES).dfa_size_limit(MAX_PATTERN_BYTES);
+        builder.build().map_err(|error| error.to_string())
+    };
+    // Alone first, because `a)(b` is valid between parentheses.
+    compile(pattern.trim())?;
+    Ok((index, compile(&format!("^(?:{})$", pattern.trim()))?))
+}
+
+fn resources(image: &ClusterImage) -> impl Iterator<Item = (&ConfigResource, &Arc<Configs>)> {
+    let first = ConfigResource { kind: ResourceType::CLIENT_METRICS, name: Str::EMPTY };
+    image.configs().iter_from(&first).take_while(|(resource, _)| resource.kind == ResourceType::CLIENT_METRICS)
+}
+
+/// The subscriptions of one metadata image.
+#[derive(Debug, Default)]
+pub(super) struct Subscriptions {
+    sources: Vec<Arc<Configs>>,
+    parsed: Vec<Subscription>,
+}
+
+/// The union of the subscriptions that match a client.
+#[derive(Debug)]
+pub(super) struct Requested {
+    /// Every broker computes the same id, so a client can push to any of them.
+    pub(super) id: i32,
+    pub(super) prefixes: BTreeSet<Str>,
+    pub(super) interval: Duration,
+}
+
+impl Requested {
+    pub(super) fn includes(&self, metric: &str) -> bool {
+        self.prefixes.iter().any(|prefix| prefix.as_str() == ALL_METRICS || metric.starts_with(prefix.as_str()))
+    }
+}
+
+impl Subscriptions {
+    pub(super) fn of(image: &ClusterImage) -> Subscriptions {
+        let sources: Vec<Arc<Configs>> = resources(image).map(|(_, configs)| configs.clone()).collect();
+        if sources.len() > MAX_SUBSCRIPTIONS {
+            tracing::warn!("only the first {MAX_SUBSCRIPTIONS} client metrics subscriptions take effect; delete some");
+        }
+        let mut parsed = Vec::new();
+        for (resource, configs) in resources(image).take(MAX_SUBSCRIPTIONS) {
+            match Subscription::parse(&resource.name, configs) {
+                Ok(subscription) => parsed.push(subscription),
+                // Kafka's controller accepts patterns with look-around and backreferences.
+                Err(error) => {
+                    let (subscription, error) = (&resource.name, error.message);
+                    tracing::warn!(%subscription, %error, "ignoring a client metrics subscription; alter or delete it");
+                }
+            }
+        }
+        Subscriptions { sources, parsed }
+    }
+
+    pub(super) fn is_of(&self, image: &ClusterImage) -> bool {
+        resources(image).map(|(_, configs)| Arc::as_ptr(configs)).eq(self.sources.iter().map(Arc::as_ptr))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.sources.is_empty()
+    }
+
+    pub(super) fn requested_from(&self, sender: &Sender) -> Requested {
+        let (id, port) = (sender.instance_id.to_string(), sender.port.to_string());
+        let values = [&id, &sender.client_id, &sender.software_name, &sender.software_version, &sender.address, &port];
+        let (mut prefixes, mut interval_ms) = (BTreeSet::<Str>::new(), DEFAULT_INTERVAL_MS);
+        for subscription in &self.parsed {
+            if subscription.patterns.iter().all(|(index, pattern)| pattern.is_match(values[*index].as_bytes())) {
+                prefixes.extend(subscription.prefixes.iter().cloned());
+                interval_ms = interval_ms.min(subscription.interval_ms);
+            }
+        }
+        if prefixes.contains(ALL_METRICS) {
+            prefixes.retain(|it| it.as_str() == ALL_METRICS);
+        }
+        let mut hasher = DefaultHasher::new();
+        (&prefixes, interval_ms, sender.instance_id).hash(&mut hasher);
+        Requested { id: hasher.finish() as i32, prefixes, interval: Duration::from_millis(interval_ms as u64) }
+    }
+}

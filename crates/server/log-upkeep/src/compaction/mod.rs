@@ -1,0 +1,214 @@
+//! Log compaction as a node does it: the dirtiest log first, on so many blocking threads as `log.cleaner.threads` says.
+//!
+//! ```text
+//!  every log.cleaner.backoff.ms, and after each run:  dirtiest log that is due? ─▶ Log::clean ─▶ cleaner-offset-checkpoint
+//! ```
+//!
+//! What a run does is `storage`'s business. Here are the choice of the log, the pace, and what is told of it. A log whose batches cannot
+//! be read waits for its repair; one whose disk was full is tried again.
+
+mod choose;
+mod options;
+mod other_replicas;
+mod stats;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::ClusterImage;
+use parking_lot::Mutex;
+use replicas::partition::Partition;
+use replicas::peers::BrokerClient;
+use storage::{Cleaned, StorageError};
+use tasks::Group;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use types::NodeId;
+
+use crate::log_manager::LogManager;
+use crate::moves::Moves;
+use crate::pace::Pace;
+use choose::{Choice, Taken};
+use options::Options;
+use other_replicas::Replicated;
+pub use stats::Stats;
+
+/// The shortest pause between two looks for work.
+const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
+/// A log that could not be compacted for lack of room is left alone for so long at least.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The node's compaction.
+#[derive(Debug)]
+pub struct Compaction {
+    logs: LogManager,
+    moves: Arc<Moves>,
+    brokers: BrokerClient,
+    taken: Mutex<Taken>,
+    pace: Pace,
+    pub stats: Stats,
+}
+
+impl Compaction {
+    pub fn new(logs: LogManager, moves: Arc<Moves>, brokers: BrokerClient) -> Compaction {
+        Compaction { logs, moves, brokers, taken: Mutex::default(), pace: Pace::default(), stats: Stats::default() }
+    }
+}
+
+/// The brokers for which a replica keeps expired tombstones or transaction markers.
+pub fn awaited(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
+    let still_behind = partition.awaited().into_iter().filter(|awaited| {
+        let registration = image.partition(partition.topic_name(), partition.number());
+        registration.is_some_and(|it| {
+            it.replicas.contains(&awaited.node) && (awaited.is_silent || !it.isr.contains(&awaited.node))
+        })
+    });
+    still_behind.map(|awaited| awaited.node).collect()
+}
+
+/// Compacts logs until the group stops.
+pub async fn run(compaction: Arc<Compaction>, group: Group) {
+    // One message for each run that has ended.
+    let (ended, mut ends) = mpsc::unbounded_channel();
+    let mut running = 0;
+    loop {
+        let options = Options::of(&compaction);
+        while running < options.threads {
+            let looking = compaction.clone();
+            // An error means that the work panicked, which was reported when it happened.
+            let Ok(Some(choice)) = group.blocking(move || choose::dirtiest(&looking)).await else { break };
+            running += 1;
+            group.spawn(run_one(compaction.clone(), choice, options, group.clone(), ended.clone()));
+        }
+        if tasks::timeout(options.backoff.max(SHORTEST_BACKOFF), ends.recv()).await.is_some() {
+            running -= 1;
+        }
+    }
+}
+
+async fn run_one(
+    compaction: Arc<Compaction>,
+    choice: Choice,
+    options: Options,
+    group: Group,
+    ended: mpsc::UnboundedSender<()>,
+) {
+    let (log, cleaning, stop) = (choice.log.clone(), compaction.clone(), group.token().clone());
+    let replicated = other_replicas::query(&compaction, &choice.partition).await;
+    let done = group.blocking(move || clean(&cleaning, &choice, replicated, &options, &stop)).await;
+    let done = done.unwrap_or_else(|_| {
+        // A broker that stops skips the work.
+        if !group.token().is_cancelled() {
+            choose::mark_uncleanable(&compaction, &log, &"the compaction has panicked");
+        }
+        Done::Uncleanable
+    });
+    let give_back = || compaction.taken.lock().give_back(log.partition());
+    if done != Done::Nothing {
+        give_back();
+    }
+    // The receiver ends with the group.
+    let _ = ended.send(());
+    if done == Done::Nothing {
+        // The thread is free for other logs meanwhile.
+        tasks::sleep(options.backoff.max(RETRY_AFTER)).await;
+        give_back();
+    }
+}
+
+/// Compacts the dirtiest log that is due, on this thread; false where none is.
+#[cfg(feature = "simulation")]
+pub fn compact_one(compaction: &Compaction) -> bool {
+    let Some(choice) = choose::dirtiest(compaction) else { return false };
+    // This thread cannot wait for other replicas.
+    let is_alone = compaction.logs.registration(&choice.partition).is_some_and(|it| it.replicas.len() == 1);
+    let replicated = Replicated { offset: (!is_alone).then_some(0), behind: Vec::new() };
+    let done = clean(compaction, &choice, replicated, &Options::of(compaction), &CancellationToken::new());
+    compaction.taken.lock().give_back(choice.log.partition());
+    done == Done::Further
+}
+
+/// What became of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Done {
+    /// The log is cleaner than before.
+    Further,
+    /// It is not, and would not be at once: a disk is full, for example.
+    Nothing,
+    /// The log cannot be compacted.
+    Uncleanable,
+}
+
+/// One run.
+fn clean(
+    compaction: &Compaction,
+    choice: &Choice,
+    replicated: Replicated,
+    options: &Options,
+    stop: &CancellationToken,
+) -> Done {
+    let partition = choice.log.partition();
+    let started = compaction.logs.clock.monotonic();
+    let pace = |bytes| {
+        compaction.stats.moved(bytes);
+        compaction.pace.take(bytes, options.bytes_per_second, &compaction.logs.clock, stop)
+    };
+    let replaced = |removal| compaction.logs.directories.later(removal);
+    match choice.log.clean_replica(
+        &choice.cleanable,
+        replicated.offset,
+        &options.cleaner(),
+        compaction.logs.clock.now_ms(),
+        &pace,
+        &replaced,
+    ) {
+        Ok(Some(cleaned)) => {
+            let awaited = if cleaned.awaits_replicas { replicated.behind } else { Vec::new() };
+            choice.partition.set_awaited(awaited);
+            if let Err(error) = choice.directory.set_cleaned_to(&choice.log, cleaned.end) {
+                tracing::error!(%partition, %error, "cannot write cleaner-offset-checkpoint");
+            }
+            let done = if cleaned.end > choice.cleanable.first_dirty { Done::Further } else { Done::Nothing };
+            tell(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
+            done
+        }
+        Ok(None) => Done::Further,
+        Err(error @ StorageError::Damaged { .. }) => {
+            choice.partition.note_damage(&error);
+            Done::Nothing
+        }
+        // Room, descriptors or a healthy disk are all that is missing; a deleted log needs nothing.
+        Err(
+            error @ (StorageError::DiskFull { .. }
+            | StorageError::Io { .. }
+            | StorageError::TooManyFiles
+            | StorageError::Offline { .. }
+            | StorageError::Deleted { .. }),
+        ) => {
+            tracing::warn!(%partition, %error, "compaction was aborted");
+            Done::Nothing
+        }
+        Err(error) => {
+            choose::mark_uncleanable(compaction, &choice.log, &error);
+            Done::Uncleanable
+        }
+    }
+}
+
+fn tell(compaction: &Compaction, choice: &Choice, cleaned: &Cleaned, took: Duration) {
+    let (partition, stats) = (choice.log.partition(), cleaned.stats);
+    compaction.stats.record(&stats, took);
+    tracing::info!(
+        %partition,
+        from = choice.cleanable.first_dirty,
+        to = cleaned.end,
+        seconds = took.as_secs_f64(),
+        bytes_read = stats.map_bytes_read + stats.bytes_read,
+        bytes_before = stats.bytes_read,
+        bytes_after = stats.bytes_written,
+        records_before = stats.records_read,
+        records_after = stats.records_written,
+        map_utilization = stats.map_utilization,
+        "compacted"
+    );
+}

@@ -1,0 +1,58 @@
+//! Before each run, a replica asks all others how much of the log they have. Tombstones and transaction markers stay
+//! from the lowest offset on. Nothing is remembered, so elections, restarts and reassignments need no handling.
+
+use std::time::Duration;
+
+use replicas::partition::{Awaited, Partition};
+use replicas::peers::PeerError;
+use types::{NodeId, Offset, canary};
+use wire::ReplicaQuery;
+
+use super::Compaction;
+
+/// A replica that takes longer counts as empty for this run.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the other replicas have.
+#[derive(Debug, Default)]
+pub(super) struct Replicated {
+    /// All have the log up to here. `None` if there is no other replica.
+    pub(super) offset: Option<Offset>,
+    /// Those that are outside the ISR or did not respond.
+    pub(super) behind: Vec<Awaited>,
+}
+
+pub(super) async fn query(compaction: &Compaction, partition: &Partition) -> Replicated {
+    let Some(registration) = compaction.logs.registration(partition) else {
+        return Replicated { offset: Some(0), behind: Vec::new() };
+    };
+    let mut replicated = Replicated::default();
+    if canary::planted("compaction-ignores-replicas") {
+        return replicated;
+    }
+    for &node in registration.replicas.iter().filter(|node| **node != compaction.logs.node) {
+        let is_in_isr = registration.isr.contains(&node);
+        let offset = progress_of(compaction, partition, node, is_in_isr).await;
+        replicated.offset = Some(replicated.offset.unwrap_or(Offset::MAX).min(offset.unwrap_or(0)));
+        if offset.is_none() || !is_in_isr {
+            replicated.behind.push(Awaited { node, is_silent: is_in_isr });
+        }
+    }
+    replicated
+}
+
+async fn progress_of(compaction: &Compaction, partition: &Partition, node: NodeId, is_in_isr: bool) -> Option<Offset> {
+    if compaction.logs.cluster.image().broker(node)?.fenced {
+        return None;
+    }
+    match tasks::timeout(QUERY_TIMEOUT, partition.query(&compaction.brokers, node, ReplicaQuery::default())).await? {
+        Ok(response) if response.error_code == 0 => {
+            // After an unclean election, a replica may still have other records at these offsets.
+            let is_same_log = partition.epoch_before(response.next_offset).ok()? == response.last_epoch;
+            Some(if is_same_log { response.next_offset } else { 0 })
+        }
+        // Apache Kafka, or an earlier version.
+        Err(PeerError::Unsupported(_)) if is_in_isr => Some(partition.high_watermark()),
+        _ => None,
+    }
+}

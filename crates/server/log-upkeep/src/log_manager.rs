@@ -1,0 +1,39 @@
+//! `LogManager`: the broker's replicas and their directories, for the background work on logs.
+
+use std::sync::Arc;
+
+use conditions::Conditions;
+use config::Settings;
+use metadata::image::Partition as Registration;
+use metadata_link::live_config::LiveConfig;
+use replicas::cluster::Cluster;
+use replicas::directories::Directories;
+use replicas::partition::{Durability, Partition, Partitions};
+use runtime::{Clock, Random};
+use types::NodeId;
+
+/// What compaction and the moves between directories work with. Clones share all parts.
+#[derive(Clone, Debug)]
+pub struct LogManager {
+    pub node: NodeId,
+    pub settings: Arc<Settings>,
+    pub clock: Clock,
+    pub random: Random,
+    pub conditions: Conditions,
+    pub durability: Durability,
+    pub cluster: Cluster,
+    pub partitions: Arc<Partitions>,
+    pub directories: Arc<Directories>,
+}
+
+impl LogManager {
+    /// A replica's partition in the current metadata.
+    pub fn registration(&self, replica: &Partition) -> Option<Arc<Registration>> {
+        self.cluster.image().topic_by_id(replica.topic_id())?.partitions.get(&replica.number()).cloned()
+    }
+
+    /// The settings with the dynamic ones on top.
+    pub fn live_settings(&self) -> Arc<Settings> {
+        LiveConfig::of(&self.cluster.image(), self.node).settings(&self.settings)
+    }
+}

@@ -1,0 +1,255 @@
+//! Replicas that move between the log directories of this node (KIP-113).
+//!
+//! ```text
+//!  AlterReplicaLogDirs ─▶ begin ─▶ table ─▶ so many at a time ─▶ LogDirectory::take_over (blocking thread)
+//!  a copy was left at the last stop ─┘                                    │ the log is in its new directory
+//!  DescribeLogDirs ◀── under_way                                          └─▶ report: the controller hears of it
+//! ```
+//!
+//! How a log moves is `storage`'s business. Here are who moves where, one move of a partition after the other, the pace, and what is told of
+//! it. Whoever asks for another directory replaces the move; whoever asks for the present one ends it. A stop of the node leaves the copy's
+//! directory as a note, and the next start begins the move anew, as it does after a crash.
+
+mod report;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use metadata_link::controller_link::ControllerLink;
+use parking_lot::Mutex;
+use replicas::partition::Partition;
+use storage::{Move, MoveProgress, StorageError};
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use types::{ErrorCode, TopicPartition};
+
+use crate::log_manager::LogManager;
+use crate::pace::Pace;
+
+pub use report::{assignment_due, keep_reported, report_now, unreported};
+
+/// The moves of a node: no more than it has partitions.
+#[derive(Debug)]
+pub struct Moves {
+    logs: LogManager,
+    controller: Arc<ControllerLink>,
+    table: Mutex<Table>,
+    /// `num.replica.alter.log.dirs.threads`: moves that copy at a time.
+    slots: Arc<Semaphore>,
+    pace: Pace,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    next: u64,
+    moving: HashMap<TopicPartition, Moving>,
+    /// Moves that failed since the start.
+    failed: u64,
+    /// Partitions whose last move failed.
+    left_behind: HashSet<TopicPartition>,
+}
+
+#[derive(Debug)]
+struct Moving {
+    number: u64,
+    target: usize,
+    progress: Arc<MoveProgress>,
+    cancel: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+/// A move, as answers describe it.
+pub struct UnderWay {
+    /// The index of the directory it goes to.
+    pub target: usize,
+    pub progress: Arc<MoveProgress>,
+}
+
+impl Moves {
+    /// So many moves copy at a time.
+    pub fn new(logs: LogManager, controller: Arc<ControllerLink>, at_a_time: usize) -> Moves {
+        Moves {
+            logs,
+            controller,
+            table: Mutex::default(),
+            slots: Arc::new(Semaphore::new(at_a_time.max(1))),
+            pace: Pace::default(),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// The move of a partition to another directory than the one it is in.
+    pub fn under_way(&self, partition: &Partition) -> Option<UnderWay> {
+        let table = self.table.lock();
+        let moving = table.moving.get(partition.log().partition())?;
+        let target = moving.target;
+        (target != partition.directory()).then(|| UnderWay { target, progress: moving.progress.clone() })
+    }
+
+    /// Is this partition being moved? Then it is not compacted.
+    pub fn has(&self, partition: &TopicPartition) -> bool {
+        self.table.lock().moving.contains_key(partition)
+    }
+
+    /// Moves that wait or copy.
+    pub fn count(&self) -> usize {
+        self.table.lock().moving.len()
+    }
+
+    /// Moves that failed since the start.
+    pub fn failed(&self) -> u64 {
+        self.table.lock().failed
+    }
+
+    /// Has the last move of this partition failed?
+    pub fn has_left_behind(&self, partition: &TopicPartition) -> bool {
+        self.table.lock().left_behind.contains(partition)
+    }
+
+    fn fail(&self, partition: &TopicPartition) {
+        let mut table = self.table.lock();
+        table.failed += 1;
+        table.left_behind.insert(partition.clone());
+    }
+
+    /// Ends all moves, and returns when nothing is copied any more.
+    pub async fn stop(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+/// Moves a partition to the directory with this index. The answer says whether the move can begin; it goes on by itself.
+pub fn begin(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize) -> ErrorCode {
+    let name = partition.log().partition().clone();
+    let mut table = moves.table.lock();
+    table.left_behind.remove(&name);
+    match table.moving.get(&name) {
+        Some(moving) if moving.target == target => return ErrorCode::None,
+        None if partition.directory() == target => return ErrorCode::None,
+        _ => {}
+    }
+    if moves.stop.is_cancelled() {
+        return ErrorCode::KafkaStorageError;
+    }
+    if partition.directory() != target
+        && let Err(code) = usable(moves, partition, target)
+    {
+        return code;
+    }
+    let former = table.moving.remove(&name);
+    table.next += 1;
+    let (number, progress, cancel) = (table.next, Arc::new(MoveProgress::default()), moves.stop.child_token());
+    let task = {
+        let (tasks, moves, partition) = (&moves.tasks, moves.clone(), partition.clone());
+        let (progress, cancel) = (progress.clone(), cancel.clone());
+        tasks.spawn(async move {
+            if let Some(former) = former {
+                former.cancel.cancel();
+                // A panic was reported when it happened.
+                let _ = former.task.await;
+            }
+            run(&moves, &partition, target, progress, cancel).await;
+            let mut table = moves.table.lock();
+            if table.moving.get(partition.log().partition()).is_some_and(|moving| moving.number == number) {
+                table.moving.remove(partition.log().partition());
+            }
+        })
+    };
+    table.moving.insert(name, Moving { number, target, progress, cancel, task });
+    ErrorCode::None
+}
+
+/// Both directories must be well.
+fn usable(moves: &Moves, partition: &Partition, target: usize) -> Result<(), ErrorCode> {
+    let offline = |index| moves.logs.directories.at(index).is_none_or(|directory| directory.failure().is_some());
+    if offline(target) || offline(partition.directory()) { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
+}
+
+/// Begins anew what was under way at the last stop, in the directory of this index.
+pub fn resume(moves: &Arc<Moves>, moving: Vec<TopicPartition>, target: usize) {
+    for name in moving {
+        let partition = moves.logs.partitions.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
+        let Some(partition) = partition.filter(|partition| partition.directory() != target) else { continue };
+        let code = begin(moves, &partition, target);
+        tracing::info!(%partition, %code, "restarting an interrupted move to another log directory");
+    }
+}
+
+async fn run(
+    moves: &Arc<Moves>,
+    partition: &Arc<Partition>,
+    target: usize,
+    progress: Arc<MoveProgress>,
+    cancel: CancellationToken,
+) {
+    let slot = tokio::select! {
+        biased;
+        () = cancel.cancelled() => return,
+        slot = moves.slots.clone().acquire_owned() => slot,
+    };
+    // The one before may have come further than it should.
+    if partition.directory() == target {
+        return;
+    }
+    let (working, moving) = (moves.clone(), partition.clone());
+    let done = tokio::task::spawn_blocking(move || {
+        let _slot = slot;
+        take_over(&working, &moving, target, &progress, &cancel)
+    });
+    match done.await {
+        Ok(Ok(())) => moves.logs.partitions.activity().directories.notify_one(),
+        Ok(Err(StorageError::Deleted { .. })) => tracing::debug!(%partition, "the replica was deleted during its move"),
+        Ok(Err(error)) => {
+            moves.fail(partition.log().partition());
+            tracing::error!(%partition, %error, "cannot move a replica; it stays in its current log directory");
+        }
+        // The panic was reported when it happened.
+        Err(_) => moves.fail(partition.log().partition()),
+    }
+}
+
+fn take_over(
+    moves: &Moves,
+    partition: &Partition,
+    target: usize,
+    progress: &MoveProgress,
+    cancel: &CancellationToken,
+) -> Result<(), StorageError> {
+    let unknown = || StorageError::Offline { reason: "no such directory".into() };
+    let from = moves.logs.directories.at(partition.directory()).ok_or_else(unknown)?;
+    let to = moves.logs.directories.at(target).ok_or_else(unknown)?;
+    let log = partition.log();
+    let pace = |bytes| {
+        let goes_on = moves.pace.take(bytes, bytes_per_second(moves), &moves.logs.clock, cancel);
+        if moves.stop.is_cancelled() {
+            storage::Pace::Stop
+        } else if !goes_on || moves.logs.partitions.topic_by_id(partition.topic_id()).is_none() {
+            storage::Pace::GiveUp
+        } else {
+            storage::Pace::GoOn
+        }
+    };
+    let settled = || partition.set_directory(target);
+    tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "moving a replica to another log directory");
+    match to.take_over(log, from, Move::new(progress, &pace, &settled))? {
+        Ok(removal) => {
+            removal.into_iter().for_each(|removal| moves.logs.directories.later(removal));
+            tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "moved a replica to another log directory");
+        }
+        Err(storage::Pace::Stop) => tracing::info!(%partition, "a replica move was interrupted by the shutdown"),
+        Err(_) => tracing::info!(%partition, "a replica move was aborted"),
+    }
+    Ok(())
+}
+
+/// `replica.alter.log.dirs.io.max.bytes.per.second`, as it is in force now.
+fn bytes_per_second(moves: &Moves) -> f64 {
+    moves.logs.live_settings().get_long("replica.alter.log.dirs.io.max.bytes.per.second") as f64
+}

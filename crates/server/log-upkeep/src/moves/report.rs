@@ -1,0 +1,123 @@
+//! Reports to the controller in which log directory each replica is (KIP-858): after a move, after a start, and for new
+//! partitions. A corrupt replica is reported in the directory LOST, which takes it out of the ISR and of elections.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conditions::table::nodes::CONTROLLER_FAILING;
+use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment};
+use metadata::image::Partition as Registration;
+use metadata::{Answer, Command};
+use replicas::directories::Directories;
+use replicas::partition::Partition;
+use types::{Backoff, NodeId, Uuid};
+
+use super::Moves;
+
+/// The pause after a report, in which further changes collect.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a report that failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Reports as long as the broker runs: at its start, and then whenever a replica needs it.
+pub async fn keep_reported(moves: Arc<Moves>) {
+    let mut retry = moves.logs.conditions.retry(Backoff::constant(RETRY_INTERVAL));
+    loop {
+        match report(&moves).await {
+            Ok(()) => {
+                retry.succeeded();
+                tasks::sleep(PAUSE).await;
+                moves.logs.partitions.activity().directories.notified().await;
+            }
+            Err(error) => {
+                tasks::sleep(retry.passing(CONTROLLER_FAILING.because(error).key("AssignReplicasToDirs"))).await
+            }
+        }
+    }
+}
+
+/// The directory that the controller must be told for an open replica, if the registration has another.
+///
+/// A corrupt replica is given up only if another one is intact and the ISR is large enough without it. Otherwise
+/// its intact records are worth more than its replacement.
+pub fn assignment_due(
+    directories: &Directories,
+    node: NodeId,
+    replica: &Partition,
+    registration: &Registration,
+) -> Option<Uuid> {
+    let known = registration.directory_of(node)?;
+    let is_given_up = replica.is_replaceable()
+        && match known {
+            Uuid::DIRECTORY_LOST => registration.has_leader() && !registration.eligible_leader_replicas.contains(&node),
+            _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.others_needed(),
+        };
+    let is_given_up = is_given_up || replica.lacks_first_records();
+    let due = if is_given_up { Uuid::DIRECTORY_LOST } else { directories.at(replica.directory())?.id() };
+    (due != known && !replica.awaits_first_fetch()).then_some(due)
+}
+
+/// Tells it now: a node that has stopped cleanly leaves no replica of which nobody knows the directory.
+pub async fn report_now(moves: &Moves) {
+    if let Err(error) = report(moves).await {
+        tracing::warn!(%error, "the controller did not accept the assignment of replicas to log directories");
+    }
+}
+
+/// Replicas of which the controller does not know yet in which directory they are.
+pub fn unreported(moves: &Moves) -> usize {
+    let is_told = moves.logs.cluster.image().metadata_version().has_directories();
+    if is_told { news(moves).len() } else { 0 }
+}
+
+async fn report(moves: &Moves) -> Result<(), String> {
+    if !moves.logs.cluster.image().metadata_version().has_directories() {
+        return Ok(());
+    }
+    let mut all = news(moves);
+    while !all.is_empty() {
+        let rest = all.split_off(all.len().min(MAX_ASSIGNMENTS));
+        let command = AssignReplicasToDirs {
+            broker_id: moves.logs.node,
+            broker_epoch: moves.logs.cluster.broker_epoch(),
+            directories: grouped(std::mem::replace(&mut all, rest)),
+        };
+        let error = match moves.controller.ask(Command::AssignReplicasToDirs(command)).await {
+            Ok(Answer::AssignReplicasToDirs(Ok(_))) => continue,
+            Ok(Answer::AssignReplicasToDirs(Err(refusal))) => refusal.to_string(),
+            Ok(_) => "the response belongs to another request".to_owned(),
+            Err(code) => code.to_string(),
+        };
+        return Err(error);
+    }
+    Ok(())
+}
+
+/// Replicas that are elsewhere than the cluster's metadata says.
+fn news(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
+    let (image, node, directories) = (moves.logs.cluster.image(), moves.logs.node, &moves.logs.directories);
+    let open = moves.logs.partitions.all().into_iter().filter_map(|replica| {
+        let registration = image.topic_by_id(replica.topic_id())?.partitions.get(&replica.number())?;
+        Some((assignment_due(directories, node, &replica, registration)?, replica.topic_id(), replica.number()))
+    });
+    // The only replica stays the leader, so that consumers get CORRUPT_MESSAGE instead of waiting for one.
+    let corrupt = directories.damaged().into_iter().filter_map(|name| {
+        let topic = image.topic(&name.topic)?;
+        let registration = topic.partitions.get(&name.partition).filter(|it| it.replicas.len() > 1)?;
+        let is_due = registration.directory_of(node)? != Uuid::DIRECTORY_LOST;
+        is_due.then_some((Uuid::DIRECTORY_LOST, topic.id, name.partition))
+    });
+    open.chain(corrupt).collect()
+}
+
+fn grouped(assignments: Vec<(Uuid, Uuid, i32)>) -> Vec<DirectoryAssignment> {
+    let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<i32>>> = BTreeMap::new();
+    for (directory, topic, partition) in assignments {
+        directories.entry(directory).or_default().entry(topic).or_default().push(partition);
+    }
+    let topics = |topics: BTreeMap<Uuid, Vec<i32>>| {
+        topics.into_iter().map(|(topic_id, partitions)| TopicAssignment { topic_id, partitions }).collect()
+    };
+    directories.into_iter().map(|(directory, of)| DirectoryAssignment { directory, topics: topics(of) }).collect()
+}

@@ -1,0 +1,95 @@
+//! Resolves followers whose logs start later than their leaders' (`partition/log_start.rs`).
+//!
+//! One task asks the leaders, which is quick. Another has a leader verify its log before a follower gives up its own,
+//! which can take hours.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use replicas::partition::{LaterStart, LogStart, Partition};
+use replicas::peers::PeerError;
+use storage::Gaps;
+use tokio::sync::Notify;
+use types::Backoff;
+use wire::ReplicaQuery;
+use wire::tags::LOG_START_TAG;
+
+use super::Scrubber;
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const VERIFY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(scrubber: Arc<Scrubber>) {
+    let confirmed = Notify::new();
+    tokio::join!(ask_leaders(&scrubber, &confirmed), verify_leaders(&scrubber, &confirmed));
+}
+
+fn in_state(scrubber: &Scrubber, state: LaterStart) -> Vec<Arc<Partition>> {
+    let mut partitions = scrubber.logs.partitions.all();
+    partitions.retain(|partition| partition.later_start() == Some(state));
+    partitions
+}
+
+async fn ask_leaders(scrubber: &Scrubber, confirmed: &Notify) {
+    let mut backoff = Backoff::constant(QUERY_RETRY_INTERVAL);
+    loop {
+        let noticed = in_state(scrubber, LaterStart::Noticed);
+        if noticed.is_empty() {
+            scrubber.logs.partitions.activity().later_starts.notified().await;
+            continue;
+        }
+        for partition in noticed {
+            tasks::timeout(QUERY_TIMEOUT, ask_leader(scrubber, &partition)).await;
+            if partition.later_start() == Some(LaterStart::Confirmed) {
+                confirmed.notify_one();
+            }
+        }
+        tasks::sleep(backoff.next_delay(scrubber.logs.random.next_u64())).await;
+    }
+}
+
+/// Returns whether the leader has responded.
+async fn ask_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
+    let ((leader, epoch), own) = (partition.current_leader(), partition.explained_log_start());
+    let mut query = ReplicaQuery::default();
+    query.unknown_tags.push(LOG_START_TAG, own.encode());
+    let leader_start = match partition.query(&scrubber.brokers, leader, query).await {
+        Ok(report) if report.error_code == 0 => LogStart::decode(&report.unknown_tags),
+        Err(PeerError::Unsupported(_)) => None,
+        _ => return false,
+    };
+    match leader_start.map(|it| it.offset) {
+        // Apache Kafka and earlier versions accept any start.
+        None => partition.set_later_start(epoch, Some(LaterStart::Tolerated)),
+        Some(offset) if offset >= own.offset => partition.set_later_start(epoch, None),
+        Some(_) if partition.later_start() != Some(LaterStart::Noticed) => {}
+        Some(leader_start) => {
+            tracing::error!(%partition, log_start = own.offset, leader, leader_start,
+                "this replica lacks the first records of its leader, so it is fetched again; check the disk and the clock");
+            partition.set_later_start(epoch, Some(LaterStart::Confirmed));
+        }
+    }
+    true
+}
+
+async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
+    let mut backoff = Backoff::constant(VERIFY_RETRY_INTERVAL);
+    loop {
+        let lacking = in_state(scrubber, LaterStart::Confirmed);
+        if lacking.is_empty() {
+            confirmed.notified().await;
+            continue;
+        }
+        for partition in lacking {
+            let (leader, epoch) = partition.current_leader();
+            let verified = scrubber.verify_on(leader, &partition, 0..partition.high_watermark(), Gaps::Allowed).await;
+            // The missing records may have expired meanwhile.
+            let has_responded = tasks::timeout(QUERY_TIMEOUT, ask_leader(scrubber, &partition)).await == Some(true);
+            if verified.is_ok() && has_responded && partition.later_start() == Some(LaterStart::Confirmed) {
+                partition.set_later_start(epoch, Some(LaterStart::Replaceable));
+            }
+        }
+        tasks::sleep(backoff.next_delay(scrubber.logs.random.next_u64())).await;
+    }
+}

@@ -1,0 +1,146 @@
+//! Finds corrupt segments in the background (`scan`), and repairs them from the other replicas (`repair`).
+//! Both use `compare` to find out what the other replicas have.
+
+mod compare;
+mod log_start;
+mod repair;
+mod scan;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use replicas::partition::{Partition, gaps};
+use replicas::peers::{BrokerClient, PeerError};
+use storage::{GapLimits, Gaps, Log, LogDirectory, ScanFile, StorageError, Verified};
+use tasks::Group;
+use types::{ErrorCode, NodeId, Offset, TopicPartition};
+use wire::{ReplicaQuery, ReplicaReport};
+
+use crate::log_manager::LogManager;
+
+/// The size of one verified read.
+pub const READ_BYTES: usize = 1024 * 1024;
+
+/// The scan and the repairs of one broker.
+#[derive(Debug)]
+pub struct Scrubber {
+    logs: LogManager,
+    brokers: BrokerClient,
+    tasks: Group,
+    pub counts: Counts,
+}
+
+/// Totals since the start of the process.
+#[derive(Debug, Default)]
+pub struct Counts {
+    pub scanned_bytes: AtomicU64,
+    pub passes: AtomicU64,
+    pub repaired_segments: AtomicU64,
+}
+
+/// Why another replica did not supply a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unavailable {
+    Corrupt,
+    /// The broker runs Apache Kafka or an earlier version.
+    Unsupported,
+    /// The broker is down or lacks the offsets.
+    Absent,
+}
+
+impl Scrubber {
+    pub fn new(logs: LogManager, brokers: BrokerClient, tasks: Group) -> Scrubber {
+        Scrubber { logs, brokers, tasks, counts: Counts::default() }
+    }
+
+    pub fn start(self: &Arc<Scrubber>) {
+        self.tasks.spawn(scan::run(self.clone()));
+        self.tasks.spawn(log_start::run(self.clone()));
+        self.tasks.spawn(repair::run(self.clone()));
+    }
+
+    /// Runs disk work on a log. `None` if it failed or the broker is stopping.
+    async fn with_log<T: Send + 'static>(
+        &self,
+        partition: &Partition,
+        work: impl FnOnce(&Log) -> Result<T, StorageError> + Send + 'static,
+    ) -> Option<T> {
+        let log = partition.log().clone();
+        self.tasks.blocking(move || work(&log)).await.ok()?.ok()
+    }
+
+    async fn read(&self, partition: &Partition, range: Range<Offset>, gaps: Gaps) -> Option<Verified> {
+        self.with_log(partition, move |log| log.read_verified(range, READ_BYTES, gaps)).await
+    }
+
+    async fn gap_limits(&self, partition: &Partition) -> Option<GapLimits> {
+        let directory = self.logs.directories.at(partition.directory()).cloned();
+        self.with_log(partition, move |log| gaps::explained(log, directory.as_deref())).await
+    }
+
+    fn other_replicas(&self, partition: &Partition) -> Vec<NodeId> {
+        let replicas = self.logs.registration(partition).map(|it| it.replicas.clone()).unwrap_or_default();
+        replicas.into_iter().filter(|node| *node != self.logs.node).collect()
+    }
+
+    /// One verified read on another replica.
+    async fn read_on(
+        &self,
+        node: NodeId,
+        partition: &Partition,
+        range: Range<Offset>,
+        gaps: Gaps,
+        include_records: bool,
+    ) -> Result<ReplicaReport, Unavailable> {
+        let request = ReplicaQuery {
+            start_offset: range.start,
+            end_offset: range.end,
+            rejects_gaps: gaps == Gaps::Rejected,
+            include_records,
+            ..Default::default()
+        };
+        match partition.query(&self.brokers, node, request).await {
+            Ok(response) if response.error_code == 0 && response.next_offset > range.start => Ok(response),
+            Ok(response) if response.error_code == ErrorCode::CorruptMessage.code() => Err(Unavailable::Corrupt),
+            Err(PeerError::Unsupported(_)) => Err(Unavailable::Unsupported),
+            _ => Err(Unavailable::Absent),
+        }
+    }
+
+    /// Has another replica verify a whole range, apart from what retention deletes meanwhile.
+    async fn verify_on(
+        &self,
+        node: NodeId,
+        partition: &Partition,
+        range: Range<Offset>,
+        gaps: Gaps,
+    ) -> Result<(), Unavailable> {
+        let mut offset = range.start;
+        loop {
+            offset = offset.max(partition.local_start());
+            if offset >= range.end {
+                return Ok(());
+            }
+            offset = self.read_on(node, partition, offset..range.end, gaps, false).await?.next_offset;
+        }
+    }
+
+    /// The first log directory that is online holds the files for all.
+    fn directory(&self) -> Option<Arc<LogDirectory>> {
+        self.logs.directories.with_metadata().find(|directory| directory.failure().is_none()).cloned()
+    }
+
+    async fn load(&self, file: ScanFile) -> BTreeMap<TopicPartition, Offset> {
+        let Some(directory) = self.directory() else { return BTreeMap::new() };
+        self.tasks.blocking(move || directory.read_scan_file(file)).await.unwrap_or_default()
+    }
+
+    async fn save(&self, file: ScanFile, entries: BTreeMap<TopicPartition, Offset>) {
+        let Some(directory) = self.directory() else { return };
+        if let Ok(Err(error)) = self.tasks.blocking(move || directory.write_scan_file(file, &entries)).await {
+            tracing::warn!(%error, "cannot save the state of the background scan");
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Repairs the corruption that the scan, a fetch or compaction has found.
+//!
+//! 1. The corrupt batches of a segment are copied from any replicas that have them, or restored if only a
+//!    header field outside the CRC is corrupt. No role changes.
+//! 2. If that is not possible, the replica is fetched again (`moves/report.rs`), but only after another member of the
+//!    ISR has verified its whole log, and no possible source lacks a record that this replica has.
+//! 3. Otherwise the log stays as it is, and the repair is retried.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use replicas::partition::Partition;
+use storage::{Gaps, Log, Patches, ScanFile, StorageError, Verified};
+use types::{Backoff, NodeId, Offset, Uuid, canary};
+
+use super::{Scrubber, Unavailable, scan};
+
+/// The memory limit for the batches that one segment gets from other replicas.
+const MAX_PATCH_BYTES: usize = 32 * 1024 * 1024;
+const MIN_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
+/// After a failure the task rests this many times as long as it has worked, up to `MAX_REST`.
+const REST_FACTOR: u32 = 20;
+const MAX_REST: Duration = Duration::from_secs(600);
+
+pub(super) async fn run(scrubber: Arc<Scrubber>) {
+    recheck_known(&scrubber).await;
+    let found = &scrubber.logs.partitions.activity().corruption;
+    let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+    loop {
+        let began = tasks::now();
+        check_inherited_gaps(&scrubber).await;
+        for partition in list_and_save(&scrubber).await {
+            repair(&scrubber, &partition).await;
+        }
+        let rest = ((tasks::now() - began) * REST_FACTOR).min(MAX_REST);
+        if list_and_save(&scrubber).await.is_empty() {
+            backoff.reset();
+            found.notified().await;
+        } else {
+            // The first retries follow quickly, since most failures are a replica that is about to return.
+            let least = if backoff.is_at_max() { rest } else { Duration::ZERO };
+            let delay = backoff.next_delay(scrubber.logs.random.next_u64()).max(least);
+            tasks::timeout(delay, found.notified()).await;
+        }
+        tasks::sleep(MIN_BACKOFF).await;
+    }
+}
+
+/// Checks the segments that the last process left corrupt, so that a restart does not hide them.
+async fn recheck_known(scrubber: &Scrubber) {
+    for (name, mut offset) in scrubber.load(ScanFile::Corrupt).await {
+        let topic = scrubber.logs.partitions.topic(&name.topic);
+        let Some(partition) = topic.and_then(|topic| topic.partition(name.partition)) else { continue };
+        let Some(segment) = partition.log().segment_range(offset) else { continue };
+        let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
+        while let Some((next_offset, _)) = scan::check(scrubber, &partition, offset..segment.end, &mut gaps).await {
+            offset = next_offset;
+        }
+    }
+}
+
+/// Checks the gaps without a known cause that fetches have just passed.
+async fn check_inherited_gaps(scrubber: &Scrubber) {
+    for partition in scrubber.logs.partitions.all() {
+        if let Some(offset) = partition.take_inherited_gap()
+            && !scrubber.other_replicas(&partition).is_empty()
+            && let Some(mut gaps) = scrubber.gap_limits(&partition).await
+        {
+            scan::check(scrubber, &partition, offset..partition.log_end(), &mut gaps).await;
+        }
+    }
+}
+
+/// The corrupt replicas.
+async fn list_and_save(scrubber: &Scrubber) -> Vec<Arc<Partition>> {
+    let mut corrupt = scrubber.logs.partitions.all();
+    corrupt.retain(|partition| partition.is_damaged());
+    let first = |it: &Arc<Partition>| Some((it.log().partition().clone(), it.corrupt_segments().pop_first()?.0));
+    let entries = corrupt.iter().filter_map(first).collect();
+    scrubber.save(ScanFile::Corrupt, entries).await;
+    corrupt
+}
+
+async fn repair(scrubber: &Scrubber, partition: &Partition) {
+    let mut unrepaired = None;
+    for (base, found_with) in partition.corrupt_segments() {
+        let segment = partition.log().segment_range(base);
+        let Some(segment) = segment.filter(|it| it.start == base && it.end > partition.local_start()) else {
+            partition.forget_corruption(base);
+            continue;
+        };
+        let Some(limits) = scrubber.gap_limits(partition).await else { continue };
+        let gaps = if limits.known > base { found_with } else { Gaps::Rejected };
+        let mut is_repaired = patch(scrubber, partition, segment.clone(), gaps).await;
+        if is_repaired == Some(false) && found_with < gaps {
+            is_repaired = patch(scrubber, partition, segment, found_with).await;
+        }
+        match is_repaired {
+            Some(true) => {
+                tracing::warn!(%partition, segment = base, "repaired a corrupt segment; check the disk");
+                scrubber.counts.repaired_segments.fetch_add(1, Ordering::Relaxed);
+                partition.forget_corruption(base);
+            }
+            Some(false) => unrepaired = unrepaired.max(Some(found_with)),
+            None => {}
+        }
+    }
+    let Some(gaps) = unrepaired else { return };
+    let is_replaceable = can_be_replaced(scrubber, partition, gaps).await;
+    partition.set_replaceable(is_replaceable);
+}
+
+/// Returns whether the segment was repaired, or `None` if the local log cannot be changed now.
+async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset>, gaps: Gaps) -> Option<bool> {
+    let (mut patches, mut offset, mut max_bytes) = (Patches::new(), segment.start, MAX_PATCH_BYTES);
+    while offset < segment.end {
+        offset = match scrubber.read(partition, offset..segment.end, gaps).await? {
+            Verified::Intact { next_offset, .. } => next_offset,
+            Verified::Corrupt { next_offset, .. } => {
+                if gaps == Gaps::Rejected
+                    && next_offset == segment.end
+                    && scrubber.differs_at(partition, next_offset).await
+                {
+                    return Some(false);
+                }
+                let range = offset.max(partition.local_start())..next_offset;
+                let mut records = fetch(scrubber, partition, range, gaps, max_bytes).await;
+                if records.is_none() {
+                    let restore = move |log: &Log| log.restore_header(offset..next_offset, max_bytes);
+                    records = scrubber.with_log(partition, restore).await?;
+                }
+                let Some(records) = records else { return Some(false) };
+                max_bytes -= records.len();
+                patches.insert(offset, records);
+                next_offset
+            }
+        };
+    }
+    // Only a closed segment can be rewritten.
+    if segment.start >= partition.log().closed_end() {
+        scrubber.with_log(partition, Log::roll).await?;
+    }
+    match scrubber.with_log(partition, move |log| Ok(log.repair(segment.start, &patches, gaps))).await? {
+        Ok(removal) => {
+            scrubber.logs.directories.later(removal?);
+            Some(true)
+        }
+        Err(error) => {
+            tracing::warn!(%partition, %error, "cannot repair a segment in place");
+            matches!(error, StorageError::Damaged { .. }).then_some(false)
+        }
+    }
+}
+
+/// Collects the batches of a range, each from any replica that has it intact.
+async fn fetch(
+    scrubber: &Scrubber,
+    partition: &Partition,
+    mut range: Range<Offset>,
+    gaps: Gaps,
+    max_bytes: usize,
+) -> Option<Vec<u8>> {
+    let (mut records, mut nodes) = (Vec::new(), scrubber.other_replicas(partition));
+    'range: while !range.is_empty() {
+        for index in 0..nodes.len() {
+            if let Ok(response) = scrubber.read_on(nodes[index], partition, range.clone(), gaps, true).await
+                && records.len() + response.records.len() <= max_bytes
+                && partition.log().is_own_history(&response.records).ok()?
+            {
+                records.extend_from_slice(&response.records);
+                range.start = response.next_offset;
+                // A replica with the same hole has a wrong batch at its end, so this one is asked first from now on.
+                nodes.swap(0, index);
+                continue 'range;
+            }
+        }
+        return None;
+    }
+    Some(records)
+}
+
+/// Returns whether the log can be discarded and fetched again.
+async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps) -> bool {
+    let Some(registration) = scrubber.logs.registration(partition) else { return false };
+    let own = scrubber.logs.node;
+    if partition.is_replaceable() && registration.directory_of(own) == Some(Uuid::DIRECTORY_LOST) {
+        return true;
+    }
+    let others: Vec<_> = registration.isr.iter().copied().filter(|node| *node != own).collect();
+    if others.len() < partition.others_needed() {
+        return false;
+    }
+    let mut has_intact_copy = false;
+    for node in others {
+        // The new copy comes from the leader, and any member of the ISR can succeed this one as the leader.
+        let is_source = [own, node].contains(&registration.leader);
+        if !is_source && (has_intact_copy || gaps == Gaps::Rejected) {
+            continue;
+        }
+        match check_source(scrubber, partition, node).await {
+            _ if canary::planted("repair-trusts-the-isr") => return true,
+            // A broker that cannot verify its log is trusted. The corrupt log is kept as a stray in any case.
+            Ok(()) | Err(Unavailable::Unsupported) => has_intact_copy = true,
+            Err(Unavailable::Absent) if is_source => return false,
+            // A corrupt leader sends nothing beyond the corruption until it is repaired itself.
+            Err(Unavailable::Absent | Unavailable::Corrupt) => {}
+        }
+    }
+    has_intact_copy
+}
+
+/// Checks that another replica has this log's records, and also those in its holes.
+async fn check_source(scrubber: &Scrubber, partition: &Partition, node: NodeId) -> Result<(), Unavailable> {
+    scrubber.compare_with(node, partition).await?;
+    for (base, _) in partition.corrupt_segments().into_iter().filter(|(_, gaps)| *gaps == Gaps::Rejected) {
+        let end = partition.log().segment_range(base).map_or(base, |it| it.end.min(partition.high_watermark()));
+        scrubber.verify_on(node, partition, base..end, Gaps::Rejected).await?;
+    }
+    Ok(())
+}

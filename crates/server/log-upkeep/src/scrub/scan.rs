@@ -1,0 +1,128 @@
+//! The background scan: passes over the segments of all replicas, in the order of their names, at a limited rate.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use replicas::partition::Partition;
+use storage::{Checked, GapLimits, Gaps, ScanFile};
+use types::{Offset, SharedSort};
+
+use super::compare::Finding;
+use super::{READ_BYTES, Scrubber};
+
+/// The scan leaves the disk to the start of the broker for this long.
+const START_DELAY: Duration = Duration::from_secs(5);
+/// The pause after a pass is this many times its duration, so small logs are scanned often at little cost.
+const PAUSE_FACTOR: u32 = 100;
+const MIN_PAUSE: Duration = Duration::from_secs(30);
+/// A read counts at least this many bytes, for opening its files.
+const MIN_READ_COST: usize = 16 * 1024;
+/// How often a pass saves its position.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The intact batches that one check has read.
+#[derive(Default)]
+pub(super) struct Read {
+    bytes: usize,
+    has_markers: bool,
+}
+
+pub(super) async fn run(scrubber: Arc<Scrubber>) {
+    let bytes_per_second = scrubber.logs.settings.get_long("vltava.log.scan.bytes.per.second") as f64;
+    let max_pause = tasks::millis(scrubber.logs.settings.get_long("vltava.log.scan.max.pause.ms"));
+    if bytes_per_second == 0.0 {
+        return;
+    }
+    tasks::sleep(START_DELAY.min(max_pause)).await;
+    loop {
+        let duration = pass(&scrubber, bytes_per_second).await;
+        scrubber.counts.passes.fetch_add(1, Ordering::Relaxed);
+        tasks::sleep(duration.saturating_mul(PAUSE_FACTOR).max(MIN_PAUSE).min(max_pause)).await;
+    }
+}
+
+/// Scans from the saved position to the end. Returns the time that the rate limit allots to that.
+async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
+    let position = scrubber.load(ScanFile::Position).await.pop_first();
+    let mut partitions = scrubber.logs.partitions.all();
+    partitions.retain(|it| it.local_start() < it.log_end());
+    partitions.shared_sort_by(|one, other| one.log().partition().cmp(other.log().partition()));
+    // A pass can take days, and must not keep the files of deleted partitions open.
+    let partitions: Vec<_> = partitions.into_iter().map(|it| Arc::downgrade(&it)).collect();
+    let (mut duration, mut save_at) = (Duration::ZERO, SAVE_INTERVAL);
+    for partition in partitions {
+        let Some(partition) = partition.upgrade() else { continue };
+        let (name, end) = (partition.log().partition(), partition.log_end());
+        let mut offset = match &position {
+            Some((saved, _)) if name < saved => continue,
+            Some((saved, offset)) if name == saved => *offset,
+            _ => 0,
+        };
+        let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
+        let mut has_markers = false;
+        while let Some((next_offset, read)) = check(scrubber, &partition, offset..end, &mut gaps).await {
+            has_markers |= read.has_markers;
+            let last = next_offset - 1;
+            let ends_segment = partition.log().segment_range(last).is_none_or(|it| it.end.min(end) == next_offset);
+            // A corrupt log has its transaction indexes checked in the pass after its repair.
+            if ends_segment && std::mem::take(&mut has_markers) && !partition.is_damaged() {
+                scrubber.with_log(&partition, move |log| log.check_txn_index(last)).await;
+            }
+            let cost = Duration::from_secs_f64(read.bytes.max(MIN_READ_COST) as f64 / bytes_per_second);
+            (offset, duration) = (next_offset, duration + cost);
+            if duration >= save_at {
+                scrubber.save(ScanFile::Position, BTreeMap::from([(name.clone(), offset)])).await;
+                save_at = duration + SAVE_INTERVAL;
+            }
+            tasks::sleep(cost).await;
+        }
+    }
+    scrubber.save(ScanFile::Position, BTreeMap::new()).await;
+    duration
+}
+
+/// Checks the start of a range. Returns the next offset and what was read, or `None` if nothing is left to read.
+/// `gaps.known` rises over the inherited gaps that need no further comparison in this pass.
+pub(super) async fn check(
+    scrubber: &Scrubber,
+    partition: &Partition,
+    range: Range<Offset>,
+    gaps: &mut GapLimits,
+) -> Option<(Offset, Read)> {
+    let mut range = Some(range.start.max(partition.local_start())..range.end).filter(|range| !range.is_empty())?;
+    let is_inherited = (gaps.known..gaps.inherited).contains(&range.start);
+    if range.start < gaps.known {
+        range.end = range.end.min(gaps.known);
+    }
+    let rule = if is_inherited { Gaps::Rejected } else { Gaps::Allowed };
+    let check = |range, rule| scrubber.with_log(partition, move |log| log.check_batches(range, READ_BYTES, rule));
+    let Checked { corruption, next_offset, bytes, has_markers } = check(range.clone(), rule).await?;
+    let Some(reason) = corruption else {
+        scrubber.counts.scanned_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        return Some((next_offset, Read { bytes, has_markers }));
+    };
+    let segment = partition.log().segment_range(range.start)?;
+    if check(range.start..next_offset, Gaps::Allowed).await?.corruption.is_some() {
+        partition.note_corruption(segment.start, Gaps::Allowed, &reason);
+        return Some((next_offset, Read::default()));
+    }
+    // The policy can change and compaction can run during a pass.
+    gaps.known = gaps.known.max(scrubber.gap_limits(partition).await?.known);
+    if !is_inherited || range.start < gaps.known {
+        return Some((next_offset, Read::default()));
+    }
+    let end = segment.end.min(partition.high_watermark()).max(next_offset);
+    match scrubber.examine_gap(partition, range.start..end, gaps.inherited).await {
+        Finding::Loss => {
+            partition.note_corruption(segment.start, Gaps::Rejected, &reason);
+            Some((segment.end, Read::default()))
+        }
+        Finding::Unproven(end) => {
+            gaps.known = end;
+            Some((next_offset, Read::default()))
+        }
+    }
+}

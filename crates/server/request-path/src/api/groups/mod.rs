@@ -1,0 +1,4 @@
+//! Offset commits, and the way to a group's coordinator.
+
+pub mod ask;
+pub(super) mod offset_commit;

@@ -1,0 +1,211 @@
+//! What happens to every request: it is decoded and handled, and its response is encoded. A request that may take much memory
+//! takes turns with other such work.
+//!
+//! Only [`Undecoded::start`] has a copy for each API. Everything else is compiled once.
+
+use std::any::Any;
+use std::future::{poll_fn, ready};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::task::Poll;
+
+use broker_state::node::Node;
+use net::{Answer, Reply};
+use observe::Seldom;
+use replicas::memory::NAMED_BYTES;
+use wire::{Api, DecodeError, Reader};
+
+use crate::request::{Context, Outcome, Session};
+
+/// So many things may one request name, all its lists together, and `NAMED_PER_PARTITION` for each partition that there is: a thing takes a few bytes
+/// here, and many times as much in the work on it and in the answer. The largest request to create topics has as many.
+const NAMED: usize = 500_000;
+/// A request may speak of every partition, and name its replicas.
+const NAMED_PER_PARTITION: usize = 8;
+
+/// Calls [`Undecoded::start`] with the handler of one API.
+pub type Start = fn(Undecoded) -> Result<Reply, Box<NotStarted>>;
+
+/// Estimates the memory of a response beyond what its request suggests, from the request and the number of its elements.
+pub type ResponseBytes = fn(&Node, Api, &dyn Any, usize) -> usize;
+
+/// One supported API.
+pub struct Row {
+    pub api: Api,
+    is_pipelined: bool,
+    start: Start,
+    response_bytes: Option<ResponseBytes>,
+}
+
+impl Row {
+    /// No later request of the connection starts before this one is complete.
+    pub const fn local(api: Api, start: Start) -> Row {
+        Row { api, is_pipelined: false, start, response_bytes: None }
+    }
+
+    /// Later requests of the connection start while this one waits.
+    pub const fn pipelined(api: Api, start: Start) -> Row {
+        Row { api, is_pipelined: true, start, response_bytes: None }
+    }
+
+    /// For an API whose response can be much larger than its request.
+    pub const fn with_response_bytes(self, estimate: ResponseBytes) -> Row {
+        Row { response_bytes: Some(estimate), ..self }
+    }
+
+    /// The versions that are told to clients. Produce is told from 0, as Kafka does (KAFKA-18659): librdkafka reads features
+    /// from the range; versions below 3 are not served.
+    pub fn advertised(&self) -> RangeInclusive<i16> {
+        let served = self.api.stable_versions();
+        if self.api == Api::Produce { 0..=*served.end() } else { served }
+    }
+
+    /// Decodes the request and starts its handler.
+    pub fn call(&'static self, context: Context, body: Reader) -> Reply {
+        let exclusive_on = (!self.is_pipelined).then(|| context.session.clone());
+        exclusive(exclusive_on, self.start_usual(context, body))
+    }
+
+    fn start_usual(&'static self, context: Context, body: Reader) -> Reply {
+        let usual = context.node.memory.work.usual();
+        let max_elements = usual.named().min(NAMED);
+        let max_bytes = usual.bytes();
+
+        match self.start_within(context, body.clone(), max_elements, max_bytes) {
+            Ok(reply) => reply,
+            Err(rejected) => match rejected.error {
+                None | Some(DecodeError::TooManyElements(_)) => self.start_large(rejected.context, body),
+                Some(error) => Box::pin(ready(unreadable(&rejected.context, &error))),
+            },
+        }
+    }
+
+    /// Decodes the request again when it is its turn, with the higher limit of large work.
+    fn start_large(&'static self, context: Context, body: Reader) -> Reply {
+        let node = context.node.clone();
+        let session = context.session.clone();
+        let max_elements = NAMED + NAMED_PER_PARTITION * node.cluster.image().partition_count();
+        let max_elements = max_elements.min(node.memory.work.large().named());
+
+        let large = Box::pin(async move {
+            match self.start_within(context, body, max_elements, usize::MAX) {
+                Ok(reply) => reply.await,
+                Err(rejected) => unreadable(&rejected.context, &rejected.error.expect("its memory has no limit")),
+            }
+        });
+        Box::pin(in_turns(node, session, large))
+    }
+
+    fn start_within(
+        &'static self,
+        context: Context,
+        mut body: Reader,
+        max_elements: usize,
+        max_bytes: usize,
+    ) -> Result<Reply, Box<NotStarted>> {
+        body.limit_elements(max_elements);
+        (self.start)(Undecoded { row: self, context, body, max_elements, max_bytes })
+    }
+}
+
+/// A request whose header is decoded, and the limits within which its handler may start now.
+pub struct Undecoded {
+    row: &'static Row,
+    context: Context,
+    body: Reader,
+    max_elements: usize,
+    max_bytes: usize,
+}
+
+/// A request that did not reach its handler.
+pub struct NotStarted {
+    context: Context,
+    /// `None` if the body is valid, but the request may take more memory than its limit.
+    error: Option<DecodeError>,
+}
+
+impl Undecoded {
+    /// Decodes the body and passes it to the handler. The body is dropped, because a request that waits must not hold the buffer
+    /// that it came in. Bytes behind it are skipped, as in Kafka: librdkafka 2.16 sends some behind a request for all topics.
+    ///
+    /// It is not an `async fn`, which would hold the context and the request twice, and copy the handler's future twice.
+    pub fn start<R, O, F>(mut self, handler: impl FnOnce(Context, R) -> F) -> Result<Reply, Box<NotStarted>>
+    where
+        R: wire::Request,
+        O: Into<Outcome<R::Response>>,
+        F: Future<Output = O> + Send + 'static,
+    {
+        let request = match R::decode(&mut self.body, self.context.version()) {
+            Ok(request) => request,
+            Err(error) => return Err(self.not_started(Some(error))),
+        };
+        if self.note_memory(&request) > self.max_bytes {
+            return Err(self.not_started(None));
+        }
+
+        let mut finish = self.context.finish();
+        let exclusive_on = finish.blocks_later_requests().then(|| self.context.session.clone());
+        let mut handling = Box::pin(handler(self.context, request));
+        let reply = poll_fn(move |task| {
+            let began = finish.begin_work();
+            let polled = handling.as_mut().poll(task);
+            finish.end_work(began, polled.is_pending());
+            match polled {
+                Poll::Ready(outcome) => Poll::Ready(finish.answer(outcome.into())),
+                Poll::Pending => Poll::Pending,
+            }
+        });
+        Ok(exclusive(exclusive_on, Box::pin(reply)))
+    }
+
+    /// Estimates how much memory the decoded request and its response may take, and stores that in the context.
+    fn note_memory(&mut self, request: &dyn Any) -> usize {
+        let context = &mut self.context;
+        let elements = self.max_elements - self.body.elements_left();
+        let estimate = self.row.response_bytes;
+        let response_bytes = estimate.map_or(0, |estimate| estimate(&context.node, self.row.api, request, elements));
+        context.memory = context.bytes() + elements * NAMED_BYTES + response_bytes;
+        context.memory
+    }
+
+    fn not_started(self, error: Option<DecodeError>) -> Box<NotStarted> {
+        Box::new(NotStarted { context: self.context, error })
+    }
+}
+
+/// With a session, no later request of that connection starts before the reply is complete.
+fn exclusive(session: Option<Arc<Session>>, reply: Reply) -> Reply {
+    let Some(session) = session else { return reply };
+    Box::pin(async move {
+        let _postponed = session.postpone();
+        reply.await
+    })
+}
+
+/// Does each piece of a request's work, from one wait to the next, in turn with other large work.
+async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) -> Answer {
+    let postponed = session.postpone();
+    let first_in_queue = node.memory.work.queue_up(session.peer().is_peer()).await;
+    while node.memory.connections.is_crowded() {
+        tokio::task::yield_now().await;
+    }
+    let mut step = |task: &mut std::task::Context<'_>| node.memory.work.in_turn(|| request.as_mut().poll(task));
+    let begun = poll_fn(|task| Poll::Ready(step(task))).await;
+    drop((first_in_queue, postponed));
+    match begun {
+        Poll::Ready(answer) => answer,
+        // At once: it may wait for no more than the write of what it has queued, which is done by now.
+        Poll::Pending => poll_fn(step).await,
+    }
+}
+
+/// A body that cannot be read ends the connection, as in Kafka: what follows it cannot be trusted.
+fn unreadable(context: &Context, error: &DecodeError) -> Answer {
+    static LINE: Seldom = Seldom::new();
+    LINE.say(context.node.clock.monotonic(), |left_out| {
+        let connection = context.session.id();
+        let api = format!("{}Request", context.api());
+        tracing::info!(connection, api, %error, left_out, "closed a connection: cannot parse the request");
+    });
+    Answer::Close
+}

@@ -1,0 +1,70 @@
+//! EndTxn (26), versions 0–5: a transaction commits or aborts (KIP-98, KIP-890).
+//!
+//! Behaviour: answered when the decision is safe; the partitions hear of it afterwards. Version notes: 2+ PRODUCER_FENCED; 5+ the
+//! client speaks version 2 of transactions: the epoch goes up, and the answer says who writes from here on.
+//! A commit with a diskless topic in mode `never` also waits for its markers, because a restore would abort it without them.
+//! Authorization: Write on the transactional id.
+
+use std::time::Duration;
+
+use broker_state::node::Node;
+use security::{Operation, Resource};
+use transactions::{Command, EndTransaction, Producer, TransactionState};
+use types::{ErrorCode, TRANSACTION_STATE};
+use wire::{EndTxnRequest, EndTxnResponse};
+
+use super::ask;
+use crate::request::Context;
+
+/// After this time without its markers, a commit fails with a retriable error.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {
+    context.session.set_may_hang(false);
+    let version = context.version();
+    let result = if context.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
+        let command = |fresh_producer_id| {
+            Command::End(EndTransaction {
+                transactional_id: request.transactional_id.clone(),
+                producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+                committed: request.committed,
+                client_version: if version >= 5 { 2 } else { 0 },
+                fresh_producer_id,
+            })
+        };
+        match ask::ask_producer(&context.node, &request.transactional_id, command).await {
+            Ok(producer) if request.committed => {
+                markers_stored(&context.node, &request.transactional_id).await.map(|()| producer)
+            }
+            result => result,
+        }
+    } else {
+        Err(ErrorCode::TransactionalIdAuthorizationFailed)
+    };
+    match result {
+        Ok(producer) => {
+            EndTxnResponse { producer_id: producer.id, producer_epoch: producer.epoch, ..EndTxnResponse::default() }
+        }
+        Err(code) => {
+            EndTxnResponse { error_code: ask::known_since(code, version, 2).code(), ..EndTxnResponse::default() }
+        }
+    }
+}
+
+async fn markers_stored(node: &Node, transactional_id: &str) -> Result<(), ErrorCode> {
+    let Some(wal) = &node.broker().wal else { return Ok(()) };
+    let partitions = node.cluster.image().topic(TRANSACTION_STATE).map_or(1, |topic| topic.partitions.len());
+    let deadline = tasks::now() + MARKER_TIMEOUT;
+    loop {
+        let finished = node.broker().markers.finished.notified();
+        let waits = node.broker().transactions.look_at(transactional_id, partitions, |ledger, _| {
+            let prepared =
+                ledger.transaction(transactional_id).filter(|it| it.state == TransactionState::PrepareCommit);
+            Some(prepared.is_some_and(|it| it.partitions.keys().any(|topic| wal.commits_in_bucket(topic))))
+        });
+        if !waits.ok_or(ErrorCode::NotCoordinator)? {
+            return Ok(());
+        }
+        tasks::timeout_at(deadline, finished).await.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    }
+}

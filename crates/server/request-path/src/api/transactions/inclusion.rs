@@ -1,0 +1,179 @@
+//! Is a partition part of the transaction in which a client writes to it? The coordinator knows (KIP-890).
+//!
+//! Clients of version 1 of transactions add their partitions beforehand, and the question is only whether they did: a record that
+//! arrives after its transaction has ended must not open another one that nobody would end. Clients of version 2 leave the
+//! adding to the first write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use broker_state::node::Node;
+use coordinators::coordinator::partition_of;
+use transactions::{AddPartitions, Answer, Command, Partitions, Producer, VerifyPartitions};
+use types::{ErrorCode, NodeId, Str, TRANSACTION_STATE};
+use wire::AddPartitionsToTxnRequest;
+use wire::add_partitions_to_txn_request::{Topic, Transaction};
+
+use super::ask;
+
+/// What the version of a request says about its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Inclusion {
+    /// It adds partitions by itself, and does not know TRANSACTION_ABORTABLE.
+    VerifiedOld,
+    /// It adds partitions by itself.
+    Verified,
+    /// Writing to a partition adds it.
+    Added,
+}
+
+impl Inclusion {
+    /// From the version of a Produce request.
+    pub(crate) fn of_produce(version: i16) -> Inclusion {
+        match version {
+            12.. => Inclusion::Added,
+            11 => Inclusion::Verified,
+            _ => Inclusion::VerifiedOld,
+        }
+    }
+
+    /// From the version of a TxnOffsetCommit request.
+    pub(crate) fn of_offset_commit(version: i16) -> Inclusion {
+        match version {
+            5.. => Inclusion::Added,
+            4 => Inclusion::Verified,
+            _ => Inclusion::VerifiedOld,
+        }
+    }
+
+    pub(crate) fn adds(self) -> bool {
+        self == Inclusion::Added
+    }
+}
+
+/// What the coordinator said.
+#[derive(Debug)]
+pub(crate) enum Included {
+    /// The same of all partitions.
+    All(ErrorCode),
+    /// Of each partition.
+    Each(BTreeMap<(Str, i32), ErrorCode>),
+}
+
+impl Included {
+    /// What it said of one partition; none means that it is part of the transaction.
+    pub(crate) fn code(&self, topic: &str, partition: i32) -> ErrorCode {
+        match self {
+            Included::All(code) => *code,
+            Included::Each(codes) => codes.get(&(Str::from(topic), partition)).copied().unwrap_or(ask::UNEXPECTED),
+        }
+    }
+
+    /// For how many of so many partitions it was an error.
+    fn failures(&self, partitions: usize) -> usize {
+        match self {
+            Included::All(ErrorCode::None) => 0,
+            Included::All(_) => partitions,
+            Included::Each(codes) => codes.values().filter(|code| !code.is_none()).count(),
+        }
+    }
+}
+
+/// Asks the coordinator, on this broker or on another.
+pub(crate) async fn include(
+    node: &Node,
+    transactional_id: &Str,
+    producer: Producer,
+    partitions: Partitions,
+    inclusion: Inclusion,
+) -> Included {
+    let began = node.clock.monotonic();
+    let count: usize = partitions.values().map(BTreeSet::len).sum();
+    let included = match coordinator_of(node, transactional_id).filter(|&leader| leader != node.id) {
+        Some(leader) => ask_remote(node, leader, transactional_id, producer, partitions, inclusion).await,
+        None => ask_local(node, transactional_id, producer, partitions, inclusion).await,
+    };
+    let took = node.clock.monotonic().saturating_sub(began);
+    node.metrics.verifications.record(took, included.failures(count));
+    included
+}
+
+fn coordinator_of(node: &Node, transactional_id: &str) -> Option<NodeId> {
+    let image = node.cluster.image();
+    let partitions = image.topic(TRANSACTION_STATE)?.partitions.len();
+    image.leader_of(TRANSACTION_STATE, partition_of(transactional_id, partitions)).filter(|&leader| leader >= 0)
+}
+
+async fn ask_local(
+    node: &Node,
+    id: &Str,
+    producer: Producer,
+    partitions: Partitions,
+    inclusion: Inclusion,
+) -> Included {
+    let transactional_id = id.clone();
+    let command = match inclusion {
+        Inclusion::Added => {
+            Command::AddPartitions(AddPartitions { transactional_id, producer, client_version: 2, partitions })
+        }
+        _ => Command::VerifyPartitions(VerifyPartitions { transactional_id, producer, partitions }),
+    };
+    match ask::ask(node, id, command).await {
+        Ok(Answer::Verified(verified)) => Included::Each(
+            verified.into_iter().map(|it| ((it.topic, it.partition), for_producer(it.error, inclusion))).collect(),
+        ),
+        Ok(Answer::Done(_)) => Included::All(ErrorCode::None),
+        Ok(_) => Included::All(ask::UNEXPECTED),
+        Err(code) => Included::All(for_producer(code, inclusion)),
+    }
+}
+
+async fn ask_remote(
+    node: &Node,
+    leader: NodeId,
+    id: &Str,
+    producer: Producer,
+    partitions: Partitions,
+    inclusion: Inclusion,
+) -> Included {
+    let topics = partitions.into_iter().map(|(name, numbers)| Topic {
+        name,
+        partitions: numbers.into_iter().collect(),
+        ..Default::default()
+    });
+    let transaction = Transaction {
+        transactional_id: id.clone(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        verify_only: !inclusion.adds(),
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
+    let Ok(response) = node.broker().coordinators.ask(leader, &request).await else {
+        return Included::All(ErrorCode::CoordinatorNotAvailable);
+    };
+    if response.error_code != ErrorCode::None.code() {
+        return Included::All(for_producer(ErrorCode::from_code(response.error_code), inclusion));
+    }
+    let mut codes = BTreeMap::new();
+    for topic in response.results_by_transaction.iter().flat_map(|transaction| &transaction.topic_results) {
+        for result in &topic.results_by_partition {
+            let code = for_producer(ErrorCode::from_code(result.partition_error_code), inclusion);
+            codes.insert((topic.name.detached(), result.partition_index), code);
+        }
+    }
+    Included::Each(codes)
+}
+
+/// A coordinator's error as producers expect it in the response to a write.
+fn for_producer(code: ErrorCode, inclusion: Inclusion) -> ErrorCode {
+    match code {
+        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        ErrorCode::TransactionAbortable if inclusion == Inclusion::VerifiedOld => ErrorCode::InvalidTxnState,
+        // This broker's principal lacks ClusterAction, which is no error of the producer's principal.
+        ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
+        // The coordinator's metadata is behind this broker's.
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::OperationNotAttempted => ErrorCode::CoordinatorNotAvailable,
+        code => code,
+    }
+}

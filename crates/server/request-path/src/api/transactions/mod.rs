@@ -1,0 +1,8 @@
+//! The APIs that every transaction calls: what belongs to it, and how it ends.
+
+pub(super) mod add_partitions_to_txn;
+pub mod ask;
+pub(super) mod end_txn;
+pub(super) mod inclusion;
+pub(super) mod txn_offset_commit;
+pub(super) mod write_txn_markers;

@@ -1,0 +1,194 @@
+//! What a handler is given: the request's `Context` and its connection's `Session`.
+
+mod charge;
+mod forward;
+mod mutations;
+mod node_ref;
+mod outcome;
+mod peer;
+pub mod rejected_batches;
+mod session;
+mod topic_traffic;
+
+pub use forward::Forwarded;
+pub use mutations::Mutations;
+pub use node_ref::{NodeRef, NodeRefs};
+pub use outcome::Outcome;
+pub use session::Session;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use broker_state::authorization::{Asked, Audit, Question};
+use metadata::Command;
+use security::{Operation, Principal, Resource, ResourceType};
+use types::{ErrorCode, Str};
+use wire::{Api, RequestHeader};
+
+/// The denials of one request that are kept for DescribeActivity. A request can name many thousands of resources.
+const MAX_KEPT_DENIALS: usize = 10;
+
+/// A request on its way: where it came from, what it is.
+pub struct Context {
+    pub node: NodeRef,
+    pub session: Arc<Session>,
+    header: RequestHeader,
+    api: Api,
+    bytes: usize,
+    /// About how much memory the request and its answer may take; known once it is read.
+    pub memory: usize,
+    started: Duration,
+    audit: Audit,
+    denials: AtomicUsize,
+    /// The connection's principal with the groups that it had when the request arrived, if it had any.
+    member: Option<Arc<Principal>>,
+    /// The client, if a broker has forwarded the request.
+    forwarded: Option<Arc<Forwarded>>,
+    /// Why the request could not be forwarded to the active controller.
+    forwarding_error: Option<ErrorCode>,
+}
+
+impl Context {
+    /// A request of `bytes` bytes that arrived at `started`.
+    pub fn new(
+        node: NodeRef,
+        session: Arc<Session>,
+        api: Api,
+        mut header: RequestHeader,
+        bytes: usize,
+        started: Duration,
+    ) -> Context {
+        // No handler reads them, and they can be as long as the frame.
+        header.unknown_tags = Default::default();
+        let audit = Audit::default();
+        Context {
+            node,
+            member: session.member(),
+            session,
+            header,
+            api,
+            bytes,
+            memory: bytes,
+            started,
+            audit,
+            denials: AtomicUsize::new(0),
+            forwarded: None,
+            forwarding_error: None,
+        }
+    }
+
+    /// The same request as that of the client behind an Envelope.
+    pub fn on_behalf_of(self, client: Arc<Forwarded>) -> Context {
+        Context { forwarded: Some(client), ..self }
+    }
+
+    /// Did the request arrive in an Envelope?
+    pub fn is_forwarded(&self) -> bool {
+        self.forwarded.is_some()
+    }
+
+    /// The client's address.
+    pub fn host(&self) -> IpAddr {
+        self.forwarded.as_ref().map_or_else(|| self.session.host(), |client| client.host)
+    }
+
+    /// Did the client authenticate with a delegation token?
+    pub fn is_by_token(&self) -> bool {
+        self.forwarded.as_ref().map_or_else(|| self.session.authentication().is_by_token(), |client| client.is_by_token)
+    }
+
+    /// Checks the permission that the APIs between nodes need.
+    pub fn require_cluster_action(&self) -> Result<(), ErrorCode> {
+        if !self.allows(Operation::ClusterAction, Resource::CLUSTER) {
+            return Err(ErrorCode::ClusterAuthorizationFailed);
+        }
+        self.session.peer().mark_as_peer();
+        Ok(())
+    }
+
+    pub fn api(&self) -> Api {
+        self.api
+    }
+
+    /// The length of the request's frame.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The version of the request, and so of the answer.
+    pub fn version(&self) -> i16 {
+        self.header.request_api_version
+    }
+
+    /// The client's name for itself; empty when it has none.
+    pub fn client_id(&self) -> &str {
+        self.header.client_id.as_deref().unwrap_or("")
+    }
+
+    /// Lets go of the buffer that the request came in.
+    pub(crate) fn detach(&mut self) {
+        self.header.client_id = self.header.client_id.as_ref().map(Str::detached);
+    }
+
+    /// May the connection's user do this? A denial is worth a line in the audit log.
+    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.ask(operation, resource, 1, Asked::ToDo)
+    }
+
+    /// The same for a topic of which the request names so many partitions.
+    pub(crate) fn allows_partitions(&self, operation: Operation, topic: &str, partitions: usize) -> bool {
+        self.ask(operation, Resource::topic(topic), partitions.max(1), Asked::ToDo)
+    }
+
+    /// The same where nothing is refused by it: to leave out what may not be seen, or because another right would do as well.
+    pub fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.ask(operation, resource, 1, Asked::ToFilter)
+    }
+
+    fn ask(&self, operation: Operation, resource: Resource<'_>, times: usize, asked: Asked) -> bool {
+        let Some(principal) = self.principal() else { return false };
+        let question = Question { principal, host: self.host(), operation, resource, times, api: self.api };
+        // The cache belongs to the connection's principal, and the forwarded requests of many clients share a connection.
+        let is_own = self.forwarded.is_none() || types::canary::planted("forwarded-requests-share-permissions");
+        // A request that was delayed across a re-authentication must not fill it for the new groups.
+        let has_same_groups = self.member.as_ref().map(Arc::as_ptr) == self.session.member().as_ref().map(Arc::as_ptr);
+        let node = &self.node;
+        let cache = (is_own && has_same_groups).then(|| self.session.decisions());
+        let allowed = node.authorization.allows(&question, asked, cache, &self.audit);
+        if !allowed && asked == Asked::ToDo && self.denials.fetch_add(1, Ordering::Relaxed) < MAX_KEPT_DENIALS {
+            node.activity.denials.add(&question, &node.authorization.now(), node.clock.now_ms());
+        }
+        allowed
+    }
+
+    /// May the connection's user do this to any resource of a kind?
+    pub fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        let authorizer = self.node.authorization.now();
+        self.principal().is_some_and(|it| authorizer.allows_any(it, self.host(), operation, kind))
+    }
+
+    /// What the connection's user may do, as the bits that answers carry.
+    pub fn allowed_bits(&self, resource: Resource<'_>) -> i32 {
+        let authorizer = self.node.authorization.now();
+        self.principal().map_or(0, |it| authorizer.allowed_bits(it, self.host(), resource))
+    }
+
+    /// Who is on the connection; none before that is known.
+    pub fn principal(&self) -> Option<&Principal> {
+        match &self.forwarded {
+            Some(client) => Some(&client.principal),
+            None => self.member.as_deref().or_else(|| self.session.authentication().principal()),
+        }
+    }
+
+    /// Submits a command to this node's controller, as soon as there is memory for the command and its answer.
+    pub async fn ask_controller(&self, command: Command) -> Result<metadata::Answer, ErrorCode> {
+        self.forwarding_error.map_or(Ok(()), Err)?;
+        let memory = Arc::new(self.node.memory.work.for_controller().acquire(self.memory).await);
+        let decided = self.node.controller.ask_here(command, Some(memory.clone())).await;
+        self.forwarded.iter().for_each(|client| client.note(&decided));
+        decided.map(|(answer, _)| answer)
+    }
+}

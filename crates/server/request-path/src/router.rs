@@ -1,0 +1,239 @@
+//! From a frame to its handler: the service behind each listener.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_state::authentication::{Authentication, Door};
+use bytes::Bytes;
+use metadata::image::QuotaKey;
+use net::{Answer, ConnectionInfo, Entrance, Listener, PeerBudgets, Reply, Service, Stops};
+use observe::Seldom;
+use replicas::metrics::Traffic;
+use replicas::peers::SOFTWARE_NAME;
+use replicas::quotas::Place;
+use security::{Operation, Resource};
+use tokio_util::task::TaskTracker;
+use types::ErrorCode;
+use wire::{Api, ApiVersionsResponse, api_versions_response};
+
+use crate::api::serve::Row;
+use crate::request::{Context, NodeRef, NodeRefs, Outcome, Session};
+
+/// How long a node that closed a connection has to open another before it counts as gone. Vltava dials again at once.
+const GRACE: Duration = Duration::from_millis(50);
+/// Apache Kafka backs off first: up to 500 ms for the metadata fetch, and 1 s for a replica fetch.
+const APACHE_GRACE: Duration = Duration::from_millis(1_500);
+
+/// The idle timeout of a librdkafka connection between AddOffsetsToTxn and EndTxn. See `add_offsets_to_txn.rs`.
+const HANG_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a login may keep between two messages: SCRAM has the client's nonce three times.
+const LOGIN_BYTES: usize = 28 * 1024;
+
+/// Serves the connections of one listener.
+pub struct Router {
+    pub node: NodeRefs,
+    /// The listener is for controllers.
+    pub for_controllers: bool,
+    /// What the listener asks of those who connect.
+    pub door: Arc<Door>,
+    pub traffic: Traffic,
+    /// The APIs that the listener supports.
+    pub rows: Vec<&'static Row>,
+    /// Handles a SASL token without a request header, given the time of its arrival.
+    pub bare_token: fn(NodeRef, Arc<Session>, Bytes, Duration) -> Reply,
+}
+
+impl Service for Router {
+    type Session = Session;
+    type Place = Place;
+
+    fn enter(&self, listener: &Arc<str>, address: IpAddr) -> Entrance<Place> {
+        self.node.connections.enter(listener, self.for_controllers, address, self.node.clock.monotonic())
+    }
+
+    fn is_protected(&self, listener: &str) -> bool {
+        self.for_controllers || self.node.connections.is_protected(listener)
+    }
+
+    fn connected(&self, info: ConnectionInfo) -> Arc<Session> {
+        Session::new(&self.node, info, self.door.clone(), self.for_controllers)
+    }
+
+    fn is_admitted(&self, session: &Session) -> bool {
+        session.authentication().principal().is_some()
+    }
+
+    /// A Vltava node is recognized before its first large request, and an Apache Kafka node by its first request that
+    /// needs ClusterAction.
+    fn peer_budgets(&self, session: &Session) -> Option<&PeerBudgets> {
+        if !session.peer().is_peer() && session.software() == Some(SOFTWARE_NAME) {
+            let member = session.member();
+            let principal = member.as_deref().or(session.authentication().principal())?;
+            let authorizer = self.node.authorization.now();
+            if authorizer.allows(principal, session.host(), Operation::ClusterAction, Resource::CLUSTER) {
+                session.peer().mark_as_peer();
+            }
+        }
+        session.peer().is_peer().then_some(&self.node.memory.peers)
+    }
+
+    fn memory(&self, session: &Session) -> usize {
+        let login = if session.authentication().is_open() { 0 } else { LOGIN_BYTES };
+        login + session.group_bytes() + session.decisions().lock().bytes() + session.peer().memory()
+    }
+
+    /// The number of the API, with which every request begins.
+    fn kind(&self, frame: &[u8]) -> i16 {
+        frame.first_chunk().map_or(-1, |number| i16::from_be_bytes(*number))
+    }
+
+    fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
+        let started = self.node.clock.monotonic();
+        let is_first = session.note_arrival();
+        // Older versions of sarama start with a GSSAPI token instead of a handshake. Kafka accepts that before 4.0.
+        if is_first && frame.first() == Some(&GSSAPI_TOKEN_TAG) && session.door().has_gssapi() {
+            session.authentication().shake_hands(session.door(), "GSSAPI", 0, started);
+        }
+        if session.authentication().takes_bare_tokens() {
+            return (self.bare_token)(self.node.local(), session.clone(), frame, started);
+        }
+        let bytes = frame.len();
+        let (api, header, body) = match wire::frame::split_request(frame) {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                static LINE: Seldom = Seldom::new();
+                LINE.say(started, |left_out| {
+                    let (connection, peer) = (session.id(), session.host());
+                    tracing::info!(connection, %peer, %error, left_out, "closed a connection: invalid request");
+                });
+                return Box::pin(std::future::ready(Answer::Close));
+            }
+        };
+        if is_first {
+            session.usage().set_client_id(header.client_id.as_deref().unwrap_or(""));
+        }
+        let version = header.request_api_version;
+        if let Some(reason) = not_now(session.authentication(), api, started) {
+            if reason == SESSION_ENDED {
+                self.node.metrics.expired_sessions.add(1);
+            }
+            static LINE: Seldom = Seldom::new();
+            LINE.say(started, |left_out| {
+                let (connection, peer) = (session.id(), session.host());
+                tracing::info!(connection, %peer, %api, reason, left_out, "closed a connection");
+            });
+            return Box::pin(std::future::ready(Answer::Close));
+        }
+        let mut context = Context::new(self.node.local(), session.clone(), api, header, bytes, started);
+        if api != Api::Produce {
+            // What was sent before must be visible to it.
+            session.settle();
+            // A request that waits must not hold the whole buffer that it came in.
+            context.detach();
+        }
+        match self.rows.iter().find(|row| row.api == api) {
+            Some(row) if api.stable_versions().contains(&version) => row.call(context, body),
+            // A client from the future must learn what we speak (KIP-511).
+            Some(_) if api == Api::ApiVersions => {
+                let answer = context.finish().answer(unsupported_api_versions());
+                Box::pin(std::future::ready(answer))
+            }
+            _ => {
+                static LINE: Seldom = Seldom::new();
+                LINE.say(started, |left_out| {
+                    let connection = context.session.id();
+                    tracing::info!(connection, %api, version, left_out, "closed a connection: unsupported API or version");
+                });
+                Box::pin(std::future::ready(Answer::Close))
+            }
+        }
+    }
+
+    fn is_behind(&self, session: &Session) -> bool {
+        session.is_behind()
+    }
+
+    fn idle_timeout(&self, session: &Session) -> Option<Duration> {
+        session.may_hang().then_some(HANG_TIMEOUT)
+    }
+
+    fn settle(&self, session: &Arc<Session>) {
+        if !self.node.quotas.limit(QuotaKey::RequestPercentage) {
+            return session.settle();
+        }
+        let began = self.node.clock.monotonic();
+        session.settle();
+        let took = self.node.clock.monotonic().saturating_sub(began);
+        session.add_write_time(took);
+    }
+
+    fn received(&self, bytes: usize) {
+        self.traffic.incoming.add(bytes as u64);
+        self.node.memory.ceiling.keep();
+    }
+
+    fn sent(&self, bytes: usize) {
+        self.traffic.outgoing.add(bytes as u64);
+        self.node.memory.ceiling.keep();
+    }
+
+    fn sent_late(&self, kind: i16, after: Duration) {
+        self.node.metrics.requests.sent_late(kind, after);
+    }
+
+    fn stopping(&self, session: &Arc<Session>) {
+        session.note_arrival();
+    }
+
+    fn closed(&self, session: &Arc<Session>) {
+        session.share_sessions().end();
+        let grace = if session.software() == Some(SOFTWARE_NAME) { GRACE } else { APACHE_GRACE };
+        if let Some(presence) = session.peer().take_presence() {
+            presence.closed(grace);
+        }
+        if let Some((follower, broker)) = session.peer().follower().zip(self.node.broker.as_ref()) {
+            // Ends its parked fetch.
+            session.note_arrival();
+            broker.isr.clone().follower_closed(follower, session.id(), grace);
+        }
+    }
+}
+
+impl Router {
+    /// Serves a listener's connections on new tasks.
+    ///
+    /// It is neither generic nor `async`, so the code of a connection is compiled in this crate, and optimized with it.
+    pub fn spawn(self, listener: Listener, stops: Stops, connections: &TaskTracker) {
+        connections.spawn(listener.serve(Arc::new(self), stops, connections.clone()));
+    }
+}
+
+/// The response to an ApiVersions request of a version that the node does not know: version 0, with the supported range.
+fn unsupported_api_versions() -> Outcome<ApiVersionsResponse> {
+    let versions = Api::ApiVersions.stable_versions();
+    let own = api_versions_response::ApiKey {
+        api_key: Api::ApiVersions.code(),
+        min_version: *versions.start(),
+        max_version: *versions.end(),
+        ..Default::default()
+    };
+    let error_code = ErrorCode::UnsupportedVersion.code();
+    Outcome::RespondAs(ApiVersionsResponse { error_code, api_keys: vec![own], ..Default::default() }, 0)
+}
+
+/// The first byte of a client's first GSSAPI token. No API key starts with it.
+const GSSAPI_TOKEN_TAG: u8 = 0x60;
+
+/// A connection has to authenticate again and did not.
+const SESSION_ENDED: &str = "the SASL session has expired";
+
+/// Why this API may not be asked for now, if it may not.
+fn not_now(authentication: &Authentication, api: Api, now: Duration) -> Option<&'static str> {
+    let authenticates = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::ApiVersions);
+    if !authentication.is_open() {
+        return (!authenticates).then_some("request received before authentication");
+    }
+    (api != Api::SaslHandshake && authentication.has_expired(now)).then_some(SESSION_ENDED)
+}
