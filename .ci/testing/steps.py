@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from pathlib import Path
 
+import budget
 import install
 import rust
 from options import AREAS, SUITE_AREAS, Options
@@ -167,11 +168,11 @@ def suite_areas(options: Options) -> list[str]:
     return [f"--area={area}" for area in options.areas if area in SUITE_AREAS]
 
 
-def suites(run: Run, result: Result, *arguments: str) -> None:
+def suites(run: Run, result: Result, *arguments: str, binary: str | Path = BINARY) -> None:
     reports = run.scratch / result.name
     reports.mkdir()
     env = {name: os.environ.get(name, file) for name, file in run.suite_programs.items()}
-    code = result.terminal.run(["interop/run", "--binary", BINARY, "--junit", reports, *arguments], env=env)
+    code = result.terminal.run(["interop/run", "--binary", binary, "--junit", reports, *arguments], env=env)
     result.read_reports(code, sorted(reports.glob("*.xml")), lambda file: f"interop::{file.stem}")
 
 
@@ -193,6 +194,11 @@ def peer(run: Run, result: Result) -> None:
 def release(_: Run, result: Result) -> None:
     if result.check(["cargo", "clippy", "--locked", "--", "-D", "warnings"]):
         result.check(["cargo", "build", "--locked", "--release"])
+
+
+def quick(run: Run, result: Result) -> None:
+    if result.check([".ci/testing/budget.py"]):
+        suites(run, result, "rdkafka", binary=budget.BINARY)
 
 
 def fuzz(_: Run, result: Result) -> None:
@@ -228,7 +234,7 @@ WHOLE_TREE = ()
 STEPS = (
     Step("tools", "required tools", lambda run, result: install.set_up(run.options, result)),
     Step("format", "cargo fmt --check", formatting),
-    Step("manual", "the manual's links, length and site", manual),
+    Step("manual", "the manual's links and site", manual),
     Step("build", "the tests, and the binary for the later steps", build),
     Step("examples", "released examples compile unchanged", command(".ci/examples"), ("client", "streams")),
     Step("unit", "the Rust tests", unit, needs_build=True),
@@ -248,6 +254,7 @@ STEPS = (
     Step("scripts", "ruff, mypy, shellcheck and the tests of ./test", scripts, SUITE_AREAS),
     Step("peer", "Vltava's client against Apache Kafka", peer, ("client",), needs_build=True, is_slow=True),
     Step("threads", "the server tests with 32 worker threads", threads, SERVER, When.LONG, needs_build=True),
+    Step("quick", "the first command's build: its budget of generated code, and real clients", quick, when=When.LONG),
     Step("release", "cargo build --release", release, ("cli",), When.LONG),
     Step("packages", "the release's files, installed on a minimal Debian root", deployment, ("cli",), When.LONG),
     Step("pip", "pip install from the directory and from a git URL", python_package, ("streams",), When.LONG),
