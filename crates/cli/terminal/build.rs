@@ -1,5 +1,6 @@
 //! Passes this crate's optimization level to `src/quick_build.rs`.
 
+#[expect(clippy::disallowed_methods, reason = "a build script reads its environment")]
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rustc-check-cfg=cfg(unoptimized)");

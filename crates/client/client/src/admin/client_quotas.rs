@@ -81,6 +81,9 @@ pub struct QuotaFilter {
 /// The limits of an entity, by Kafka's names.
 pub type Quotas = BTreeMap<String, f64>;
 
+/// The new value of each quota; `None` removes it.
+type QuotaChanges = Vec<(String, Option<f64>)>;
+
 impl Admin {
     /// The quotas that a filter means.
     pub async fn describe_client_quotas(
@@ -140,7 +143,7 @@ impl Admin {
 
     fn alter_client_quotas_boxed(
         &self,
-        changes: Vec<(QuotaEntity, Vec<(String, Option<f64>)>)>,
+        changes: Vec<(QuotaEntity, QuotaChanges)>,
         execution: Execution,
     ) -> Boxed<'_, Each<QuotaEntity, ()>> {
         Box::pin(async move {

@@ -36,6 +36,9 @@ pub struct AbortTransaction {
     pub coordinator_epoch: i32,
 }
 
+/// The transactions that were found, and the partitions that could not be searched.
+type Search = (Vec<OpenTransaction>, BTreeMap<TopicPartition, AdminError>);
+
 impl Admin {
     /// Among these partitions, the transactions that have been open for `longer_than_ms` at `now_ms` and that no coordinator
     /// will end. The partitions that could not be asked come with their errors.
@@ -53,7 +56,7 @@ impl Admin {
         partitions: Vec<TopicPartition>,
         now_ms: TimestampMs,
         longer_than_ms: i64,
-    ) -> Boxed<'_, Result<(Vec<OpenTransaction>, BTreeMap<TopicPartition, AdminError>), AdminError>> {
+    ) -> Boxed<'_, Result<Search, AdminError>> {
         Box::pin(async move {
             let mut failed = BTreeMap::new();
             let mut open = Vec::new();

@@ -66,6 +66,9 @@ pub enum ScramChange {
     Delete(ScramMechanism),
 }
 
+/// The number of iterations of each of a user's credentials.
+type Iterations = BTreeMap<ScramMechanism, u32>;
+
 impl Admin {
     /// The credentials of users, as mechanisms with their rounds; without names those of all users.
     pub async fn describe_scram_credentials<N: Into<String>>(
@@ -78,7 +81,7 @@ impl Admin {
     fn describe_scram_credentials_boxed(
         &self,
         users: Vec<String>,
-    ) -> Boxed<'_, Result<Each<String, BTreeMap<ScramMechanism, u32>>, AdminError>> {
+    ) -> Boxed<'_, Result<Each<String, Iterations>, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_scram_credentials";
             let users: Vec<String> = users;
