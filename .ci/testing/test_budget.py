@@ -12,7 +12,7 @@ from options import ROOT
 
 class Budget(unittest.TestCase):
     def instructions(self, folder, types):
-        calls = "".join(f"pub fn sort_{it}(values: &mut [{it}]) {{ values.sort() }}\n" for it in types)
+        calls = "".join(f"pub fn sort_{it.lower()}(values: &mut [{it}]) {{ values.sort() }}\n" for it in types)
         source = Path(folder, "sorts.rs")
         source.write_text(calls)
         subprocess.run(["rustc", "--crate-type=lib", "--emit=dep-info,link,llvm-ir", "-Ccodegen-units=4",
