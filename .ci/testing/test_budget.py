@@ -38,4 +38,4 @@ class Budget(unittest.TestCase):
 
     def test_each_crate_of_the_binary_has_a_budget(self):
         folders = {manifest.parent.name for manifest in ROOT.glob("crates/*/*/Cargo.toml")}
-        self.assertEqual(set(budget.recorded()), folders - {"streams"} | {budget.LIBRARIES, budget.TOTAL})
+        self.assertEqual(set(budget.recorded()), folders - {"streams", "simulation"} | {budget.LIBRARIES, budget.TOTAL})

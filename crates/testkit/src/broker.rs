@@ -8,13 +8,16 @@ use broker::{Server, ServerOptions};
 use config::Settings;
 use runtime::Disk;
 use security::{Operation, PatternType, Permission, ResourceType};
+use simulation::{Host, Simulation};
 use tempfile::TempDir;
 
-use crate::Client;
+use crate::{Client, in_time, virtual_time};
 
 /// A running broker; it is cut off without a clean stop when dropped, as a killed process would be.
 #[derive(Debug)]
 pub struct TestBroker {
+    /// The process of a simulated broker. It is dropped before the server, whose tasks it ends.
+    host: Option<Host>,
     server: Option<Server>,
     files: Files,
     set: Vec<(String, String)>,
@@ -83,11 +86,18 @@ impl TestBroker {
         put("vltava.metrics.listener", "");
         put("offsets.topic.num.partitions", "3");
         put("transaction.state.log.num.partitions", "3");
+        let host = Simulation::current().map(|simulation| simulation.new_host());
+        if host.is_some() {
+            virtual_time::SETTINGS.iter().for_each(|(key, value)| put(key, value));
+        }
         set.iter().for_each(|(key, value)| put(key, value));
         let (settings, _) = Settings::from_properties(&pairs).expect("the test's settings are valid");
         let options = ServerOptions { disk: files.disk.clone(), formats_itself: true, ..ServerOptions::new(settings) };
-        let server = Server::start(options).await.expect("the broker starts");
-        TestBroker { server: Some(server), files, set }
+        let started = match &host {
+            Some(host) => in_time("the broker's start", host.start(options)).await.expect("the host runs"),
+            None => Server::start(options).await,
+        };
+        TestBroker { host, server: Some(started.expect("the broker starts")), files, set }
     }
 
     /// The server itself.
@@ -156,15 +166,19 @@ impl TestBroker {
 
     /// Stops cleanly.
     pub async fn stop(mut self) {
-        let server = self.server.take().expect("running");
-        server.stop().await.expect("a clean stop");
+        let stopping = self.server.take().expect("running").stop();
+        let stopped = match &self.host {
+            Some(host) => in_time("the broker's stop", host.spawn(stopping)).await.expect("the host runs"),
+            None => stopping.await,
+        };
+        stopped.expect("a clean stop");
     }
 
     /// Stops cleanly and starts again on the same files.
-    pub async fn restart(mut self) -> TestBroker {
-        let server = self.server.take().expect("running");
-        server.stop().await.expect("a clean stop");
-        TestBroker::start(self.files.clone(), self.set.clone()).await
+    pub async fn restart(self) -> TestBroker {
+        let (files, set) = (self.files.clone(), self.set.clone());
+        self.stop().await;
+        TestBroker::start(files, set).await
     }
 }
 

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tls::rustls::ClientConfig;
 use tls::rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use wire::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
+
+use crate::{Socket, connect, in_time};
 
 /// What a connection cannot do.
 #[derive(Debug)]
@@ -23,7 +25,7 @@ pub enum ClientError {
 
 /// One connection to a broker.
 pub struct Client {
-    stream: Box<dyn Bytestream>,
+    stream: Socket,
     next: i32,
 }
 
@@ -33,24 +35,15 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// Bytes in both directions, encrypted or not.
-trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for T {}
-
 impl Client {
     /// Connects.
     pub async fn connect(address: SocketAddr) -> Client {
-        let stream = TcpStream::connect(address).await.expect("the broker listens");
-        stream.set_nodelay(true).expect("a TCP socket");
-        Client { stream: Box::new(stream), next: 0 }
+        Client { stream: connect(address).await.expect("the broker listens"), next: 0 }
     }
 
     /// Connects if somebody listens.
     pub async fn try_connect(address: SocketAddr) -> Option<Client> {
-        let stream = TcpStream::connect(address).await.ok()?;
-        stream.set_nodelay(true).ok()?;
-        Some(Client { stream: Box::new(stream), next: 0 })
+        Some(Client { stream: connect(address).await.ok()?, next: 0 })
     }
 
     /// Connects through TLS to a broker that must show a certificate for `localhost`.
@@ -118,7 +111,7 @@ impl Client {
 
     /// Receives a frame; `None` when the connection is closed.
     pub async fn receive_raw(&mut self) -> Option<Bytes> {
-        let length = self.stream.read_i32().await.ok()?;
+        let length = in_time("a response or the end of the connection", self.stream.read_i32()).await.ok()?;
         let mut frame = BytesMut::zeroed(usize::try_from(length).ok()?);
         self.stream.read_exact(&mut frame).await.ok()?;
         Some(frame.freeze())

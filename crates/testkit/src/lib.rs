@@ -2,9 +2,10 @@
 //!
 //! [`TestBroker`] starts in milliseconds on free ports, with its files in memory or in a directory that removes itself.
 //! [`TestCluster`] runs several nodes, and stops, kills and restarts each.
+//! After [`simulate`], both run in virtual time.
 //! [`TransactionalProducer`] does what a client library does for transactions.
 //! [`IdentityProvider`] signs tokens and answers for its keys.
-//! [`eventually`] waits for what cannot be heard of otherwise. [`skipped`] names what a machine does not let a test do.
+//! [`wait_until`] polls for a result until the one [`DEADLINE`]. [`skipped`] names what a machine does not let a test do.
 //! [`on_terminal`] shows what a program prints where somebody looks.
 //! [`history`] writes down what clients do and finds what is wrong with it; [`Proxy`] cuts their connections.
 //! [`Network`] puts real processes into network namespaces and partitions them.
@@ -28,15 +29,17 @@ mod records;
 mod signing_key;
 mod skipped;
 mod small_disk;
+mod sockets;
 mod terminal;
 mod transactions;
+mod virtual_time;
 
 pub use broker::TestBroker;
 pub use certificates::Authority;
 pub use client::{Client, ClientError};
 pub use closed_port::ClosedPort;
 pub use cluster::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster};
-pub use eventually::eventually;
+pub use eventually::{DEADLINE, eventually, in_time, wait_until};
 pub use identity_provider::{AUDIENCE, ISSUER, IdentityProvider};
 pub use network::{Block, Host, Network};
 pub use own_process::ran_in_own_process;
@@ -46,5 +49,7 @@ pub use records::{committed_values, produce_request, records_of, values_of};
 pub use signing_key::{SigningKey, jwk_set};
 pub use skipped::skipped;
 pub use small_disk::SmallDisk;
+pub use sockets::{Listener, Socket, connect};
 pub use terminal::on_terminal;
 pub use transactions::{MARKER_WAIT, TransactionalProducer, Trouble, Versions};
+pub use virtual_time::{now_ms, simulate, unique};

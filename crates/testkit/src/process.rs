@@ -304,6 +304,9 @@ fn port_of(listeners: &[(String, u16)], name: &str) -> u16 {
 
 /// A port below those that the system gives away by itself: it must still be free when a process comes back to it.
 pub fn free_port() -> u16 {
+    if let Some(simulation) = simulation::Simulation::current() {
+        return simulation.network.free_port();
+    }
     static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut reserved = RESERVED.lock().expect("no thread panics with the lock");
     loop {

@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use vltava_client::watch;
+
+use crate::{Listener, Socket, connect};
 
 /// Passes connections on to a broker until they are cut. A broker is told its address with `advertised.listeners`.
 #[derive(Debug)]
@@ -21,14 +22,14 @@ pub struct Proxy {
 impl Proxy {
     /// Listens on a free port; refuses everybody until it knows where to pass them on to.
     pub async fn start() -> Proxy {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("it has an address");
+        let mut listener = Listener::bind().await;
+        let address = listener.address();
         let target: Arc<Mutex<Option<SocketAddr>>> = Arc::default();
         let (cuts, cut) = watch::channel(0);
         let (is_paused, pause) = watch::channel(false);
         let towards = target.clone();
         let accepting = tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
+            while let Ok(client) = listener.accept().await {
                 let Some(target) = *towards.lock() else { continue };
                 let (mut cut, pause) = (cut.clone(), pause.clone());
                 cut.mark_unchanged();
@@ -89,10 +90,8 @@ async fn pausable(work: impl Future<Output = ()>, mut is_paused: watch::Receiver
     }
 }
 
-async fn pass_on(mut client: TcpStream, target: SocketAddr) {
-    if let Ok(mut broker) = TcpStream::connect(target).await {
-        // The options fail only on a closed socket, which the copy reports too.
-        let _ = (client.set_nodelay(true), broker.set_nodelay(true));
+async fn pass_on(mut client: Socket, target: SocketAddr) {
+    if let Ok(mut broker) = connect(target).await {
         // Either side may go at any time.
         let _ = tokio::io::copy_bidirectional(&mut client, &mut broker).await;
     }

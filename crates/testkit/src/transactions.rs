@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use batch::BatchBuilder;
-use runtime::Clock;
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::produce_request::{PartitionData, TopicData};
@@ -211,7 +210,7 @@ impl TransactionalProducer {
         let (id, epoch) = self.producer;
         let mut builder = BatchBuilder::new(0).producer(id, epoch, sequence).transactional();
         // The present: a producer whose records are old counts as expired.
-        let now_ms = Clock::system().now_ms();
+        let now_ms = crate::now_ms();
         for value in values {
             builder.append(now_ms, None, Some(value.as_bytes()), &[]);
         }

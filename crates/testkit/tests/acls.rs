@@ -73,8 +73,9 @@ async fn topics(client: &mut Client, names: &[&str]) {
     assert!(answer.topics.iter().all(|topic| topic.error_code == 0), "{answer:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn entries_decide_from_the_moment_they_are_answered_and_after_a_restart() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
@@ -130,8 +131,9 @@ async fn entries_decide_from_the_moment_they_are_answered_and_after_a_restart() 
     assert_eq!(write(&mut alice, "orders").await, ErrorCode::TopicAuthorizationFailed);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
@@ -159,8 +161,9 @@ async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn ranges_of_addresses_allow_and_deny_who_comes_from_them() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     topics(&mut admin, &["orders"]).await;
@@ -178,8 +181,9 @@ async fn ranges_of_addresses_allow_and_deny_who_comes_from_them() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn entries_that_do_not_fit_are_refused_one_by_one() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let good = || entry("t", LITERAL, "User:alice", WRITE, ALLOW);
@@ -199,8 +203,9 @@ async fn entries_that_do_not_fit_are_refused_one_by_one() {
     assert_eq!(described(&mut admin, &everything()).await.len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn who_may_not_alter_the_cluster_neither_sees_nor_changes_entries() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
     let denied = ErrorCode::ClusterAuthorizationFailed;
@@ -210,8 +215,9 @@ async fn who_may_not_alter_the_cluster_neither_sees_nor_changes_entries() {
     assert_eq!(code(alice.ask(3, &request).await.filter_results[0].error_code), denied);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn without_an_authorizer_there_are_no_entries() {
+    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     let disabled = ErrorCode::SecurityDisabled;

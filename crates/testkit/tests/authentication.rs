@@ -65,8 +65,9 @@ async fn scram(client: &mut Client, mechanism: &str, user: &str, password: &str)
     answer
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn plain_opens_with_the_right_password_only() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
     assert!(can_ask(&mut Client::login(broker.sasl_address(), "alice").await).await);
     for wrong in
@@ -88,8 +89,9 @@ async fn gets_in(broker: &TestBroker, user: &str) -> bool {
     token(&mut client, plain_token(user, &format!("{user}-secret"))).await.error_code == 0
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn users_of_plain_come_and_go_at_run_time() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
     let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"admin-secret\" \
@@ -109,8 +111,9 @@ async fn users_of_plain_come_and_go_at_run_time() {
     assert!(gets_in(&broker, "carol").await && !gets_in(&broker, "alice").await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn scram_credentials_come_work_and_go() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let upsertions = vec![upsertion("sam", ScramHash::Sha256, "one"), upsertion("tom", ScramHash::Sha512, "two")];
@@ -155,8 +158,9 @@ async fn salt_and_iterations(broker: &TestBroker, user: &str) -> String {
     challenge.split_once(",s=").expect("a salt").1.to_owned()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_restart_does_not_show_which_users_there_are() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let salted_password = ScramHash::Sha256.salted_password("one", SALT, 8192).into();
@@ -171,8 +175,9 @@ async fn a_restart_does_not_show_which_users_there_are() {
     assert_eq!(after, before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn credentials_that_do_not_fit_are_refused_one_by_one() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let few = Upsertion { iterations: 4095, ..upsertion("few", ScramHash::Sha256, "x") };
@@ -214,8 +219,9 @@ async fn credentials_that_do_not_fit_are_refused_one_by_one() {
     assert_eq!((code(described.error_code), described.results.len()), (ErrorCode::ClusterAuthorizationFailed, 0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn nothing_but_authentication_is_served_before_it() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
     let mut client = Client::connect(broker.sasl_address()).await;
     let name = ApiVersionsRequest {
@@ -260,8 +266,9 @@ async fn requests_sent_along_with_a_failing_token_are_not_served() {
     assert!(is_closed(&mut client).await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_mechanism_that_is_not_enabled_is_answered_with_those_that_are() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
     for name in ["GSSAPI", "plain", ""] {
         let mut client = Client::connect(broker.sasl_address()).await;
@@ -290,8 +297,9 @@ async fn tokens_without_headers_follow_handshake_0() {
     assert!(is_closed(&mut client).await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_session_ends_unless_it_is_renewed_by_the_same_user() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK, ("connections.max.reauth.ms", "1500")]).await;
     let mut client = Client::connect(broker.sasl_address()).await;
     handshake(&mut client, "PLAIN").await;

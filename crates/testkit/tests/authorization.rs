@@ -8,8 +8,9 @@ fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn whoever_may_do_nothing_sees_nothing() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut client = Client::connect(broker.address()).await;
     let answer = client.ask(9, &produce_request("t", 0, &["x"])).await;
@@ -62,8 +63,9 @@ async fn whoever_may_do_nothing_sees_nothing() {
     assert_eq!(code(answer.error_code), ErrorCode::ClusterAuthorizationFailed);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_rule_opens_one_door() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     broker.allow("ANONYMOUS", Operation::Create, ResourceType::Cluster, "kafka-cluster").await;
     broker.allow("ANONYMOUS", Operation::Write, ResourceType::Topic, "open").await;
@@ -86,8 +88,9 @@ async fn a_rule_opens_one_door() {
     assert_eq!(all.topics.len(), 1, "writing implies describing, and nothing else is shown");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn what_has_no_rule_can_be_open_to_everybody() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[("allow.everyone.if.no.acl.found", "true")]).await;
     broker.allow("alice", Operation::Write, ResourceType::Topic, "hers").await;
     let mut client = Client::connect(broker.address()).await;
@@ -98,8 +101,9 @@ async fn what_has_no_rule_can_be_open_to_everybody() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let find = wire::FindCoordinatorRequest { key: "g".into(), ..Default::default() };
@@ -123,8 +127,9 @@ async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
 }
 
 /// CVE-2018-1288: whoever said that he was a replica got records, and could make a broker lose some.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn nobody_reads_as_a_replica_who_may_not_act_for_the_cluster() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     broker.allow("ANONYMOUS", Operation::Create, ResourceType::Cluster, "kafka-cluster").await;
     for operation in [Operation::Read, Operation::Write] {
@@ -242,8 +247,9 @@ async fn transaction_codes(client: &mut Client) -> Vec<(&'static str, ErrorCode)
     told.into_iter().map(|(name, number)| (name, code(number))).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn transactions_need_rules_for_ids_topics_and_groups() {
+    testkit::simulate();
     use ErrorCode::*;
     let nothing = TestBroker::secured_with(&[]).await;
     let told = transaction_codes(&mut Client::connect(nothing.address()).await).await;

@@ -53,8 +53,9 @@ async fn login(broker: &TestBroker, id: &str, hmac: &[u8]) -> (Client, SaslAuthe
     (client, answer)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_token_stands_for_its_owner_until_it_ends() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[KEY]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
     let token = create(&mut alice, None).await;
@@ -82,8 +83,9 @@ async fn a_token_stands_for_its_owner_until_it_ends() {
     assert_eq!(code(answer.error_code), ErrorCode::SaslAuthenticationFailed);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn tokens_for_others_need_a_right_and_are_seen_with_one() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[KEY]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
     let refused = create(&mut alice, Some("carol")).await;
@@ -100,8 +102,9 @@ async fn tokens_for_others_need_a_right_and_are_seen_with_one() {
     assert_eq!(answer.error_code, 0, "a token outlives the node");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn who_has_not_shown_who_he_is_gets_no_token_and_a_node_without_key_has_none() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let refused = create(&mut Client::connect(broker.address()).await, None).await;
     assert_eq!(code(refused.error_code), ErrorCode::DelegationTokenRequestNotAllowed);

@@ -19,8 +19,8 @@ const LEVELS: &[(u8, &[&str])] = &[
     (10, &["broker-state"]),
     (11, &["request-path"]),
     (12, &["broker"]),
-    (13, &["testkit", "terminal"]),
-    (14, &["commands", "node"]),
+    (13, &["simulation", "terminal"]),
+    (14, &["testkit", "commands", "node"]),
     (15, &["kafka-tools"]),
     (16, &["cli"]),
 ];
@@ -81,6 +81,7 @@ const NODE_CRATES: &[&str] = &[
     "object-storage",
     "replicas",
     "request-path",
+    "simulation",
     "tasks",
 ];
 /// A larger crate compiles for minutes on one core.
@@ -209,8 +210,7 @@ const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"]
 
 const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"]];
 const REQUEST_PATH: Layers = &[&["request"], &["api"], &["router"]];
-const BROKER: Layers =
-    &[&["config_rules", "publish"], &["gauges", "http", "survey"], &["api"], &["lifecycle"], &["simulation"]];
+const BROKER: Layers = &[&["config_rules", "publish"], &["gauges", "http", "survey"], &["api"], &["lifecycle"]];
 
 #[test]
 fn server_modules_import_from_lower_layers_only() {
@@ -301,8 +301,8 @@ fn command_line_modules_import_from_lower_layers_only() {
 }
 
 const CLIENT: Layers = &[
-    &["group", "isolation", "long_wait", "together"],
-    &["config"],
+    &["group", "isolation", "long_wait", "stream", "together", "watch"],
+    &["config", "environment"],
     &["connection"],
     &["cluster"],
     &["admin", "coordinator_link"],

@@ -48,8 +48,9 @@ async fn look_up(client: &mut Client, version: i16, timestamp: i64) -> (ErrorCod
     (ErrorCode::from_code(told.error_code), told.offset, told.timestamp)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn every_special_timestamp_has_its_place_from_its_version_on() {
+    testkit::simulate();
     let (_broker, mut client) = broker_with_records(&[TIME, TIME + 1, TIME + 10, TIME + 5]).await;
     for (timestamp, since, offset, time) in [
         (LATEST, 1, 4, -1),

@@ -29,8 +29,9 @@ async fn write(client: &mut Client) -> ErrorCode {
     ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_nearest_setting_counts_from_its_answer_on() {
+    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     let topic = Topic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Topic::default() };
@@ -55,8 +56,9 @@ async fn the_nearest_setting_counts_from_its_answer_on() {
     assert_eq!(write(&mut client).await, ErrorCode::None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn who_creates_a_topic_is_told_what_holds_for_it() {
+    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     let mut told = async |name: &str| {
@@ -73,8 +75,9 @@ async fn who_creates_a_topic_is_told_what_holds_for_it() {
     assert_eq!(told("after").await, (Some("7200000".to_owned()), 3), "set for all brokers");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn tiered_storage_is_rejected_without_a_store() {
+    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     let (key, invalid) = ("remote.storage.enable", ErrorCode::InvalidConfig.code());

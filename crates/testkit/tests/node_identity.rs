@@ -5,8 +5,9 @@ use testkit::{Client, TestBroker};
 use types::ErrorCode;
 use wire::{ApiVersionsRequest, UnregisterControllerRequest, UnregisterControllerResponse};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn misrouted_client_must_bootstrap_again() {
+    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     let own = Some(broker.server().cluster_id());
@@ -29,8 +30,9 @@ async fn misrouted_client_must_bootstrap_again() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn unregistering_a_controller_needs_alter_and_an_inactive_registration() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut bob = Client::login(broker.sasl_address(), "bob").await;
     let request = |controller_id| UnregisterControllerRequest { controller_id, ..Default::default() };

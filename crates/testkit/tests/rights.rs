@@ -23,8 +23,9 @@ use types::ErrorCode;
 use wire::metadata_request::Topic;
 use wire::{Api, ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn every_row_holds() {
+    testkit::simulate();
     let mut stage = Stage::open().await;
     let mut wrong = Vec::new();
     for row in ROWS {
@@ -48,8 +49,9 @@ async fn every_row_holds() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn every_served_api_has_a_row_or_a_reason_to_have_none() {
+    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let request = ApiVersionsRequest {
         client_software_name: "testkit".into(),
@@ -90,8 +92,9 @@ fn between_nodes() -> Vec<(Api, question::Question)> {
     ]
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn apis_between_nodes_need_cluster_action() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut anonymous = Client::connect(broker.controller_address()).await;
     for (granted, is_rejected) in [(Operation::Alter, true), (Operation::ClusterAction, false)] {
@@ -103,8 +106,9 @@ async fn apis_between_nodes_need_cluster_action() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut bob = Client::login(broker.sasl_address(), "bob").await;
     let cluster = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
@@ -117,8 +121,9 @@ async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() 
     assert_eq!(bob.ask(9, &metadata).await.cluster_authorized_operations, both);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_topic_is_made_by_asking_for_it_only_where_it_could_be_created() {
+    testkit::simulate();
     for kind in [ResourceType::Topic, ResourceType::Cluster] {
         let broker = TestBroker::secured_with(&[("auto.create.topics.enable", "true")]).await;
         let mut bob = Client::login(broker.sasl_address(), "bob").await;

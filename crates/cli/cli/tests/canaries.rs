@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 type Canary = (&'static str, &'static str, &'static str, &'static str);
 
 /// The seeds that every run of the tests has.
-const SIMULATION: &str = "simulation::clients_see_what_they_were_promised";
+const SIMULATION: &str = "clients_see_what_they_were_promised";
 
 /// The same for whole clusters.
-const CLUSTER: &str = "simulation::cluster_keeps_its_invariants_under_faults";
+const CLUSTER: &str = "cluster_keeps_its_invariants_under_faults";
 
 /// Coordinators that lose their power, also inside the recovery.
 const COORDINATORS: &str = "coordinator::crash_tests";
@@ -36,7 +36,7 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
         | ("coordinators", "lib", COORDINATORS)
         | ("testkit", "testkit", "power_cuts::") => Some("power cuts"),
         ("quorum", "quorum", "simulation::") => Some("simulation"),
-        ("broker", "lib", _) if tests.starts_with("simulation::") => Some("simulation"),
+        ("simulation", "simulation", _) => Some("simulation"),
         // This bug needs a thread switch inside the publisher's step, which the simulation does not make.
         ("coordinators", "lib", _) if tests.starts_with("coordinator::tests::deposed") => Some("a directed test"),
         // In the simulation, the comparison of logs also prevents this election.
@@ -48,10 +48,10 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
 
 const CANARIES: &[Canary] = &[
     // Diskless topics.
-    ("commits-before-upload", "broker", "lib", "simulation::diskless::"),
-    ("uploads-before-metadata", "broker", "lib", "simulation::diskless::restore"),
-    ("sweeps-untiered-records", "broker", "lib", "simulation::diskless::replication"),
-    ("leads-without-rebuild", "broker", "lib", "simulation::diskless::restore"),
+    ("commits-before-upload", "simulation", "simulation", "diskless::"),
+    ("uploads-before-metadata", "simulation", "simulation", "diskless::restore"),
+    ("sweeps-untiered-records", "simulation", "simulation", "diskless::replication"),
+    ("leads-without-rebuild", "simulation", "simulation", "diskless::restore"),
     // The log.
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
     ("sync-skips-old-segments", "storage", "lib", "log::crash_tests"),
@@ -68,17 +68,17 @@ const CANARIES: &[Canary] = &[
     ("tombstone-gone-early", "storage", "lib", "log::compaction"),
     // Truncation, compaction with replicas, and repairs.
     ("truncated-copy-skips-fsync", "storage", "lib", "log::tests::repairs"),
-    ("truncation-keeps-no-copy", "broker", "lib", "simulation::integrity::follower_keeps"),
-    ("truncation-trusts-high-watermark", "broker", "lib", "simulation::integrity::follower_keeps"),
-    ("compaction-ignores-replicas", "broker", "lib", "simulation::integrity::replicas_agree"),
-    ("compaction-ignores-replicas", "broker", "lib", "simulation::integrity::transaction_marker"),
-    ("follower-ignores-purged-offset", "broker", "lib", "simulation::integrity::new_replica"),
-    ("scan-skips-crc", "broker", "lib", "simulation::integrity::replicas_that_are_all"),
-    ("repair-trusts-the-isr", "broker", "lib", "simulation::integrity::corruption_without"),
-    ("repair-accepts-any-patch", "broker", "lib", "simulation::integrity::corrupt_replica"),
+    ("truncation-keeps-no-copy", "simulation", "simulation", "integrity::follower_keeps"),
+    ("truncation-trusts-high-watermark", "simulation", "simulation", "integrity::follower_keeps"),
+    ("compaction-ignores-replicas", "simulation", "simulation", "integrity::replicas_agree"),
+    ("compaction-ignores-replicas", "simulation", "simulation", "integrity::transaction_marker"),
+    ("follower-ignores-purged-offset", "simulation", "simulation", "integrity::new_replica"),
+    ("scan-skips-crc", "simulation", "simulation", "integrity::replicas_that_are_all"),
+    ("repair-trusts-the-isr", "simulation", "simulation", "integrity::corruption_without"),
+    ("repair-accepts-any-patch", "simulation", "simulation", "integrity::corrupt_replica"),
     // Tiered storage.
-    ("local-deletion-ignores-catalog", "broker", "lib", "simulation::tiered::scenarios::local_segments_stay"),
-    ("tombstone-gone-before-segment", "broker", "lib", "simulation::tiered::compaction::tombstone_stays"),
+    ("local-deletion-ignores-catalog", "simulation", "simulation", "tiered::scenarios::local_segments_stay"),
+    ("tombstone-gone-before-segment", "simulation", "simulation", "tiered::compaction::tombstone_stays"),
     // The quorum.
     ("second-vote", "quorum", "quorum", "simulation::"),
     ("other-origin-followed", "quorum", "quorum", "simulation::"),
@@ -90,41 +90,41 @@ const CANARIES: &[Canary] = &[
     ("stale-commit-taken", "groups", "groups", "coordinator::"),
     ("epoch-not-bumped", "transactions", "coordinator", ""),
     // Elections.
-    ("elects-without-comparing", "broker", "lib", "simulation::scenarios::best_log::no_mix_of_outages"),
+    ("elects-without-comparing", "simulation", "simulation", "scenarios::best_log::no_mix_of_outages"),
     // The whole node in a simulation, with its clients.
-    ("dedup-window-of-four", "broker", "lib", "simulation::scenarios::new_leader_recognizes"),
-    ("fence-skipped", "broker", "lib", SIMULATION),
-    ("last-stable-offset-one-ahead", "broker", "lib", SIMULATION),
-    ("aborted-entry-skipped", "broker", "lib", SIMULATION),
-    ("recovery-keeps-torn-batch", "broker", "lib", SIMULATION),
-    ("compaction-drops-last-value", "broker", "lib", SIMULATION),
-    ("tombstone-gone-early", "broker", "lib", SIMULATION),
-    ("assignment-before-revocation", "broker", "lib", SIMULATION),
-    ("stale-commit-taken", "broker", "lib", SIMULATION),
-    ("epoch-not-bumped", "broker", "lib", SIMULATION),
-    ("marker-lost", "broker", "lib", SIMULATION),
-    ("acknowledged-before-sync", "broker", "lib", SIMULATION),
-    ("commit-answered-before-its-record", "broker", "lib", SIMULATION),
+    ("dedup-window-of-four", "simulation", "simulation", "scenarios::new_leader_recognizes"),
+    ("fence-skipped", "simulation", "simulation", SIMULATION),
+    ("last-stable-offset-one-ahead", "simulation", "simulation", SIMULATION),
+    ("aborted-entry-skipped", "simulation", "simulation", SIMULATION),
+    ("recovery-keeps-torn-batch", "simulation", "simulation", SIMULATION),
+    ("compaction-drops-last-value", "simulation", "simulation", SIMULATION),
+    ("tombstone-gone-early", "simulation", "simulation", SIMULATION),
+    ("assignment-before-revocation", "simulation", "simulation", SIMULATION),
+    ("stale-commit-taken", "simulation", "simulation", SIMULATION),
+    ("epoch-not-bumped", "simulation", "simulation", SIMULATION),
+    ("marker-lost", "simulation", "simulation", SIMULATION),
+    ("acknowledged-before-sync", "simulation", "simulation", SIMULATION),
+    ("commit-answered-before-its-record", "simulation", "simulation", SIMULATION),
     ("commit-answered-before-its-record", "coordinators", "lib", COORDINATORS),
-    ("metadata-not-synced", "broker", "lib", SIMULATION),
+    ("metadata-not-synced", "simulation", "simulation", SIMULATION),
     // A simulated cluster, in directed scenarios and under random faults.
-    ("wait-ignores-term", "broker", "lib", "simulation::scenarios::deposed_leader"),
-    ("removed-replica-keeps-leading", "broker", "lib", "simulation::scenarios::replica_that_is_reassigned"),
-    ("queue-outlives-leadership", "broker", "lib", "simulation::scenarios::queued_batch"),
-    ("fetched-batch-ignores-role", "broker", "lib", "simulation::scenarios::new_leader_drops"),
-    ("empty-epoch-unknown", "broker", "lib", "simulation::scenarios::leader_without_records"),
-    ("old-image-published", "broker", "lib", "simulation::scenarios::restarted_broker"),
-    ("lost-log-counts-as-clean", "broker", "lib", "simulation::scenarios::broker_that_lost"),
-    ("forwarded-requests-share-permissions", "broker", "lib", "simulation::scenarios::forwarded_request"),
-    ("lease-never-expires", "broker", "lib", "simulation::scenarios::detection::isolated_nodes"),
+    ("wait-ignores-term", "simulation", "simulation", "scenarios::deposed_leader"),
+    ("removed-replica-keeps-leading", "simulation", "simulation", "scenarios::replica_that_is_reassigned"),
+    ("queue-outlives-leadership", "simulation", "simulation", "scenarios::queued_batch"),
+    ("fetched-batch-ignores-role", "simulation", "simulation", "scenarios::new_leader_drops"),
+    ("empty-epoch-unknown", "simulation", "simulation", "scenarios::leader_without_records"),
+    ("old-image-published", "simulation", "simulation", "scenarios::restarted_broker"),
+    ("lost-log-counts-as-clean", "simulation", "simulation", "scenarios::broker_that_lost"),
+    ("forwarded-requests-share-permissions", "simulation", "simulation", "scenarios::forwarded_request"),
+    ("lease-never-expires", "simulation", "simulation", "scenarios::detection::isolated_nodes"),
     ("hint-elects-uncleanly", "metadata", "metadata", "brokers::hint_delays"),
-    ("no-fsync-at-isr-shrink", "broker", "lib", "simulation::scenarios::last_replica"),
-    ("follower-skips-fsync", "broker", "lib", "simulation::scenarios::synced_records"),
-    ("proposed-follower-not-awaited", "broker", "lib", "simulation::scenarios::high_watermark_waits"),
-    ("follower-joins-isr-early", "broker", "lib", "simulation::scenarios::follower_joins"),
+    ("no-fsync-at-isr-shrink", "simulation", "simulation", "scenarios::last_replica"),
+    ("follower-skips-fsync", "simulation", "simulation", "scenarios::synced_records"),
+    ("proposed-follower-not-awaited", "simulation", "simulation", "scenarios::high_watermark_waits"),
+    ("follower-joins-isr-early", "simulation", "simulation", "scenarios::follower_joins"),
     ("deposed-coordinator-uses-new-epoch", "coordinators", "lib", "coordinator::tests::deposed_coordinator"),
-    ("old-image-published", "broker", "lib", CLUSTER),
-    ("follower-skips-fsync", "broker", "lib", CLUSTER),
+    ("old-image-published", "simulation", "simulation", CLUSTER),
+    ("follower-skips-fsync", "simulation", "simulation", CLUSTER),
     // The node: power cuts in the test's process, and what clients see of a real one.
     ("acknowledged-before-sync", "testkit", "testkit", "power_cuts::"),
     ("commit-answered-before-its-record", "testkit", "testkit", "power_cuts::"),

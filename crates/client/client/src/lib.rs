@@ -87,6 +87,7 @@
 //! | How does a consumer read, and share with others? | `consumer/`, its tables in `mod.rs` |
 //! | How does a share consumer fetch and acknowledge? | `share/` |
 //! | How does a member of a classic group join, and handle errors? | `classic_member.rs` |
+//! | How does the client run in a simulation? | `environment.rs` |
 //! | How does a call of the admin find its brokers? | `admin/rounds.rs` |
 
 mod admin;
@@ -96,13 +97,18 @@ pub mod config;
 mod connection;
 mod consumer;
 mod coordinator_link;
+#[doc(hidden)]
+pub mod environment;
 mod fetch_records;
 mod group;
 mod isolation;
 mod long_wait;
 mod producer;
 mod share;
+mod stream;
 mod together;
+#[doc(hidden)]
+pub mod watch;
 
 pub use admin::*;
 pub use classic_member::{ClassicMember, MemberError};

@@ -13,8 +13,6 @@ mod gauges;
 mod http;
 mod lifecycle;
 mod publish;
-#[cfg(test)]
-mod simulation;
 mod survey;
 
 pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};
@@ -25,3 +23,15 @@ pub use metadata_link::format_scram::scram_user;
 pub use object_storage::wal::{Claim, ClaimError, Claimed, Orphan, dismiss_loss, orphans, owning_cluster};
 pub use object_storage::wal::{LostOffsets, SilentOwner, reported_losses, silent_owner};
 pub use object_storage::wal::{Restore, RestoreError, Restored, RestoredPartition};
+
+/// What the crate `simulation` needs to run a node without sockets and threads.
+#[doc(hidden)]
+pub mod parts {
+    pub use crate::api::router;
+    pub use crate::gauges::register as register_gauges;
+    pub use crate::lifecycle::assemble::{Assembled, assemble};
+    pub use crate::lifecycle::background::retain;
+    pub use crate::lifecycle::log_memory::forget_silent;
+    pub use crate::lifecycle::ports::doors;
+    pub use crate::lifecycle::process::{Listeners, Process};
+}

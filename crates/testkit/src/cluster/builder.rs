@@ -3,8 +3,18 @@
 use std::collections::BTreeMap;
 
 use types::{NodeId, Uuid};
+use vltava_client::environment;
 
 use super::{Role, TestCluster};
+use crate::virtual_time::{self, is_simulated};
+
+/// The timeouts on the real clock. In virtual time, the nodes have the product's defaults.
+const REAL_TIME: [(&str, &str); 3] = [
+    ("broker.heartbeat.interval.ms", "200"),
+    // A stall of a busy machine must not move leaders. A killed node is noticed by its closed connections.
+    ("vltava.failure.detection.timeout.ms", "5000"),
+    ("vltava.fitness.timeout.ms", "30000"),
+];
 
 /// How the nodes find the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +41,9 @@ impl ClusterBuilder {
     pub(super) fn new(roles: BTreeMap<NodeId, Role>) -> ClusterBuilder {
         let brokers = roles.values().filter(|role| role.is_broker()).count().max(1);
         let (replicas, min_isr) = (brokers.min(3).to_string(), brokers.min(2).to_string());
-        ClusterBuilder { roles, quorum: Quorum::Static, is_on_disk: false, is_proxied: false, set: Vec::new() }
+        let timing: &[(&str, &str)] = if is_simulated() { &virtual_time::SETTINGS } else { &REAL_TIME };
+        let set = timing.iter().map(|(key, value)| (None, (*key).to_owned(), (*value).to_owned())).collect();
+        ClusterBuilder { roles, quorum: Quorum::Static, is_on_disk: false, is_proxied: false, set }
             .set("default.replication.factor", &replicas)
             .set("offsets.topic.num.partitions", "3")
             .set("offsets.topic.replication.factor", &replicas)
@@ -45,10 +57,6 @@ impl ClusterBuilder {
             .set("group.consumer.assignment.interval.ms", "0")
             .set("group.streams.initial.rebalance.delay.ms", "0")
             .set("group.streams.assignment.interval.ms", "0")
-            .set("broker.heartbeat.interval.ms", "200")
-            // A stall of a busy machine must not move leaders. A killed node is noticed by its closed connections.
-            .set("vltava.failure.detection.timeout.ms", "5000")
-            .set("vltava.fitness.timeout.ms", "30000")
             // The records of `produce_request` have old timestamps.
             .set("log.retention.ms", "-1")
     }
@@ -66,6 +74,7 @@ impl ClusterBuilder {
     /// Puts a proxy in front of every `REPLICATION` listener; see [`TestCluster::replication_proxy`]. Failure
     /// detection is off, so that a leader behind a paused proxy keeps its partitions.
     pub fn proxied(self) -> ClusterBuilder {
+        assert!(!is_simulated(), "a simulated node cannot connect to a proxy");
         ClusterBuilder { is_proxied: true, ..self }.set("vltava.failure.detection.timeout.ms", "0")
     }
 
@@ -83,7 +92,7 @@ impl ClusterBuilder {
 
     /// Formats all nodes and starts none.
     pub async fn format(self) -> TestCluster {
-        let random_id = || Uuid::from_random(runtime::random_bytes());
+        let random_id = || Uuid::from_random(environment::random().next_16());
         let roles = self.roles.clone();
         let voters = roles.iter().filter(|(_, role)| role.is_controller()).map(|(id, _)| (*id, random_id())).collect();
         let mut cluster =

@@ -14,6 +14,7 @@
 
 mod builder;
 mod node;
+mod runner;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,12 +29,12 @@ use builder::Quorum;
 use node::Node;
 pub use node::Role;
 
-use crate::{Proxy, eventually};
+use crate::{Proxy, wait_until};
 
 /// The id of the first controller-only node.
 pub const FIRST_CONTROLLER: NodeId = 101;
 
-/// Nodes that run in this process and talk over loopback TCP. Dropping the cluster kills them.
+/// Nodes that run in this process and talk over loopback TCP, or in the test's simulation. Dropping the cluster kills them.
 #[derive(Debug)]
 pub struct TestCluster {
     options: ClusterBuilder,
@@ -113,8 +114,17 @@ impl TestCluster {
         self.node_mut(id).set(key, value);
     }
 
-    /// Starts these nodes concurrently and returns when all serve.
+    /// Starts these nodes concurrently. Returns when all serve, and every running broker knows that.
     pub async fn start(&mut self, ids: &[NodeId]) {
+        self.start_without_propagation(ids).await;
+        // A controller also starts without a quorum, and the brokers then cannot catch up.
+        if ids.iter().any(|id| self.node(*id).role.is_broker()) {
+            self.await_metadata().await;
+        }
+    }
+
+    /// Like [`TestCluster::start`], for a test in which a running broker has stale metadata.
+    pub async fn start_without_propagation(&mut self, ids: &[NodeId]) {
         ids.iter().for_each(|id| self.begin_start(*id));
         for &id in ids {
             self.finish_start(id).await.unwrap_or_else(|error| panic!("node {id} did not start: {error}"));
@@ -182,6 +192,11 @@ impl TestCluster {
         self.node(id).client
     }
 
+    /// A broker's `REPLICATION` listener.
+    pub fn replication_address(&self, id: NodeId) -> SocketAddr {
+        self.node(id).replication
+    }
+
     /// A controller's listener.
     pub fn controller_address(&self, id: NodeId) -> SocketAddr {
         self.node(id).controller
@@ -210,7 +225,8 @@ impl TestCluster {
         let applied = |id| self.metric(id, METRIC).expect("every node has the metric");
         let latest = self.running(|_| true).into_iter().map(applied).fold(0.0, f64::max);
         for id in self.brokers() {
-            eventually("the broker has the latest metadata", async || applied(id) >= latest).await;
+            let what = format!("broker {id} has applied the metadata offset {latest}");
+            wait_until(&what, async || applied(id), |offset| *offset >= latest).await;
         }
     }
 

@@ -1,22 +1,19 @@
-//! One node of a test cluster. It has its own tokio runtime, so that a kill ends all its tasks and sockets at once.
+//! One node of a test cluster.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use broker::{Format, Server, ServerOptions, StartError};
 use config::Settings;
-use runtime::{Clock, Disk};
+use runtime::Disk;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
 use types::NodeId;
+use vltava_client::environment;
 
-use crate::{Proxy, eventually, free_port};
-
-/// A start or stop that takes longer fails the test.
-const TIMEOUT: Duration = Duration::from_secs(90);
+use super::runner::Runner;
+use crate::{Proxy, eventually, free_port, in_time};
 
 /// A value of `process.roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,14 +41,15 @@ pub(super) struct Node {
     id: NodeId,
     pub(super) role: Role,
     pub(super) client: SocketAddr,
+    pub(super) replication: SocketAddr,
     pub(super) controller: SocketAddr,
     pub(super) proxy: Option<Proxy>,
     pub(super) disk: Disk,
     pub(super) data: PathBuf,
     properties: BTreeMap<String, String>,
-    starting: Option<JoinHandle<Result<Server, StartError>>>,
+    starting: Option<oneshot::Receiver<Result<Server, StartError>>>,
     server: Option<Server>,
-    runtime: Option<Runtime>,
+    runner: Option<Runner>,
     _directory: Option<TempDir>,
 }
 
@@ -91,11 +89,12 @@ impl Node {
             properties.push(("advertised.listeners", format!("CLIENT://{client},REPLICATION://{}", proxy.address())));
         }
         let properties = properties.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-        let (starting, server, runtime) = (None, None, None);
+        let (starting, server, runner) = (None, None, None);
         Node {
             id,
             role,
             client,
+            replication,
             controller,
             proxy,
             disk,
@@ -103,7 +102,7 @@ impl Node {
             properties,
             starting,
             server,
-            runtime,
+            runner,
             _directory: directory,
         }
     }
@@ -123,11 +122,11 @@ impl Node {
 
     /// Deletes the node's files and formats its directory.
     pub(super) fn format(&mut self, format: &Format) {
-        assert!(self.runtime.is_none(), "node {} is running", self.id);
+        assert!(self.runner.is_none(), "node {} is running", self.id);
         if self.is_formatted() {
             self.disk.remove_dir_all(&self.data).expect("the old files are deleted");
         }
-        format.run(&self.disk, &self.settings(), &Clock::system()).expect("the directory is formatted");
+        format.run(&self.disk, &self.settings(), &environment::clock()).expect("the directory is formatted");
     }
 
     pub(super) fn thread_name(&self) -> String {
@@ -139,16 +138,11 @@ impl Node {
     }
 
     pub(super) fn begin_start(&mut self) {
-        assert!(self.runtime.is_none(), "node {} is running", self.id);
+        assert!(self.runner.is_none(), "node {} is running", self.id);
         let options = ServerOptions { disk: self.disk.clone(), ..ServerOptions::new(self.settings()) };
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        // The step `threads` of ./test sets the variable.
-        if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-            builder.worker_threads(2);
-        }
-        let runtime = builder.thread_name(self.thread_name()).enable_all().build().expect("a runtime");
-        self.starting = Some(runtime.spawn(Server::start(options)));
-        self.runtime = Some(runtime);
+        let runner = Runner::new(self.thread_name());
+        self.starting = Some(runner.start(options));
+        self.runner = Some(runner);
     }
 
     pub(super) async fn finish_start(&mut self) -> Result<(), StartError> {
@@ -164,39 +158,30 @@ impl Node {
     }
 
     pub(super) async fn stop(&mut self) {
-        let (server, runtime) = self.server.take().zip(self.runtime.as_ref()).expect("the node is running");
-        self.join("stop", runtime.spawn(server.stop())).await.expect("a clean stop");
+        let (server, runner) = self.server.take().zip(self.runner.as_ref()).expect("the node is running");
+        self.join("stop", runner.spawn(server.stop())).await.expect("a clean stop");
         self.kill().await;
     }
 
-    /// Ends the runtime and waits until the node's other threads have released the directory.
+    /// Ends the node's tasks and waits until its other threads have released the directory.
     pub(super) async fn kill(&mut self) {
-        let runtime = self.runtime.take().expect("the node is running");
-        let server = self.server.take();
         self.starting = None;
-        let ending = tokio::task::spawn_blocking(move || {
-            drop(server);
-            runtime.shutdown_timeout(TIMEOUT);
-        });
-        ending.await.expect("the runtime shuts down");
+        self.runner.take().expect("the node is running").kill(self.server.take()).await;
         let lock = self.data.join(".lock");
         let is_free = async || matches!(self.disk.lock(&lock), Ok(Some(_)));
         eventually("the node releases its directory", is_free).await;
     }
 
-    async fn join<T>(&self, what: &str, task: JoinHandle<T>) -> T {
-        match tokio::time::timeout(TIMEOUT, task).await {
-            Ok(joined) => joined.unwrap_or_else(|error| panic!("the {what} of node {} failed: {error}", self.id)),
-            Err(_) => panic!("node {} did not {what} within {TIMEOUT:?}", self.id),
-        }
+    async fn join<T>(&self, action: &str, task: oneshot::Receiver<T>) -> T {
+        let what = format!("the {action} of node {}", self.id);
+        in_time(&what, task).await.unwrap_or_else(|_| panic!("{what} has panicked"))
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.server = None;
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+        if let Some(runner) = self.runner.take() {
+            runner.abandon(self.server.take());
         }
     }
 }

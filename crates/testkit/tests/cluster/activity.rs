@@ -37,6 +37,7 @@ async fn commit(client: &mut Client, group: &str, topics: &[&str]) {
 
 #[tokio::test]
 async fn topics_and_groups_are_paged_with_their_rates_offsets_and_rebalances() {
+    testkit::simulate();
     let cluster = combined(1).start().await;
     for topic in ["audit", "orders", "Orders-dlq"] {
         create(&cluster, topic, &[1], &[]).await;
@@ -77,6 +78,7 @@ async fn topics_and_groups_are_paged_with_their_rates_offsets_and_rebalances() {
 
 #[tokio::test]
 async fn a_client_is_listed_with_its_throttle_time_until_it_disconnects() {
+    testkit::simulate();
     let cluster = combined(1).start().await;
     create(&cluster, "t", &[1], &[]).await;
     let everyone = QuotaEntity([(QuotaEntityKind::ClientId, None)].into());
@@ -109,6 +111,7 @@ async fn a_client_is_listed_with_its_throttle_time_until_it_disconnects() {
 
 #[tokio::test]
 async fn every_broker_reports_a_failover_with_its_cause() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     create(&cluster, "moved", &[1, 2], &[]).await;
     create(&cluster, "calm", &[2], &[]).await;
@@ -131,8 +134,9 @@ async fn every_broker_reports_a_failover_with_its_cause() {
     assert!(events.iter().any(|it| it.summary == "Broker 1 joined the ISR"), "{events:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn each_section_needs_describe_and_denials_name_the_acl() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let topics = ["open", "secret"].map(|name| create_topics_request::Topic {

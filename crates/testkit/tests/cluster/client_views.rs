@@ -9,6 +9,7 @@ use crate::cluster::support::*;
 
 #[tokio::test]
 async fn only_librdkafkas_topic_lookups_list_a_broker_that_has_just_left() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     cluster.kill(1).await;
@@ -36,6 +37,7 @@ async fn only_librdkafkas_topic_lookups_list_a_broker_that_has_just_left() {
 
 #[tokio::test]
 async fn a_follower_describes_its_open_transactions() {
+    testkit::simulate();
     let cluster = brokers(3).set("transaction.state.log.num.partitions", "1").start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     let config = ProducerConfig::new(cluster.bootstrap_servers().as_str()).transactional_id("open".to_owned());

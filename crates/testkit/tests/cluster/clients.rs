@@ -18,6 +18,7 @@ const FETCH: i16 = 16;
 
 #[tokio::test]
 async fn brokers_that_do_not_lead_return_the_leader_and_its_address() {
+    testkit::simulate();
     let cluster = brokers(3).start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     let epoch = move_leader(&cluster, "t", &[2, 1]).await.epoch;
@@ -49,6 +50,7 @@ async fn brokers_that_do_not_lead_return_the_leader_and_its_address() {
 
 #[tokio::test]
 async fn clients_follow_a_leader_hint_without_their_retry_backoff() {
+    testkit::simulate();
     let cluster = brokers(2).start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
@@ -73,6 +75,7 @@ async fn clients_follow_a_leader_hint_without_their_retry_backoff() {
 
 #[tokio::test]
 async fn records_arrive_once_and_in_order_through_a_kill_and_a_rolling_restart() {
+    testkit::simulate();
     let mut cluster = combined(3).set("min.insync.replicas", "2").start().await;
     create(&cluster, "t", &[1, 2, 3], &[]).await;
     let producer = Producer::new(ProducerConfig::new(cluster.bootstrap_servers().as_str())).expect("valid");
@@ -130,7 +133,7 @@ async fn a_deposed_leader_does_not_rewind_a_group() {
     cluster.kill(FIRST_CONTROLLER).await;
     cluster.kill(2).await;
     advertise(&mut cluster, direct);
-    cluster.start(&[FIRST_CONTROLLER, 2]).await;
+    cluster.start_without_propagation(&[FIRST_CONTROLLER, 2]).await;
     eventually("broker 2 leads", async || state(&cluster, 2, "t").await.is_some_and(|state| state.leader == 2)).await;
     let admin = Admin::new(AdminConfig::new(cluster.address(2).to_string().as_str())).expect("valid");
     write(&cluster, 2, "t", &["b"]).await;

@@ -89,16 +89,19 @@ async fn group_survives_its_coordinator(protocol: GroupProtocol) {
 
 #[tokio::test]
 async fn a_classic_group_survives_its_coordinator() {
+    testkit::simulate();
     group_survives_its_coordinator(GroupProtocol::Classic).await;
 }
 
 #[tokio::test]
 async fn a_consumer_group_survives_its_coordinator() {
+    testkit::simulate();
     group_survives_its_coordinator(GroupProtocol::Consumer).await;
 }
 
 #[tokio::test]
 async fn transactions_span_all_brokers() {
+    testkit::simulate();
     let cluster = with_topics().await;
     let producer = transactional(&cluster, "id").await;
     for (offset, value, commits) in [(1, "first", true), (2, "aborted", false), (3, "second", true), (4, "no", false)] {
@@ -123,6 +126,7 @@ async fn transactions_span_all_brokers() {
 
 #[tokio::test]
 async fn an_open_transaction_commits_after_its_coordinator_is_killed() {
+    testkit::simulate();
     let mut cluster = with_topics().await;
     let producer = transactional(&cluster, "id").await;
     producer.begin_transaction().expect("begun");
@@ -138,6 +142,7 @@ async fn an_open_transaction_commits_after_its_coordinator_is_killed() {
 
 #[tokio::test]
 async fn a_new_coordinator_fences_the_old_producer_and_aborts_its_transaction() {
+    testkit::simulate();
     let mut cluster = with_topics().await;
     let old_producer = transactional(&cluster, "id").await;
     old_producer.begin_transaction().expect("begun");
@@ -157,6 +162,7 @@ async fn a_new_coordinator_fences_the_old_producer_and_aborts_its_transaction() 
 
 #[tokio::test]
 async fn members_share_partitions_and_groups_are_listed_from_all_brokers() {
+    testkit::simulate();
     let cluster = brokers(3).start().await;
     let admin = admin(&cluster);
     admin.create_topics([NewTopic::new("t", 6, 3)], Execution::Apply).await["t"].as_ref().expect("created");

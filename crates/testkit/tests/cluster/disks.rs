@@ -64,6 +64,7 @@ async fn wait_for_replacement(cluster: &TestCluster) {
 
 #[tokio::test]
 async fn corrupt_replica_is_not_elected_and_is_fetched_when_a_leader_appears() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     fill(&cluster, &[1, 2], &[("unclean.leader.election.enable", "true")]).await;
     cluster.stop(1).await;
@@ -82,6 +83,7 @@ async fn corrupt_replica_is_not_elected_and_is_fetched_when_a_leader_appears() {
 
 #[tokio::test]
 async fn last_replica_with_a_corrupt_batch_keeps_leading_and_is_repaired_when_another_returns() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     fill(&cluster, &[1, 2], &[]).await;
     cluster.stop(2).await;
@@ -100,6 +102,7 @@ async fn last_replica_with_a_corrupt_batch_keeps_leading_and_is_repaired_when_an
 
 #[tokio::test]
 async fn replaced_disk_is_filled_when_a_leader_appears_and_a_last_replica_stays_offline() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     fill(&cluster, &[1, 2], &[]).await;
     create(&cluster, "single", &[1], &[]).await;
@@ -119,6 +122,7 @@ async fn replaced_disk_is_filled_when_a_leader_appears_and_a_last_replica_stays_
 
 #[tokio::test]
 async fn broker_without_one_of_its_directories_is_no_eligible_leader() {
+    testkit::simulate();
     let mut cluster = brokers(2)
         .set_for(2, "log.dirs", "/second,/vltava-data")
         .set_for(2, "metadata.log.dir", "/metadata")
@@ -140,6 +144,7 @@ async fn broker_without_one_of_its_directories_is_no_eligible_leader() {
 
 #[tokio::test]
 async fn node_that_lost_its_metadata_log_keeps_its_partitions() {
+    testkit::simulate();
     for builder in [brokers(2), combined(3)] {
         let mut cluster = builder.start().await;
         fill(&cluster, &[1], &[]).await;

@@ -29,6 +29,7 @@ async fn every_leader_in_turn_is_killed_and_nothing_is_lost() {
 
 #[tokio::test]
 async fn controlled_shutdown_moves_leadership_and_a_preferred_election_returns_it() {
+    testkit::simulate();
     // With this session timeout only the controlled shutdown can move the leader.
     let mut cluster = brokers(3).set("broker.session.timeout.ms", "600000").start().await;
     create(&cluster, "t", &[1, 2, 3], &[]).await;
@@ -47,6 +48,7 @@ async fn controlled_shutdown_moves_leadership_and_a_preferred_election_returns_i
 
 #[tokio::test]
 async fn the_controller_restores_preferred_leaders_periodically() {
+    testkit::simulate();
     let mut cluster = brokers(2).set("leader.imbalance.check.interval.seconds", "1").start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     cluster.stop(1).await;
@@ -58,6 +60,7 @@ async fn the_controller_restores_preferred_leaders_periodically() {
 
 #[tokio::test]
 async fn an_eligible_leader_replica_is_elected_when_the_isr_is_empty() {
+    testkit::simulate();
     let mut cluster = brokers(4).start().await;
     create(&cluster, "t", &[1, 2, 3], &[("min.insync.replicas", "2")]).await;
     write(&cluster, 1, "t", &["a"]).await;
@@ -78,6 +81,7 @@ async fn an_eligible_leader_replica_is_elected_when_the_isr_is_empty() {
 
 #[tokio::test]
 async fn an_unclean_election_happens_only_on_request_or_by_configuration() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     create(&cluster, "strict", &[1, 2], &[]).await;
     create(&cluster, "lax", &[1, 2], &[("unclean.leader.election.enable", "true")]).await;

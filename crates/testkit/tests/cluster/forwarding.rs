@@ -91,6 +91,7 @@ async fn administer_through(cluster: &TestCluster, broker: NodeId) {
 
 #[tokio::test]
 async fn every_broker_forwards_admin_requests() {
+    testkit::simulate();
     for cluster in [combined(3), brokers(3)] {
         let cluster = cluster.start().await;
         for broker in 1..=3 {
@@ -101,6 +102,7 @@ async fn every_broker_forwards_admin_requests() {
 
 #[tokio::test]
 async fn producer_ids_are_unique_across_brokers_and_restarts() {
+    testkit::simulate();
     let mut cluster = brokers(3).start().await;
     let request =
         InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };

@@ -28,6 +28,7 @@ async fn look_up(
 
 #[tokio::test]
 async fn follower_serves_only_the_debugging_replica_id() {
+    testkit::simulate();
     let cluster = brokers(2).start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
@@ -37,6 +38,7 @@ async fn follower_serves_only_the_debugging_replica_id() {
 
 #[tokio::test]
 async fn new_leader_with_an_uncommitted_end_makes_consumers_retry() {
+    testkit::simulate();
     // Below `min.insync.replicas` the high watermark stands still, so the record stays uncommitted in the next epoch.
     let mut cluster = brokers(2).start().await;
     create(&cluster, "t", &[1, 2], &[("min.insync.replicas", "2")]).await;

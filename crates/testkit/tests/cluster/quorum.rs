@@ -48,16 +48,19 @@ async fn survives_a_minority(builder: ClusterBuilder, kills: usize) {
 
 #[tokio::test]
 async fn three_static_voters_survive_one_kill() {
+    testkit::simulate();
     survives_a_minority(separate(3, 1), 1).await;
 }
 
 #[tokio::test]
 async fn five_dynamic_voters_survive_two_kills() {
+    testkit::simulate();
     survives_a_minority(separate(5, 1).dynamic(), 2).await;
 }
 
 #[tokio::test]
 async fn a_stopping_controller_hands_over_without_a_timeout() {
+    testkit::simulate();
     let mut cluster = separate(3, 1).format().await;
     let controllers = [FIRST_CONTROLLER, FIRST_CONTROLLER + 1, FIRST_CONTROLLER + 2];
     controllers.iter().for_each(|id| cluster.set(*id, "controller.quorum.fetch.timeout.ms", "600000"));
@@ -71,6 +74,7 @@ async fn a_stopping_controller_hands_over_without_a_timeout() {
 
 #[tokio::test]
 async fn an_admin_that_starts_at_a_standby_reaches_the_active_controller() {
+    testkit::simulate();
     let cluster = separate(3, 0).start().await;
     let active = active_controller(&cluster).await;
     for id in cluster.controllers().into_iter().cycle().take(6) {
@@ -89,6 +93,7 @@ async fn an_admin_that_starts_at_a_standby_reaches_the_active_controller() {
 
 #[tokio::test]
 async fn brokers_serve_records_while_no_controller_runs() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
@@ -103,6 +108,7 @@ async fn brokers_serve_records_while_no_controller_runs() {
 
 #[tokio::test]
 async fn late_nodes_download_a_snapshot() {
+    testkit::simulate();
     const TOPICS: usize = 20;
     let mut cluster = separate(3, 1)
         .set("metadata.log.max.record.bytes.between.snapshots", "1000")
@@ -141,6 +147,7 @@ async fn late_nodes_download_a_snapshot() {
 
 #[tokio::test]
 async fn a_standalone_voter_is_replaced_by_added_voters() {
+    testkit::simulate();
     let mut cluster = brokers(1).dynamic().start().await;
     create(&cluster, "before", &[1], &[]).await;
     let added = [FIRST_CONTROLLER + 1, FIRST_CONTROLLER + 2];
@@ -179,6 +186,7 @@ async fn a_standalone_voter_is_replaced_by_added_voters() {
 
 #[tokio::test]
 async fn a_voter_that_is_formatted_as_standalone_stops_instead_of_joining() {
+    testkit::simulate();
     let mut cluster = TestCluster::combined(3).dynamic().start().await;
     cluster.stop(3).await;
     create(&cluster, "before", &[1], &[]).await;

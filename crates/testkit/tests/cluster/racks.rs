@@ -8,6 +8,7 @@ const BYTES_OUT: &str = "kafka_server_brokertopicmetrics_bytesout_total";
 
 #[tokio::test]
 async fn consumer_reads_from_its_rack_and_returns_to_the_leader() {
+    testkit::simulate();
     let mut cluster = brokers(2)
         .set("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector")
         .set_for(1, "broker.rack", "east")

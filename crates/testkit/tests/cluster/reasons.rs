@@ -19,6 +19,7 @@ async fn rebalances_of_both_protocols_are_logged() {
     if testkit::ran_in_own_process() {
         return;
     }
+    testkit::simulate();
     let cluster = combined(1).set("group.initial.rebalance.delay.ms", "0").start().await;
     let mut client = Client::connect(cluster.address(1)).await;
     let find = FindCoordinatorRequest { key: "any".into(), ..Default::default() };
@@ -56,6 +57,7 @@ async fn quorum_role_changes_are_logged() {
     if testkit::ran_in_own_process() {
         return;
     }
+    testkit::simulate();
     let mut cluster = separate(3, 0).start().await;
     let first = active_controller(&cluster).await;
     cluster.stop(first).await;

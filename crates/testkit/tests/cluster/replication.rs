@@ -65,6 +65,7 @@ async fn lagging_followers_leave_the_isr_and_return() {
 
 #[tokio::test]
 async fn acks_all_is_rejected_below_min_insync_replicas() {
+    testkit::simulate();
     let mut cluster = brokers(3).start().await;
     create(&cluster, "t", &[1, 2, 3], &MIN_ISR_2).await;
     cluster.kill(3).await;
@@ -126,6 +127,7 @@ async fn delete_records_waits_for_the_followers() {
 
 #[tokio::test]
 async fn a_follower_behind_the_log_start_restarts_there() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
@@ -145,6 +147,7 @@ async fn a_follower_behind_the_log_start_restarts_there() {
 
 #[tokio::test]
 async fn a_broker_with_an_empty_disk_replicates_everything_again() {
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     write(&cluster, 1, "t", &["a", "b"]).await;
@@ -158,6 +161,7 @@ async fn a_broker_with_an_empty_disk_replicates_everything_again() {
 
 #[tokio::test]
 async fn reassignment_and_deletion_remove_the_files_of_old_replicas() {
+    testkit::simulate();
     let cluster = brokers(3).set("log.segment.delete.delay.ms", "0").start().await;
     let has_files = |broker| {
         let entries = cluster.disk(broker).list(cluster.data(broker)).expect("the log directory");
@@ -181,6 +185,7 @@ async fn reassignment_and_deletion_remove_the_files_of_old_replicas() {
 
 #[tokio::test]
 async fn reassignment_to_a_new_leader_is_no_unclean_election() {
+    testkit::simulate();
     let cluster = brokers(2).start().await;
     create(&cluster, "t", &[1], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
@@ -191,6 +196,7 @@ async fn reassignment_to_a_new_leader_is_no_unclean_election() {
 
 #[tokio::test]
 async fn replicas_are_spread_over_racks() {
+    testkit::simulate();
     let rack_of = |broker: NodeId| if broker <= 2 { "east" } else { "west" };
     let racks = (1..=4).fold(brokers(4), |cluster, id| cluster.set_for(id, "broker.rack", rack_of(id)));
     let cluster = racks.start().await;

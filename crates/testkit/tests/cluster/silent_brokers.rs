@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use runtime::Random;
-use testkit::{FIRST_CONTROLLER, Proxy, TestCluster};
-use tokio::time::{sleep, timeout};
+use testkit::{FIRST_CONTROLLER, Proxy, TestCluster, in_time};
+use tokio::time::sleep;
 use types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, Consumer, ConsumerConfig, IsolationLevel, OffsetReset, OffsetSpec, Producer,
@@ -14,12 +14,11 @@ use vltava_client::{
 use crate::cluster::support::*;
 
 const HOUR: Duration = Duration::from_hours(1);
-const TEST_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Three brokers. Clients reach broker 1 through a proxy, and it leads `topics`.
 async fn start(topics: &[&str]) -> (TestCluster, Proxy, ClientConfig) {
-    let mut cluster = brokers(3).proxied().set("group.initial.rebalance.delay.ms", "0").format().await;
-    let (proxy, replication) = (Proxy::start().await, cluster.replication_proxy(1).address());
+    let mut cluster = brokers(3).format().await;
+    let (proxy, replication) = (Proxy::start().await, cluster.replication_address(1));
     proxy.pass_to(cluster.address(1));
     cluster.set(1, "advertised.listeners", &format!("CLIENT://{},REPLICATION://{replication}", proxy.address()));
     cluster.start(&[FIRST_CONTROLLER, 1, 2, 3]).await;
@@ -39,7 +38,7 @@ async fn send(producer: &Producer, value: &str) {
 }
 
 async fn soon<T>(work: impl Future<Output = T>) -> T {
-    timeout(TEST_TIMEOUT, work).await.expect("the client leaves the silent broker")
+    in_time("the client leaves the silent broker", work).await
 }
 
 /// The seed chooses when the leader goes silent, and whether it is fenced or only loses the partition.
@@ -75,12 +74,14 @@ async fn write_and_read_through_silence(seed: u64) {
 
 #[tokio::test]
 async fn records_arrive_once_and_in_order_when_the_leader_goes_silent() {
+    testkit::simulate();
     tokio::join!(write_and_read_through_silence(0), write_and_read_through_silence(1));
 }
 
 #[tokio::test]
 #[ignore = "takes minutes"]
 async fn records_arrive_once_and_in_order_with_many_seeds() {
+    testkit::simulate();
     for seed in 2..30 {
         write_and_read_through_silence(seed).await;
     }
@@ -88,6 +89,7 @@ async fn records_arrive_once_and_in_order_with_many_seeds() {
 
 #[tokio::test]
 async fn a_transaction_and_a_group_member_follow_their_coordinators() {
+    testkit::simulate();
     let (cluster, proxy, client) = start(&[CONSUMER_OFFSETS, TRANSACTION_STATE]).await;
     create(&cluster, "t", &[2, 3], &[]).await;
     let producer = Producer::new(producer_config(&client).transactional_id("id".to_owned())).expect("valid");
@@ -110,6 +112,7 @@ async fn a_transaction_and_a_group_member_follow_their_coordinators() {
 
 #[tokio::test]
 async fn an_admin_call_abandons_its_connection_attempt() {
+    testkit::simulate();
     let (mut cluster, proxy, _) = start(&["t"]).await;
     write(&cluster, 1, "t", &["a"]).await;
     proxy.pause();
@@ -125,6 +128,7 @@ async fn an_admin_call_abandons_its_connection_attempt() {
 
 #[tokio::test]
 async fn a_slow_leader_gets_no_request_twice() {
+    testkit::simulate();
     let (cluster, proxy, client) = start(&["t"]).await;
     let producer = Producer::new(producer_config(&client).idempotence(false)).expect("valid");
     send(&producer, "a").await;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use batch::Batches;
-use testkit::{Client, ClusterBuilder, TestCluster, eventually, produce_request, values_of};
+use testkit::{Client, ClusterBuilder, TestCluster, eventually, produce_request, values_of, wait_until};
 use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{
     Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, ElectionType, Execution, IsolationLevel, NewTopic,
@@ -86,15 +86,8 @@ pub(crate) fn sorted(ids: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
 pub(crate) async fn wait_for(cluster: &TestCluster, topic: &str, what: &str, holds: impl Fn(&State) -> bool) -> State {
     let mut last = None;
     for broker in cluster.brokers() {
-        eventually(&format!("{what}, on broker {broker}"), async || {
-            let now = state(cluster, broker, topic).await;
-            if now != last {
-                eprintln!("waiting until {what}: broker {broker} has {now:?}");
-            }
-            last = now;
-            last.as_ref().is_some_and(&holds)
-        })
-        .await;
+        let query = async || state(cluster, broker, topic).await;
+        last = wait_until(&format!("{what}, on broker {broker}"), query, |it| it.as_ref().is_some_and(&holds)).await;
     }
     last.expect("a broker is running")
 }
@@ -167,7 +160,7 @@ pub(crate) fn stored(cluster: &TestCluster, broker: NodeId, topic: &str) -> Vec<
 /// Waits until a replica's files hold exactly these values.
 pub(crate) async fn wait_for_stored(cluster: &TestCluster, broker: NodeId, topic: &str, values: &[&str]) {
     let what = format!("broker {broker} stores {values:?}");
-    eventually(&what, async || stored(cluster, broker, topic) == values).await;
+    wait_until(&what, async || stored(cluster, broker, topic), |stored| stored == values).await;
 }
 
 pub(crate) fn consumer_config(cluster: &TestCluster) -> ConsumerConfig {

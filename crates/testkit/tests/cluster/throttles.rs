@@ -53,11 +53,13 @@ async fn throttled_reassignment(side: &str, replicas: &str) {
 
 #[tokio::test]
 async fn leader_throttle_delays_only_the_new_replica() {
+    testkit::simulate();
     throttled_reassignment("leader", "0:1,0:2").await;
 }
 
 #[tokio::test]
 async fn follower_throttle_delays_only_the_new_replica() {
+    testkit::simulate();
     throttled_reassignment("follower", "*").await;
 }
 

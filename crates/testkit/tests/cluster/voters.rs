@@ -33,6 +33,7 @@ fn assert_rejected(result: Result<(), String>, reason: &str) {
 
 #[tokio::test]
 async fn rejected_removal_of_a_voter_gives_the_reason() {
+    testkit::simulate();
     let mut cluster = separate(3, 1).dynamic().format().await;
     let (running, absent) = ([FIRST_CONTROLLER, FIRST_CONTROLLER + 1], FIRST_CONTROLLER + 2);
     cluster.start(&[running[0], running[1], 1]).await;
@@ -48,6 +49,7 @@ async fn rejected_removal_of_a_voter_gives_the_reason() {
 
 #[tokio::test]
 async fn static_quorum_is_upgraded_while_it_runs_and_a_controller_joins_by_itself() {
+    testkit::simulate();
     let mut cluster = combined(3).set(FETCH_TIMEOUT.0, FETCH_TIMEOUT.1).format().await;
     cluster.start(&[1, 2]).await;
     assert_rejected(set_kraft_version(&cluster, 1, UpgradeType::Upgrade).await, "start all voters");

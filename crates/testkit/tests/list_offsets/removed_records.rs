@@ -93,8 +93,9 @@ impl Partition {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn lookups_after_delete_records() {
+    testkit::simulate();
     let mut partition = Partition::new(&[]).await;
     partition.assert_ends((0, 0), (0, 0)).await;
     partition.append(&[("a", TIME + 90), ("b", TIME + 30), ("c", TIME + 10)]).await;
@@ -127,8 +128,9 @@ async fn lookups_after_delete_records() {
     assert_eq!(partition.end_of(third + 1).await, (-1, -1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn lookups_after_compaction() {
+    testkit::simulate();
     let configs =
         [("cleanup.policy", "compact"), ("internal.segment.bytes", "1024"), ("min.cleanable.dirty.ratio", "0")];
     let mut partition = Partition::new(&configs).await;
@@ -149,8 +151,9 @@ async fn lookups_after_compaction() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn open_transaction_limits_only_read_committed_consumers() {
+    testkit::simulate();
     let mut partition = Partition::new(&[]).await;
     partition.append(&[("a", TIME)]).await;
     let mut producer = TransactionalProducer::start(partition.broker.address(), "x", Versions::TWO).await;

@@ -5,8 +5,9 @@ use types::ErrorCode;
 
 use super::support::{broker_with_topic, eventually, eventually_committed, refused};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_code_of_a_fenced_producer_follows_the_version() {
+    testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
     let mut old = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
     TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
@@ -30,8 +31,9 @@ async fn the_code_of_a_fenced_producer_follows_the_version() {
     assert_eq!(written, Err(Trouble::Refused(ErrorCode::InvalidProducerEpoch)), "what producers expect of a write");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_new_producer_aborts_what_the_one_before_left_open() {
+    testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
     for versions in [Versions::ONE, Versions::TWO] {
         let mut old = TransactionalProducer::start(broker.address(), "x", versions).await;
@@ -44,8 +46,9 @@ async fn a_new_producer_aborts_what_the_one_before_left_open() {
     eventually_committed(&mut reader, 0, &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_transaction_past_its_timeout_is_aborted() {
+    testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::connect(broker.address(), "x", Versions::TWO).await;
     producer.timeout_ms = 50;
@@ -63,8 +66,9 @@ async fn a_transaction_past_its_timeout_is_aborted() {
     assert_eq!(producer.producer, (fenced.0, fenced.1 + 1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn timeouts_outside_of_the_bounds_are_refused() {
+    testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::connect(broker.address(), "x", Versions::ONE).await;
     producer.find().await.expect("a coordinator");
@@ -75,8 +79,9 @@ async fn timeouts_outside_of_the_bounds_are_refused() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_end_that_comes_again_is_answered_the_same() {
+    testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::TWO).await;
     producer.send("t", 0, &["x"]).await.expect("a write");

@@ -31,8 +31,9 @@ async fn codes(client: &mut Client, version: i16, request: &WriteTxnMarkersReque
     partitions.map(|partition| ErrorCode::from_code(partition.error_code)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_marker_of_an_administrator_ends_what_hangs_in_a_partition() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(2).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::TWO).await;
     producer.send("t", 0, &["hangs"]).await.expect("a write");
@@ -51,8 +52,9 @@ async fn a_marker_of_an_administrator_ends_what_hangs_in_a_partition() {
     eventually_committed(&mut client, 0, &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn without_verification_a_transaction_can_hang_and_is_found_and_ended() {
+    testkit::simulate();
     let set = [("transaction.partition.verification.enable", "false")];
     let broker = testkit::TestBroker::in_memory_with(&set).await;
     let mut client = Client::connect(broker.address()).await;
@@ -72,8 +74,9 @@ async fn without_verification_a_transaction_can_hang_and_is_found_and_ended() {
     eventually_committed(&mut client, 0, &["plain"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn another_broker_may_ask_whether_partitions_are_part_of_a_transaction() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(2).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
     producer.add("t", 0).await.expect("an addition");
@@ -108,8 +111,9 @@ async fn another_broker_may_ask_whether_partitions_are_part_of_a_transaction() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn transactions_and_their_producers_are_described_and_listed() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(2).await;
     let mut producer = TransactionalProducer::start(broker.address(), "orders-1", Versions::TWO).await;
     TransactionalProducer::start(broker.address(), "payments-1", Versions::TWO).await;
@@ -192,8 +196,9 @@ async fn newest_version(client: &mut Client) -> i16 {
     newest.1
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_level_of_the_feature_says_how_records_are_written() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
     // A new cluster begins at 2.
@@ -207,8 +212,9 @@ async fn the_level_of_the_feature_says_how_records_are_written() {
     eventually(10, async || end_of(&mut client, 0, 1).await).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_write_right_behind_an_end_is_taken_though_the_markers_are_still_on_their_way() {
+    testkit::simulate();
     const PARTITIONS: i32 = 8;
     let (broker, mut client) = broker_with_topic(PARTITIONS).await;
     let address = broker.address();

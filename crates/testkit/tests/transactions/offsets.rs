@@ -25,8 +25,9 @@ async fn find_group(client: &mut Client) {
     assert_eq!(client.ask(3, &request).await.error_code, 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn offsets_take_effect_with_their_transaction() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     find_group(&mut client).await;
     let mut standing = -1;
@@ -50,8 +51,9 @@ async fn offsets_take_effect_with_their_transaction() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn offsets_outside_of_a_transaction_are_refused() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     find_group(&mut client).await;
     for (version, code) in [(3, ErrorCode::InvalidTxnState), (4, ErrorCode::TransactionAbortable)] {
@@ -63,8 +65,9 @@ async fn offsets_outside_of_a_transaction_are_refused() {
     assert_eq!(offset(&mut client, true).await, Ok(-1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_fenced_producer_commits_no_offsets_and_groups_go_on() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     find_group(&mut client).await;
     let mut old = TransactionalProducer::start(broker.address(), "x", Versions::TWO).await;
@@ -81,8 +84,9 @@ async fn a_fenced_producer_commits_no_offsets_and_groups_go_on() {
     eventually(Ok(7), async || offset(&mut client, true).await).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn add_offsets_succeeds_before_any_group_was_used() {
+    testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
     assert_eq!(producer.add_offsets("g").await, Ok(()));
@@ -92,8 +96,9 @@ async fn add_offsets_succeeds_before_any_group_was_used() {
     eventually(Ok(5), async || offset(&mut client, true).await).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn add_offsets_succeeds_when_the_offsets_topic_cannot_be_created() {
+    testkit::simulate();
     let broker = testkit::TestBroker::in_memory_with(&[("offsets.topic.replication.factor", "3")]).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
     assert_eq!(producer.add_offsets("g").await, Ok(()));
@@ -101,8 +106,9 @@ async fn add_offsets_succeeds_when_the_offsets_topic_cannot_be_created() {
     eventually(Ok(()), async || producer.init().await).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn version_6_commits_by_topic_id() {
+    testkit::simulate();
     use wire::txn_offset_commit_request::{Partition, Topic};
 
     let (broker, mut client) = broker_with_topic(1).await;

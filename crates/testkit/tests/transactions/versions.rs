@@ -5,8 +5,9 @@ use types::ErrorCode;
 
 use super::support::{broker_with_topic, end_of, eventually_committed, refused};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn committed_is_seen_and_aborted_is_not_in_every_version() {
+    testkit::simulate();
     let (broker, mut reader) = broker_with_topic(2).await;
     let mut expected: Vec<String> = Vec::new();
     for step in 0..=9 {
@@ -41,8 +42,9 @@ async fn committed_is_seen_and_aborted_is_not_in_every_version() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_write_outside_of_a_transaction_is_refused_in_words_that_the_client_knows() {
+    testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
     for (produce, code) in
         [(9, ErrorCode::InvalidTxnState), (10, ErrorCode::InvalidTxnState), (11, ErrorCode::TransactionAbortable)]
@@ -56,8 +58,9 @@ async fn a_write_outside_of_a_transaction_is_refused_in_words_that_the_client_kn
     assert_eq!(producer.write("t", 0, &["added"]).await, Ok(0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_record_that_is_late_opens_no_transaction() {
+    testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
     for (id, versions, code) in [
         ("one", Versions::ONE, ErrorCode::TransactionAbortable),
@@ -78,8 +81,9 @@ async fn a_record_that_is_late_opens_no_transaction() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_reader_of_committed_records_stops_at_the_first_open_transaction() {
+    testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
     let mut first = TransactionalProducer::start(broker.address(), "first", Versions::TWO).await;
     let mut second = TransactionalProducer::start(broker.address(), "second", Versions::ONE).await;
@@ -93,8 +97,9 @@ async fn a_reader_of_committed_records_stops_at_the_first_open_transaction() {
     eventually_committed(&mut reader, 0, &["b", "plain"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn partitions_that_cannot_be_added_keep_the_others_out() {
+    testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
     assert_eq!(producer.add("t", 7).await, refused(ErrorCode::UnknownTopicOrPartition));

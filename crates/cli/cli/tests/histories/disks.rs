@@ -1,6 +1,6 @@
 //! Faults of the disks of three real nodes. Each leaves every acknowledged record on at least one disk.
 
-#[path = "../../../../server/broker/src/simulation/damage.rs"]
+#[path = "../../../../server/simulation/tests/simulation/damage.rs"]
 mod damage;
 
 use std::path::PathBuf;

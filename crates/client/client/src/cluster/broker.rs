@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Random;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use types::Backoff;
 
 use crate::connection::{ConnectError, Connection, Dialer, Peer};
+use crate::watch;
 
 /// A node and the connection to it. Cheap to clone.
 #[derive(Clone, Debug)]

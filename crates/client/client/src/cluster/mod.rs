@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Random;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use types::{Backoff, ErrorCode, NodeId};
@@ -33,6 +33,7 @@ pub(crate) use coordinator::{CoordinatorKind, NoCoordinator, refusal_of};
 pub(crate) use metadata::Metadata;
 pub use metadata::Node;
 
+use crate::watch;
 use crate::config::{ClientConfig, without_scheme};
 use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind};
 use failover::{NodeCheck, Suspicions};
@@ -118,7 +119,7 @@ impl Cluster {
             let shared = Arc::new(Shared {
                 handle: handle.clone(),
                 dialer,
-                random: Random::system(),
+                random: crate::environment::random(),
                 bootstrap: bootstrap.iter().map(|address| without_scheme(address).to_owned()).collect(),
                 creates_topics,
                 nodes: Mutex::default(),
@@ -243,6 +244,7 @@ impl Cluster {
                 self.refresh();
             }
             tokio::select! {
+                biased;
                 changed = changes.changed() => changed.map_err(|_| RequestError::Closed)?,
                 changed = trouble.changed() => {
                     changed.map_err(|_| RequestError::Closed)?;
@@ -264,7 +266,7 @@ impl Cluster {
         let mut trouble = self.shared().trouble.subscribe();
         async move {
             let last = trouble.wait_for(|last| last.as_ref().is_some_and(|it| it.is_unreachable && !it.is_final)).await;
-            last.ok()?.as_ref().map(|last| last.error.clone())
+            last.ok()?.map(|last| last.error)
         }
     }
 

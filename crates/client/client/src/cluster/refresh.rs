@@ -39,6 +39,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
         let age = tokio::time::sleep(config.metadata_max_age);
         let idle_since = Instant::now();
         tokio::select! {
+            biased;
             () = shared.wanted.notified() => {}
             () = age, if progress.answered_once => {}
         }

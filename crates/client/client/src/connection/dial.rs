@@ -28,6 +28,7 @@ use super::silence::{FailoverCheck, LATE_AFTER, REPLACED};
 use super::versions::Versions;
 use super::{Connection, Peer};
 use crate::config::{ClientConfig, Login, Security};
+use crate::environment::{self, Network};
 
 /// What a connection is for: which server must be at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,8 +98,10 @@ impl Dialer {
 
     async fn reach(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
         let login = self.begin_login(&peer.address).await?;
-        let stream = self.tcp(&peer.address, setup_timeout).await?;
-        let stream = self.secure(stream, &peer.address).await?;
+        let stream = match environment::network() {
+            Some(network) => self.simulated(&*network, &peer.address, setup_timeout).await?,
+            None => self.secure(self.tcp(&peer.address, setup_timeout).await?, &peer.address).await?,
+        };
         open(stream, peer, self.kind, &self.config, login, self.failover.clone()).await
     }
 
@@ -135,6 +138,17 @@ impl Dialer {
         }
     }
 
+    /// A simulated network has no TLS.
+    async fn simulated(
+        &self,
+        network: &dyn Network,
+        address: &str,
+        setup_timeout: Duration,
+    ) -> Result<Box<dyn Stream>, ConnectFailure> {
+        assert!(self.security()?.tls.is_none(), "TLS is not simulated");
+        within(setup_timeout, network.connect(&self.config.client_id, address)).await
+    }
+
     async fn tcp(&self, address: &str, setup_timeout: Duration) -> Result<TcpStream, ConnectFailure> {
         let looked_up = timeout(setup_timeout, tokio::net::lookup_host(address)).await;
         let found: Vec<SocketAddr> = match looked_up {
@@ -146,11 +160,9 @@ impl Dialer {
         };
         let mut failure = ConnectFailure::UnknownHost("the host name does not resolve".to_owned());
         for socket_address in found {
-            match timeout(setup_timeout, TcpStream::connect(socket_address)).await {
-                Err(_) => failure = ConnectFailure::ConnectTimeout(setup_timeout),
-                Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => failure = ConnectFailure::Refused,
-                Ok(Err(error)) => failure = ConnectFailure::Unreachable(error.to_string()),
-                Ok(Ok(stream)) => {
+            match within(setup_timeout, TcpStream::connect(socket_address)).await {
+                Err(error) => failure = error,
+                Ok(stream) => {
                     let (send, receive) = (self.config.send_buffer, self.config.receive_buffer);
                     let prepared = runtime::socket::prepare(&stream, send, receive);
                     return prepared.map(|()| stream).map_err(|error| ConnectFailure::Unreachable(error.to_string()));
@@ -158,6 +170,16 @@ impl Dialer {
             }
         }
         Err(failure)
+    }
+}
+
+/// Waits for one connection attempt.
+async fn within<S>(setup_timeout: Duration, attempt: impl Future<Output = io::Result<S>>) -> Result<S, ConnectFailure> {
+    match timeout(setup_timeout, attempt).await {
+        Err(_) => Err(ConnectFailure::ConnectTimeout(setup_timeout)),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Err(ConnectFailure::Refused),
+        Ok(Err(error)) => Err(ConnectFailure::Unreachable(error.to_string())),
+        Ok(Ok(stream)) => Ok(stream),
     }
 }
 

@@ -5,18 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite};
 use wire::ApiVersionsResponse;
 
 use super::dial::{Dialer, ServerKind};
 use super::error::{ConnectError, ConnectFailure};
 use crate::config::ClientConfig;
+pub use crate::stream::Stream;
 use crate::together::Boxed;
-
-/// A byte stream in both directions, with or without TLS.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// An authenticated connection with no request in flight.
 pub struct RawConnection {

@@ -84,6 +84,7 @@ impl ClassicTask {
                             wish.owned.clear();
                         }
                         tokio::select! {
+                            biased;
                             joined = self.join(wish) => is_member = joined,
                             // A newer wish takes the place of this one; to leave need not wait for the others.
                             order = orders.recv() => match order {
@@ -104,6 +105,7 @@ impl ClassicTask {
         let mut next = Instant::now();
         loop {
             tokio::select! {
+                biased;
                 order = orders.recv() => return order.map(Stay::Ordered),
                 () = tokio::time::sleep_until(next) => {}
             }
@@ -115,6 +117,7 @@ impl ClassicTask {
             }
             next = Instant::now() + self.membership.config.heartbeat_interval;
             let result = tokio::select! {
+                biased;
                 order = orders.recv() => return order.map(Stay::Ordered),
                 result = self.member.heartbeat() => result,
             };

@@ -454,7 +454,7 @@ pub(super) fn reset_spec(reset: OffsetReset) -> Option<OffsetSpec> {
         OffsetReset::Latest => Some(OffsetSpec::Latest),
         OffsetReset::None => None,
         OffsetReset::ByDuration(age) => {
-            let now = runtime::Clock::system().now_ms();
+            let now = crate::environment::clock().now_ms();
             Some(OffsetSpec::Timestamp(now.saturating_sub(milliseconds(age))))
         }
     }

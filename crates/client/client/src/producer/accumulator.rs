@@ -9,13 +9,13 @@
 //! The sender is woken when a partition that it had forgotten gets records, and when a batch is full; not while the leader of the
 //! partition takes no more requests, because the next answer wakes it anyway.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH};
 use bytes::Bytes;
-use foldhash::HashMap;
+use foldhash::fast::FixedState;
 use parking_lot::{Mutex, RwLock};
 use runtime::{Budget, Permit};
 use tokio::sync::Notify;
@@ -42,7 +42,8 @@ pub(super) struct Accumulator {
     limits: Limits,
     budget: Budget,
     spares: Spares,
-    topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>>>,
+    /// The hasher is fixed, so that a simulation visits the topics in the same order in each run.
+    topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>, FixedState>>,
     awakened: Mutex<Vec<Arc<PartitionQueue>>>,
     wake: Notify,
     /// Batches that have not ended, by their serial number.

@@ -104,7 +104,8 @@ impl Producer {
             Arc::new(Transactions::new(id, timeout, patience, cluster.clone()))
         });
         let accumulator = Arc::new(Accumulator::new(limits, config.buffer_memory));
-        let shared = Arc::new(Shared { config, cluster, accumulator, transactions, clock: Clock::system() });
+        let clock = crate::environment::clock();
+        let shared = Arc::new(Shared { config, cluster, accumulator, transactions, clock });
         let (commands, received) = mpsc::unbounded_channel();
         let task = tokio::spawn(Sender::run(shared.clone(), received)).abort_handle();
         Ok(Producer(Arc::new(Handle { shared, commands, task })))

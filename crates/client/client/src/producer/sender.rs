@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 
 use batch::increment_sequence;
 use foldhash::HashMap;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, Sleep};
 use types::{NodeId, TopicPartition};
 
@@ -35,6 +35,7 @@ use super::transaction::Permission;
 use super::window::{Next, SentBatch, Window};
 use crate::cluster::{Metadata, Purpose};
 use crate::connection::{ConnectError, Connection, Outcome};
+use crate::watch;
 use availability::Availability;
 
 /// Longest sleep without anything being due.

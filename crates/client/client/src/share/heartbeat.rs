@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use types::{Backoff, ErrorCode, Str};
 use wire::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
@@ -14,6 +13,7 @@ use crate::cluster::refusal_of;
 use crate::consumer::ConsumerError;
 use crate::coordinator_link::{CoordinatorError, CoordinatorLink};
 use crate::long_wait::LongWait;
+use crate::watch;
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;

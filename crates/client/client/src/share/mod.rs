@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, NodeId, Str, TopicPartition, Uuid};
@@ -31,6 +31,7 @@ use crate::cluster::{Cluster, Interest, Metadata};
 use crate::config::{ConfigError, ShareConsumerConfig};
 use crate::connection::ServerKind;
 use crate::consumer::ConsumerError;
+use crate::watch;
 use session::{Command, Fetch, FetchResult, Inbox};
 
 /// The timeout of `close` for leaving the group. After it, the member's session expires at the coordinator.

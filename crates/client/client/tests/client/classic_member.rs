@@ -81,6 +81,7 @@ async fn fenced_member_is_rejected_and_does_not_remove_its_successor() {
 
 #[tokio::test]
 async fn consumer_retries_a_heartbeat_after_an_unexpected_error() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
     let fatal = ErrorCode::GroupAuthorizationFailed;
     broker.fail_heartbeats(&[ErrorCode::UnknownServerError, ErrorCode::InvalidRequest, fatal]);

@@ -85,7 +85,7 @@ async fn controllers_and_brokers_are_told_apart() {
     assert_eq!(quorum.voters.len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn one_good_address_among_bad_ones_is_enough() {
     let subject = Subject::start().await;
     let http = port_that_says(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;

@@ -57,7 +57,7 @@ pub(crate) fn value(record: &ConsumerRecord) -> String {
     String::from_utf8_lossy(record.value.as_deref().unwrap_or_default()).into_owned()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn everything_is_read_once_and_in_the_order_of_its_partition() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
@@ -81,7 +81,7 @@ async fn everything_is_read_once_and_in_the_order_of_its_partition() {
     assert_eq!(consumer.current_lag(&first), Some(0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
     let subject = Subject::start().await;
     let partition = TopicPartition::new(subject.topic(1).await.as_str(), 0);
@@ -98,7 +98,7 @@ async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn records_are_whole_with_every_codec() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -128,7 +128,7 @@ async fn records_are_whole_with_every_codec() {
     assert!(records.iter().all(|record| record.headers.len() == 2 && record.headers[1].value.is_none()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_consumer_that_knows_its_partitions_already_finds_where_to_begin() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -142,7 +142,7 @@ async fn a_consumer_that_knows_its_partitions_already_finds_where_to_begin() {
     assert_eq!(consumer.position(&partition).await, Ok(0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn reading_begins_where_the_configuration_says() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -161,7 +161,7 @@ async fn reading_begins_where_the_configuration_says() {
     assert_eq!(first(OffsetReset::None).await, Err(nowhere));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
@@ -181,6 +181,7 @@ async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
 
 #[tokio::test]
 async fn a_partition_without_a_leader_does_not_keep_back_the_others() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
     broker.add_leaderless_partition();
     let config = ConsumerConfig::new(broker.address.as_str()).offset_reset(OffsetReset::Earliest);
@@ -189,8 +190,9 @@ async fn a_partition_without_a_leader_does_not_keep_back_the_others() {
     assert_eq!(value(&poll_records(&mut consumer, 1).await[0]), "v");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
+    testkit::simulate();
     const SESSIONS: &str = "kafka_server_fetchsessioncache_numincrementalfetchsessions";
     let broker = TestBroker::in_memory().await;
     let servers = broker.address().to_string();
@@ -206,7 +208,7 @@ async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
     eventually("its session has ended", async || broker.metric(SESSIONS) == Some(0.0)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_offset_that_was_deleted_is_gone_over_or_named() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -232,7 +234,7 @@ async fn an_offset_that_was_deleted_is_gone_over_or_named() {
     assert_eq!(refused, ConsumerError::OffsetOutOfRange { partition, offset: 2 });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn seeking_and_pausing_take_effect_at_once() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -266,7 +268,7 @@ async fn seeking_and_pausing_take_effect_at_once() {
     assert_eq!((found[&one].map(|it| it.offset), found[&two]), (Some(Some(0)), None));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_stream_gives_one_record_after_the_other() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -282,7 +284,7 @@ async fn a_stream_gives_one_record_after_the_other() {
     assert_eq!(consumer.position(&partition).await, Ok(650), "what the stream did not give out was not read");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_poll_that_is_given_up_loses_nothing() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -303,8 +305,9 @@ async fn a_poll_that_is_given_up_loses_nothing() {
     tokio::time::timeout(PATIENCE, all).await.expect("the records come");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn nothing_is_lost_or_doubled_when_connections_break() {
+    testkit::simulate();
     let proxy = Proxy::to("127.0.0.1:1").await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
@@ -328,7 +331,7 @@ async fn nothing_is_lost_or_doubled_when_connections_break() {
     assert!(proxy.broken() > 5, "only {} connections were broken", proxy.broken());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn committed_transactions_are_read_and_aborted_ones_are_not() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
@@ -370,7 +373,7 @@ async fn committed_transactions_are_read_and_aborted_ones_are_not() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn partitions_are_changed_without_a_group() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -390,6 +393,7 @@ async fn partitions_are_changed_without_a_group() {
 
 #[tokio::test]
 async fn a_partition_that_was_refused_is_asked_for_again() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
     // Longer than the metadata takes, which wakes the consumer as well.
     let settings = [("bootstrap.servers", broker.address.as_str()), ("retry.backoff.ms", "300")];
@@ -401,7 +405,7 @@ async fn a_partition_that_was_refused_is_asked_for_again() {
     assert_eq!(consumer.poll(Duration::from_secs(20)).await.expect("it passes").len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_idle_partition_does_not_delay_a_busy_one() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;

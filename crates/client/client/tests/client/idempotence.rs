@@ -39,6 +39,7 @@ fn numbers(range: impl Iterator<Item = usize>) -> Vec<String> {
 
 #[tokio::test]
 async fn what_passes_is_tried_again_and_stays_in_order() {
+    testkit::simulate();
     let passing = [
         Fate::Refused(ErrorCode::NotLeaderOrFollower),
         Fate::Written,
@@ -55,6 +56,7 @@ async fn what_passes_is_tried_again_and_stays_in_order() {
 
 #[tokio::test]
 async fn a_broker_that_has_forgotten_the_producer_gets_a_new_epoch() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[Fate::Written, Fate::Written, Fate::Forgotten]).await;
     let outcomes = send(&broker, 30, LONG).await;
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
@@ -63,6 +65,7 @@ async fn a_broker_that_has_forgotten_the_producer_gets_a_new_epoch() {
 
 #[tokio::test]
 async fn a_batch_that_is_refused_for_good_leaves_no_gap_in_the_numbers() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[Fate::Written, Fate::Refused(ErrorCode::InvalidRecord)]).await;
     let outcomes = send(&broker, 30, LONG).await;
     let failed: Vec<usize> = (0..30).filter(|number| outcomes[*number].is_err()).collect();
@@ -74,6 +77,7 @@ async fn a_batch_that_is_refused_for_good_leaves_no_gap_in_the_numbers() {
 
 #[tokio::test]
 async fn batches_that_run_out_of_time_do_not_keep_back_what_follows() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
     let producer = producer(&broker, Duration::from_secs(3));
     let send = async |value: &str| producer.send(ProducerRecord::to("t").value(value)).await.expect("taken");
@@ -92,6 +96,7 @@ async fn batches_that_run_out_of_time_do_not_keep_back_what_follows() {
 
 #[tokio::test]
 async fn a_duplicate_counts_as_written() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[Fate::WrittenBut(ErrorCode::DuplicateSequenceNumber)]).await;
     let outcomes = send(&broker, 5, LONG).await;
     assert_eq!(outcomes[0], Ok(-1), "the broker does not tell where");
@@ -100,6 +105,7 @@ async fn a_duplicate_counts_as_written() {
 
 #[tokio::test]
 async fn a_renumbered_batch_that_is_out_of_order_again_gets_another_epoch() {
+    testkit::simulate();
     let out_of_order = Fate::Refused(ErrorCode::OutOfOrderSequenceNumber);
     let broker = ScriptedBroker::start(&[Fate::Written, out_of_order, out_of_order]).await;
     let outcomes = send(&broker, 2, LONG).await;
@@ -109,6 +115,7 @@ async fn a_renumbered_batch_that_is_out_of_order_again_gets_another_epoch() {
 
 #[tokio::test]
 async fn a_negative_timestamp_is_rejected() {
+    testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
     let record = ProducerRecord { timestamp_ms: Some(-5), ..ProducerRecord::to("t") };
     assert_eq!(producer(&broker, LONG).send(record).await.err(), Some(SendError::InvalidTimestamp(-5)));

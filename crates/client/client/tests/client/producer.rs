@@ -30,7 +30,7 @@ async fn write_eventually(producer: &Producer, topic: &str, value: &str) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn records_come_back_as_they_were_with_every_codec() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -72,7 +72,7 @@ async fn records_come_back_as_they_were_with_every_codec() {
     assert_eq!(found, expected);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn many_small_batches_keep_their_order() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -90,7 +90,7 @@ async fn many_small_batches_keep_their_order() {
     assert_eq!(values(&subject.servers, &topic, 0).await, expected);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn keys_decide_the_partition_and_records_without_one_are_spread() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
@@ -113,7 +113,7 @@ async fn keys_decide_the_partition_and_records_without_one_are_spread() {
     assert_eq!(chosen.await.expect("written").partition.partition, 2);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn partitions_take_turns_where_that_is_asked_for() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
@@ -126,7 +126,7 @@ async fn partitions_take_turns_where_that_is_asked_for() {
     assert_eq!(partitions, [0, 1, 2, 0, 1, 2]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn fewer_acknowledgements_write_as_well() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -141,7 +141,7 @@ async fn fewer_acknowledgements_write_as_well() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn what_cannot_be_written_is_said() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -160,7 +160,7 @@ async fn what_cannot_be_written_is_said() {
     assert_eq!(refused.code(), Some(ErrorCode::UnknownTopicOrPartition), "{refused}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn record_above_max_request_size_is_rejected_although_an_open_batch_has_room() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -174,7 +174,7 @@ async fn record_above_max_request_size_is_rejected_although_an_open_batch_has_ro
     first.await.expect("written");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     let subject = Subject::start().await;
     let topic = unique("topic");
@@ -202,8 +202,9 @@ async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     assert_eq!(after.await.expect("a failed batch does not keep the next one back").offset, Some(60));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
+    testkit::simulate();
     let topic = unique("topic");
     let proxy = Proxy::to("127.0.0.1:1").await;
     let client = ClientConfig::new(&proxy.address()).request_timeout(Duration::from_millis(500));
@@ -239,8 +240,9 @@ async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
     write_eventually(&producer, &topic, "back").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
+    testkit::simulate();
     let proxy = Proxy::to("127.0.0.1:1").await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
@@ -272,8 +274,9 @@ async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
 
 /// CVE-2026-35554: Java's producer gave the memory of a batch that had run out of time to the next one while it was still being sent, and records came
 /// into other topics.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
+    testkit::simulate();
     const TOPICS: [&str; 2] = ["one", "two"];
     let proxy = Proxy::to("127.0.0.1:1").await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
@@ -318,7 +321,7 @@ async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -333,7 +336,7 @@ async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     assert_eq!(kept.await.expect("written").offset, Some(0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn send_all_keeps_the_order_across_batches_and_partitions() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;

@@ -12,9 +12,10 @@ use vltava_client::{
 
 use crate::subject::{Subject, eventually, unique};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn credentials_come_change_and_go() {
-    let admin = Subject::start().await.admin();
+    let subject = Subject::start().await;
+    let admin = subject.admin();
     let user = unique("user");
     let set = |mechanism, password: &str| {
         (user.clone(), ScramChange::Set { mechanism, password: password.into(), iterations: Some(4_096) })
@@ -31,7 +32,7 @@ async fn credentials_come_change_and_go() {
     eventually("none is there", async || mechanisms().await == Err(Some(ErrorCode::ResourceNotFound))).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     let subject = Subject::start().await;
     let (admin, topic, id) = (subject.admin(), subject.topic(1).await, unique("client"));
@@ -64,8 +65,9 @@ async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_token_logs_in_for_its_owner() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[("delegation.token.secret.key", "the-key-of-the-nodes")]).await;
     let connect = |mechanism: &str, module: &str, options: &str| {
         let jaas = format!("org.apache.kafka.common.security.{module} required {options};");

@@ -8,8 +8,8 @@ use std::time::Duration;
 use batch::BatchView;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use testkit::{Listener, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use vltava_client::ErrorCode;
 use wire::frame::{decode_request_header, response_frame};
 use wire::metadata_response::{Broker, Partition, Topic};
@@ -90,13 +90,13 @@ impl Known {
 impl ScriptedBroker {
     /// The first batches meet these fates, all others are written.
     pub(crate) async fn start(script: &[Fate]) -> ScriptedBroker {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("bound");
+        let mut listener = Listener::bind().await;
+        let address = listener.address();
         let state = State { port: address.port(), script: script.iter().copied().collect(), ..State::default() };
         let state = Arc::new(Mutex::new(state));
         let shared = state.clone();
         tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            while let Ok(stream) = listener.accept().await {
                 tokio::spawn(serve(stream, shared.clone()));
             }
         });
@@ -136,7 +136,7 @@ impl ScriptedBroker {
     }
 }
 
-async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) {
+async fn serve(mut stream: Socket, state: Arc<Mutex<State>>) {
     while let Ok(length) = stream.read_i32().await {
         let mut frame = BytesMut::zeroed(length as usize);
         if stream.read_exact(&mut frame).await.is_err() {

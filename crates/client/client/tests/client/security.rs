@@ -48,8 +48,9 @@ async fn failure(admin: &Admin) -> ConnectFailure {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn who_forgets_to_log_in_is_told_so() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let config = AdminConfig::new(broker.sasl_address().to_string().as_str()).api_timeout(Duration::from_secs(3));
     let refused = Admin::new(config).expect("valid").list_topics().await.expect_err("nobody is let in without a login");
@@ -131,8 +132,9 @@ async fn who_shows_a_certificate_that_has_expired_is_refused() {
     assert!(matches!(refused, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{refused:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_client_outlives_its_sessions() {
+    testkit::simulate();
     let authority = Authority::default();
     let broker = broker(&authority, &[("connections.max.reauth.ms", "300")]).await;
     let login = login("admin", "admin-secret");

@@ -1,7 +1,7 @@
 //! What the tests run against, and the names they use there.
 
 use testkit::TestBroker;
-pub(crate) use testkit::eventually;
+pub(crate) use testkit::{eventually, unique};
 use vltava_client::{
     Admin, AdminConfig, Execution, IsolationLevel, NewTopic, OffsetSpec, TopicDescription, TopicPartition,
 };
@@ -13,12 +13,13 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// The broker that `BOOTSTRAP` names, or one of this test's own.
+    /// The broker that `BOOTSTRAP` names, or else one of this test's own, in virtual time.
     pub(crate) async fn start() -> Subject {
         #[expect(clippy::disallowed_methods, reason = "the broker to test against is told by the environment")]
         if let Ok(servers) = std::env::var("BOOTSTRAP") {
             return Subject { servers, _broker: None };
         }
+        testkit::simulate();
         let set = [("group.initial.rebalance.delay.ms", "0"), ("auto.create.topics.enable", "false")];
         let broker = TestBroker::in_memory_with(&set).await;
         Subject { servers: broker.address().to_string(), _broker: Some(broker) }
@@ -63,9 +64,4 @@ impl Subject {
         })
         .await;
     }
-}
-
-/// A name that no other test and no other run has.
-pub(crate) fn unique(what: &str) -> String {
-    format!("{what}-{:016x}", runtime::Random::system().next_u64())
 }

@@ -34,6 +34,7 @@ async fn read(consumer: &mut Consumer, count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn reading_goes_on_where_the_log_parts_from_what_was_read() {
+    testkit::simulate();
     let (broker, mut consumer) = reader(OffsetReset::Latest).await;
     broker.with_log(|log| log.change_leader(3, &["d"]));
     assert_eq!(read(&mut consumer, 1).await, ["3 d"], "a leader that has everything changes nothing");
@@ -43,6 +44,7 @@ async fn reading_goes_on_where_the_log_parts_from_what_was_read() {
 
 #[tokio::test]
 async fn who_wants_no_rule_is_told_and_decides() {
+    testkit::simulate();
     let (broker, mut consumer) = reader(OffsetReset::None).await;
     broker.with_log(|log| log.change_leader(1, &["B", "C", "D"]));
     let told = tokio::time::timeout(PATIENCE, async {
@@ -60,6 +62,7 @@ async fn who_wants_no_rule_is_told_and_decides() {
 
 #[tokio::test]
 async fn list_offsets_carries_the_leader_epoch() {
+    testkit::simulate();
     let (broker, consumer) = reader(OffsetReset::Latest).await;
     assert_eq!(consumer.end_offsets([partition()]).await.expect("listed")[&partition()], 3);
     assert_eq!(broker.with_log(|log| log.listed_in), Some(3));

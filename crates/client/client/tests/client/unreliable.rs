@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use testkit::{Listener, Socket, connect};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 /// A proxy.
@@ -26,12 +26,12 @@ struct Rules {
 impl Proxy {
     /// A proxy to this address.
     pub(crate) async fn to(target: &str) -> Proxy {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("bound").to_string();
+        let mut listener = Listener::bind().await;
+        let address = listener.address().to_string();
         let rules = Arc::new(Rules { target: Mutex::new(Some(target.to_owned())), ..Rules::default() });
         let of_task = rules.clone();
         tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
+            while let Ok(client) = listener.accept().await {
                 tokio::spawn(forward(client, of_task.clone()));
             }
         });
@@ -64,16 +64,17 @@ impl Proxy {
     }
 }
 
-async fn forward(mut client: TcpStream, rules: Arc<Rules>) {
+async fn forward(mut client: Socket, rules: Arc<Rules>) {
     let target = rules.target.lock().clone();
     let Some(target) = target else { return };
-    let Ok(mut broker) = TcpStream::connect(target).await else { return };
+    let Ok(mut broker) = connect(target.parse().expect("an IP address and a port")).await else { return };
     let refused = rules.refused.notified();
     tokio::pin!(refused);
     let (mut asked, mut told) = (vec![0; 16 * 1024], vec![0; 1024]);
     let mut total = 0;
     loop {
         tokio::select! {
+            biased;
             () = &mut refused => return,
             read = client.read(&mut asked) => match read {
                 Ok(count @ 1..) if broker.write_all(&asked[..count]).await.is_ok() => {}

@@ -177,7 +177,7 @@ fn row(api: Api, for_controllers: bool) -> Option<&'static Row> {
 }
 
 /// The service behind the listener with this name.
-pub(crate) fn router(node: &Arc<Node>, listener: &str, door: Arc<Door>, for_controllers: bool) -> Router {
+pub fn router(node: &Arc<Node>, listener: &str, door: Arc<Door>, for_controllers: bool) -> Router {
     Router {
         node: node.clone().into(),
         for_controllers,

@@ -33,7 +33,7 @@ struct Printer {
 }
 
 /// Registers what is known where it arises. Must be called on the node's runtime.
-pub(crate) fn register(node: &Arc<Node>) {
+pub fn register(node: &Arc<Node>) {
     let syncs = Arc::new(Summary::default());
     for directory in node.directories.with_metadata() {
         let syncs = syncs.clone();

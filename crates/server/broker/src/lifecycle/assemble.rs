@@ -56,8 +56,8 @@ use crate::config_rules::KeyTable;
 use crate::publish::{MirrorGuard, Publisher, ReplicaPublisher};
 
 /// A node that is put together, and the parts that its start sets running.
-pub(crate) struct Assembled {
-    pub(crate) node: Arc<Node>,
+pub struct Assembled {
+    pub node: Arc<Node>,
     pub(super) driver: Driver,
     pub(super) publisher: Publisher,
     pub(super) background: Group,
@@ -67,7 +67,7 @@ pub(crate) struct Assembled {
 }
 
 /// Puts a node together. Waits for the disk.
-pub(crate) fn assemble(
+pub fn assemble(
     mut options: ServerOptions,
     settings: Arc<Settings>,
     doors: Arc<[Arc<Door>]>,

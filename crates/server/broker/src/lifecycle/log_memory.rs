@@ -17,7 +17,7 @@ pub(crate) fn forget_producers(node: &Node) {
 
 /// A follower may become the leader, and should then know every producer that the old leader knew. So followers
 /// expire producers early only if their topic would otherwise reject new ones on this broker.
-pub(crate) fn forget_silent(memory: &LogMemory, partitions: impl Fn() -> Vec<Arc<Partition>>) {
+pub fn forget_silent(memory: &LogMemory, partitions: impl Fn() -> Vec<Arc<Partition>>) {
     if memory.has_ample_producer_memory() {
         return;
     }

@@ -54,7 +54,7 @@ pub(super) fn remedy(error: &ListenerError) -> &'static str {
 }
 
 /// What each listener asks of those who connect, in the order of the listeners.
-pub(crate) fn doors(settings: &Arc<Settings>, disk: &Disk) -> Result<Arc<[Arc<Door>]>, StartError> {
+pub fn doors(settings: &Arc<Settings>, disk: &Disk) -> Result<Arc<[Arc<Door>]>, StartError> {
     let all = settings.listeners().all.iter();
     all.map(|listener| Door::of(settings, listener, disk).map(Arc::new).map_err(StartError::Configuration)).collect()
 }

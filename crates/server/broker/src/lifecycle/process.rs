@@ -27,7 +27,7 @@ const LINGER: Duration = Duration::from_millis(250);
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The listeners of a node, by role.
-pub(crate) trait Listeners: Send {
+pub trait Listeners: Send + Sync + std::fmt::Debug {
     /// Starts to serve.
     fn open(&mut self, node: &Arc<Node>, role: Role);
 
@@ -37,8 +37,8 @@ pub(crate) trait Listeners: Send {
 
 /// A node that runs.
 #[derive(Debug)]
-pub(crate) struct Process {
-    pub(crate) node: Arc<Node>,
+pub struct Process {
+    pub node: Arc<Node>,
     /// Coordinators, fetchers and all periodic work.
     pub(crate) background: Group,
     heartbeats: Group,
@@ -50,7 +50,7 @@ pub(crate) struct Process {
 impl Process {
     /// Joins the cluster, and returns when the node serves. After an error or a cancellation, which gives `None`, the
     /// node has been stopped.
-    pub(crate) async fn start(
+    pub async fn start(
         assembled: Assembled,
         addresses: &[(String, SocketAddr)],
         listeners: &mut dyn Listeners,
@@ -104,7 +104,7 @@ impl Process {
     }
 
     /// Stops cleanly. An error means that a log could not be closed; the next start recovers it.
-    pub(crate) async fn stop(self, listeners: &mut dyn Listeners) -> Result<(), String> {
+    pub async fn stop(self, listeners: &mut dyn Listeners) -> Result<(), String> {
         if let Some(broker) = &self.node.broker {
             self.stop_broker(broker, listeners).await;
         }

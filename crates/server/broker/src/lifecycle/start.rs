@@ -16,9 +16,9 @@ use runtime::{Clock, Disk, Random};
 use storage::DirectoryError;
 
 use super::advertised::{self, advertised};
-use super::assemble::assemble;
+use super::assemble::{Assembled, assemble};
 use super::ports::{self, doors, ending_certificates, exposures, metrics_error, open_listeners, open_metrics};
-use super::process::Process;
+use super::process::{Listeners, Process};
 use super::sockets::Sockets;
 use crate::gauges;
 use crate::http;
@@ -97,7 +97,7 @@ impl ServerOptions {
 pub struct Server {
     node: Arc<Node>,
     process: Process,
-    sockets: Sockets,
+    listeners: Box<dyn Listeners>,
     addresses: Vec<(String, SocketAddr)>,
     metrics_address: Option<SocketAddr>,
 }
@@ -145,7 +145,7 @@ impl Server {
         warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
         warnings.extend(advertised::verify(&settings).await?);
         warnings.iter().for_each(|told| tracing::warn!("{told}"));
-        let mut sockets = Sockets::new(listeners, &doors);
+        let sockets = Box::new(Sockets::new(listeners, &doors));
         let transport = Arc::new(Tcp::new(settings.clone()));
         let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
         // Served from here on, so that /live responds during log recovery and while the node waits for its quorum.
@@ -156,11 +156,25 @@ impl Server {
         let assembled = tasks::block_in_place(|| assemble(options, settings, doors, memory, transport, store))?;
         gauges::register(&assembled.node);
         endpoint.attach(&assembled.node, &assembled.background);
-        let Some(process) = Process::start(assembled, &addresses, &mut sockets, cancelled).await? else {
+        let Some(server) = Server::join(assembled, sockets, addresses, cancelled).await? else {
             return Ok(None);
         };
         probes.set_started();
-        Ok(Some(Server { node: process.node.clone(), process, sockets, addresses, metrics_address }))
+        Ok(Some(Server { metrics_address, ..server }))
+    }
+
+    /// Joins the cluster with these listeners, which a simulation can replace.
+    #[doc(hidden)]
+    pub async fn join(
+        assembled: Assembled,
+        mut listeners: Box<dyn Listeners>,
+        addresses: Vec<(String, SocketAddr)>,
+        cancelled: tasks::BoxFuture<'static, ()>,
+    ) -> Result<Option<Server>, StartError> {
+        let Some(process) = Process::start(assembled, &addresses, &mut *listeners, cancelled).await? else {
+            return Ok(None);
+        };
+        Ok(Some(Server { node: process.node.clone(), process, listeners, addresses, metrics_address: None }))
     }
 
     /// Stops cleanly: leaderships move to other brokers, requests in progress finish, the logs are fsynced and closed,
@@ -170,8 +184,8 @@ impl Server {
     }
 
     fn stop_boxed(self) -> tasks::BoxFuture<'static, Result<(), String>> {
-        let Server { process, mut sockets, .. } = self;
-        Box::pin(async move { process.stop(&mut sockets).await })
+        let Server { process, mut listeners, .. } = self;
+        Box::pin(async move { process.stop(&mut *listeners).await })
     }
 
     /// The client of its object store.

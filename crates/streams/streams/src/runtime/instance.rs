@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Clock;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
-use vltava_client::{AdminConfig, KeyWarning};
+use vltava_client::watch;
+use vltava_client::{AdminConfig, KeyWarning, environment};
 
 use super::clients::{Admin, SupervisorAdmin};
 use super::error::Fault;
@@ -108,13 +109,20 @@ impl Instance {
         let (id, plan) = (topology.application_id(), topology.plan()?);
         config.check(&id)?;
         let directory = StateDirectory::lock(config.state_dir.join(&id))?;
-        let instance = Instance::new(id, directory.process_id.clone(), plan, config, Clock::system());
+        let instance = Instance::new(id, directory.process_id.clone(), plan, config, environment::clock());
         instance.warn_of_keys();
         let mut all = INSTANCES.lock();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&instance));
         drop(all);
         let supervised = instance.clone();
+        if is_simulated() {
+            tokio::task::spawn_local(async move {
+                let error = supervise_as_task(&supervised, directory).await.err().map(Fault::into_error);
+                supervised.finish(error);
+            });
+            return Ok(instance);
+        }
         spawn(None, "streams-main", move || {
             let error = supervise(&supervised, directory).err().map(Fault::into_error);
             supervised.finish(error);
@@ -200,7 +208,7 @@ impl Instance {
     pub async fn wait_for(&self, holds: fn(&Status) -> bool) -> Status {
         let is_done = |status: &Status| holds(status) || matches!(status.state, State::Stopped | State::Failed);
         let mut status = self.status.subscribe();
-        status.wait_for(is_done).await.expect("the instance has the sender").clone()
+        status.wait_for(is_done).await.expect("the instance has the sender")
     }
 
     /// Publishes a thread's state and tasks, and moves the counters of `added` into its totals.
@@ -264,9 +272,28 @@ fn supervise(instance: &Arc<Instance>, directory: StateDirectory) -> Result<(), 
     }
 }
 
-fn run(instance: &Arc<Instance>, directory: &StateDirectory) -> Result<(), Fault> {
+/// Whether the caller's thread runs a simulation. The instance then has tasks of that thread in place of its threads.
+fn is_simulated() -> bool {
+    environment::network().is_some()
+}
+
+/// Runs the instance once. Corruption and a reload of the global tables are not simulated, and stop it.
+async fn supervise_as_task(instance: &Arc<Instance>, directory: StateDirectory) -> Result<(), Fault> {
+    let mut supervisor = Supervisor::new(instance, open_disk(instance, &directory)?);
+    let result = supervisor.run().await;
+    for task in supervisor.simulated_threads {
+        task.await.expect("a stream thread does not panic");
+    }
+    result
+}
+
+fn open_disk(instance: &Instance, directory: &StateDirectory) -> Result<Option<Arc<Disk>>, Fault> {
     let needs_disk = instance.plan.stores.iter().any(|store| !store.in_memory);
-    let disk = needs_disk.then(|| directory.open_database(instance.config.disk_memory_bytes)).transpose()?;
+    needs_disk.then(|| directory.open_database(instance.config.disk_memory_bytes)).transpose()
+}
+
+fn run(instance: &Arc<Instance>, directory: &StateDirectory) -> Result<(), Fault> {
+    let disk = open_disk(instance, directory)?;
     loop {
         match run_threads(instance, disk.clone()) {
             Err(Fault::Reload(cause)) => tracing::warn!(cause, "loading the global tables again"),
@@ -279,8 +306,7 @@ fn run_threads(instance: &Arc<Instance>, disk: Option<Arc<Disk>>) -> Result<(), 
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(instance.config.threads.div_ceil(2)).thread_name("streams-io").enable_all();
     let io = builder.build().map_err(|error| StreamsError::System(format!("cannot start the I/O threads: {error}")))?;
-    let stop = watch::Sender::new(Signal::Run);
-    let mut supervisor = Supervisor { instance, disk, stop, threads: Vec::new() };
+    let mut supervisor = Supervisor::new(instance, disk);
     let result = io.block_on(supervisor.run());
     for thread in supervisor.threads {
         // The threads catch their panics.
@@ -309,14 +335,21 @@ struct Supervisor<'a> {
     /// The signal for the stream threads.
     stop: watch::Sender<Signal>,
     threads: Vec<JoinHandle<()>>,
+    simulated_threads: Vec<tokio::task::JoinHandle<()>>,
 }
 
-impl Supervisor<'_> {
+impl<'a> Supervisor<'a> {
+    fn new(instance: &'a Arc<Instance>, disk: Option<Arc<Disk>>) -> Supervisor<'a> {
+        let stop = watch::Sender::new(Signal::Run);
+        Supervisor { instance, disk, stop, threads: Vec::new(), simulated_threads: Vec::new() }
+    }
+
     /// Runs until a signal or the first error, and then stops all stream threads.
     async fn run(&mut self) -> Result<(), Fault> {
         let (ended, mut endings) = mpsc::unbounded_channel();
         let mut signal = self.instance.signal.subscribe();
         let mut result = tokio::select! {
+            biased;
             result = self.serve(ended) => result,
             Some(result) = endings.recv() => result,
             _ = signal.wait_for(|signal| *signal != Signal::Run) => Ok(()),
@@ -329,6 +362,7 @@ impl Supervisor<'_> {
             let deadline = Instant::now() + CLOSE_TIMEOUT;
             loop {
                 tokio::select! {
+                    biased;
                     ending = endings.recv() => match ending {
                         Some(ending) => result = result.and(ending),
                         None => break,
@@ -379,24 +413,26 @@ impl Supervisor<'_> {
     }
 
     fn start_thread(&mut self, thread: usize, storage: Arc<Storage>, ended: Ended) -> Result<(), Fault> {
-        let (instance, mut stop, io) =
-            (self.instance.clone(), self.stop.subscribe(), tokio::runtime::Handle::current());
+        let instance = self.instance.clone();
+        let mut stop = self.stop.subscribe();
         let signal = stop.clone();
-        self.threads.push(spawn(
-            self.instance.config.host.as_deref(),
-            &format!("streams-{}", thread + 1),
-            move || {
-                let work = async {
-                    tokio::select! {
-                        biased;
-                        _ = stop.wait_for(|signal| *signal == Signal::Abort) => Ok(()),
-                        result = Worker::run(instance, storage, thread, signal) => result,
-                    }
-                };
-                // The supervisor does not wait for the results of an abort.
-                let _ = ended.send(catch_panic(|| io.block_on(work)));
-            },
-        )?);
+        // The future is not `Send`, so its thread creates it.
+        let work = async move || {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|signal| *signal == Signal::Abort) => Ok(()),
+                result = Worker::run(instance, storage, thread, signal) => result,
+            }
+        };
+
+        // The supervisor does not wait for the results of an abort, so sending a result may fail.
+        if is_simulated() {
+            self.simulated_threads.push(tokio::task::spawn_local(async move { drop(ended.send(work().await)) }));
+            return Ok(());
+        }
+        let io = tokio::runtime::Handle::current();
+        let run = move || drop(ended.send(catch_panic(|| io.block_on(work()))));
+        self.threads.push(spawn(self.instance.config.host.as_deref(), &format!("streams-{}", thread + 1), run)?);
         Ok(())
     }
 }

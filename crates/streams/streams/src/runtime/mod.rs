@@ -25,7 +25,7 @@ mod clients {
 
     /// The random number for a backoff. It is fixed in the simulation, where a seed must repeat its run.
     pub(super) fn jitter() -> u64 {
-        if cfg!(test) { u64::MAX / 2 } else { ::runtime::Random::system().next_u64() }
+        if cfg!(test) { u64::MAX / 2 } else { vltava_client::environment::random().next_u64() }
     }
 }
 mod changed_stores;
@@ -136,6 +136,7 @@ impl Streams {
     /// of `work`, or `None` if the instance was stopped first.
     pub async fn run_with<T>(&self, work: impl Future<Output = T>) -> Result<Option<T>, StreamsError> {
         tokio::select! {
+            biased;
             result = self.stopped() => result.map(|()| None),
             output = work => self.close().await.map(|()| Some(output)),
         }

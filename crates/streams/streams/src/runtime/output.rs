@@ -7,7 +7,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use foldhash::HashMap;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
+use vltava_client::watch;
 use vltava_client::{
     CommittedOffset, ConsumerGroupMetadata, ProducerConfig, ProducerRecord, RecordMetadata, SendError, TopicPartition,
 };

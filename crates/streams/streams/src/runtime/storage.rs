@@ -86,7 +86,7 @@ fn read_or_create_id(file: &mut File) -> io::Result<Uuid> {
     if let Ok(id) = String::from_utf8_lossy(&bytes).trim().parse() {
         return Ok(id);
     }
-    let id = Uuid::from_random(runtime::random_bytes());
+    let id = Uuid::from_random(vltava_client::environment::random().next_16());
     file.set_len(0)?;
     file.rewind()?;
     writeln!(file, "{id}")?;

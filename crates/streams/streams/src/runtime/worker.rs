@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
+use vltava_client::watch;
 use vltava_client::{CommittedOffset, ProducerConfig, TopicPartition};
 
 use super::error::Fault;

@@ -46,11 +46,11 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
         )),
         Heard::OutOfPlace => Outcome::Close,
         Heard::Retry { .. } => {
-            tokio::time::sleep(session.door().failure_delay).await;
+            tasks::sleep(session.door().failure_delay).await;
             Outcome::Close
         }
         Heard::Refused { told, .. } => {
-            tokio::time::sleep(session.door().failure_delay).await;
+            tasks::sleep(session.door().failure_delay).await;
             Outcome::RespondLast(refusal(ErrorCode::SaslAuthenticationFailed, told.into()))
         }
     }
@@ -70,7 +70,7 @@ pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now
                 Answer::Send(vec![Segment::Bytes(frame.into())])
             }
             Heard::Refused { .. } | Heard::Retry { .. } => {
-                tokio::time::sleep(session.door().failure_delay).await;
+                tasks::sleep(session.door().failure_delay).await;
                 Answer::Close
             }
             Heard::OutOfPlace | Heard::NotNow => Answer::Close,

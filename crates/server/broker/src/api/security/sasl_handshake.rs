@@ -20,7 +20,7 @@ pub(crate) async fn handle(context: Context, request: SaslHandshakeRequest) -> O
         Handshake::OutOfPlace => Outcome::RespondLast(told(ErrorCode::IllegalSaslState, Vec::new())),
         Handshake::Unsupported => {
             super::sasl_authenticate::note_failure(&context.node, session, "the mechanism is not enabled");
-            tokio::time::sleep(session.door().failure_delay).await;
+            tasks::sleep(session.door().failure_delay).await;
             Outcome::RespondLast(told(ErrorCode::UnsupportedSaslMechanism, names))
         }
     }

@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streams_plan::Assignment;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use types::Backoff;
+use vltava_client::watch;
 use vltava_client::{ClassicMember, CommittedOffset, ConsumerGroupMetadata, ErrorCode, LongWait, TopicPartition};
 use wire::offset_commit_request::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, Request};

@@ -32,9 +32,9 @@ use parking_lot::Mutex;
 use process::{Dice, Directory, Journal, Lane, Process, World};
 pub(super) use producer::Producer;
 use runtime::Clock;
-use tokio::sync::watch;
 use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{Instant, sleep};
+use vltava_client::watch;
 use vltava_client::{CommittedOffset, OffsetReset, TopicPartition};
 use workload::{INPUT, OUTPUTS, PARTITIONS, Results};
 

@@ -4,8 +4,9 @@ use super::*;
 use vltava_client::CompressionType;
 use vltava_streams::{ErrorHandler, State};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn start_names_missing_topics_unequal_partitions_and_a_locked_directory() {
+    simulate();
     let app = App::new().await;
     app.create(&[("orders", 2), ("prices", 3), ("totals", 1)]).await;
     let error = Streams::start(app.word_count("counts".into()), app.config("a")).await.unwrap_err();
@@ -44,8 +45,9 @@ async fn copied(app: &App, at_least: usize) -> Vec<i64> {
     app.read("out", |records| records.len() >= at_least).await.iter().map(|record| count(record).1).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn an_undecodable_record_stops_the_instance_or_becomes_a_dead_letter() {
+    simulate();
     let app = App::new().await;
     app.create(&[("in", 1), ("out", 1), ("dead", 1)]).await;
     app.produce("in", &[("k", &1_i64.to_be_bytes(), 0), ("k", b"two", 0), ("k", &3_i64.to_be_bytes(), 0)]).await;
@@ -63,8 +65,9 @@ async fn an_undecodable_record_stops_the_instance_or_becomes_a_dead_letter() {
     assert_eq!(streams.metrics().failed, 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn a_panic_commits_nothing_after_the_last_transaction() {
+    simulate();
     let app = App::new().await;
     app.create(&[("in", 1), ("out", 1)]).await;
     let numbers: Vec<_> = (1..=100_i64).map(i64::to_be_bytes).collect();
@@ -80,8 +83,9 @@ async fn a_panic_commits_nothing_after_the_last_transaction() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn a_result_that_the_broker_rejects_stops_the_instance_without_a_commit() {
+    simulate();
     let app = App::new().await;
     app.create(&[("in", 1)]).await;
     let out = NewTopic::new(app.topic("out"), 1, 1).config("max.message.bytes", "200");

@@ -30,8 +30,9 @@ async fn word_count_runs_in_a_streams_group() {
     counts_words_and_restarts(App::new().await, GroupProtocol::Streams).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn word_count_falls_back_to_a_classic_group() {
+    simulate();
     let app = App::with(&[("group.coordinator.rebalance.protocols", "classic,consumer")]).await;
     let protocol = if app.broker.is_some() { GroupProtocol::Auto } else { GroupProtocol::Classic };
     counts_words_and_restarts(app, protocol).await;
@@ -86,13 +87,15 @@ async fn scales_out_and_fails_over(protocol: GroupProtocol) {
     b.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn streams_group_scales_out_and_promotes_standbys() {
+    simulate();
     scales_out_and_fails_over(GroupProtocol::Streams).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn classic_group_scales_out_and_promotes_standbys() {
+    simulate();
     scales_out_and_fails_over(GroupProtocol::Classic).await;
 }
 
@@ -114,8 +117,9 @@ async fn a_clone_keeps_the_instance_running_and_returns_the_output_of_its_work()
     assert_eq!(streams.run_with(std::future::pending::<()>()).await.unwrap(), None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn a_task_reads_a_partition_that_is_added_to_its_smaller_input() {
+    simulate();
     let app = App::new().await;
     app.create(&[("wide", 2), ("narrow", 1), ("out", 1)]).await;
     let topology = Topology::new(&app.id);

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use testkit::{TestBroker, eventually};
+use testkit::{DEADLINE, TestBroker, eventually, in_time};
 use vltava_client::{
     Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, Execution, IsolationLevel, NewTopic, OffsetReset,
     Producer, ProducerConfig, ProducerRecord, TopicPartition,
@@ -21,8 +21,6 @@ use vltava_client::{
 
 use vltava_streams::codec::{I64, Ignore, Str};
 use vltava_streams::{GroupProtocol, Materialized, Streams, StreamsConfig, StreamsError, TaskState, Topology};
-
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 const BROKER_SETTINGS: [(&str, &str); 11] = [
     ("auto.create.topics.enable", "false"),
@@ -38,10 +36,19 @@ const BROKER_SETTINGS: [(&str, &str); 11] = [
     ("transaction.state.log.num.partitions", "3"),
 ];
 
+/// Moves the test into virtual time, unless it runs against an external cluster.
+fn simulate() {
+    if std::env::var_os("BOOTSTRAP").is_none() {
+        testkit::simulate();
+    }
+}
+
 /// One application with its cluster. All its topics start with its id.
 struct App {
     id: String,
     servers: String,
+    /// The timestamps of the input count from here.
+    start_ms: i64,
     directory: TempDir,
     broker: Option<TestBroker>,
 }
@@ -61,8 +68,8 @@ impl App {
     }
 
     fn on(servers: String) -> App {
-        let id = format!("app-{:016x}", runtime::Random::system().next_u64());
-        App { id, servers, directory: tempfile::tempdir().unwrap(), broker: None }
+        let id = testkit::unique("app");
+        App { id, servers, start_ms: testkit::now_ms(), directory: tempfile::tempdir().unwrap(), broker: None }
     }
 
     fn topic(&self, name: &str) -> String {
@@ -105,7 +112,7 @@ impl App {
     /// Writes keys, values and timestamps in milliseconds after a recent time.
     async fn produce(&self, topic: &str, records: &[(&str, &[u8], i64)]) {
         let (producer, topic) = (Producer::new(ProducerConfig::new(self.servers.as_str())).unwrap(), self.topic(topic));
-        let base = *START_MS;
+        let base = self.start_ms;
         let records = records.iter().map(|(key, value, time)| {
             ProducerRecord::to(&topic).key(key).value(value).timestamp_ms(base + time).headers(&[("trace", Some(b"7"))])
         });
@@ -135,7 +142,7 @@ impl App {
                 }
             }
         };
-        let outcome = tokio::time::timeout(TIMEOUT, read).await;
+        let outcome = tokio::time::timeout(DEADLINE, read).await;
         assert!(outcome.is_ok(), "{topic} is incomplete with {} records", records.len());
         records
     }
@@ -146,8 +153,6 @@ impl App {
         self.read("totals", |records| records.iter().map(count).collect::<BTreeMap<_, _>>() == expected).await;
     }
 }
-
-static START_MS: std::sync::LazyLock<i64> = std::sync::LazyLock::new(|| runtime::Clock::system().now_ms());
 
 fn text(bytes: Option<&[u8]>) -> String {
     String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()
@@ -182,5 +187,5 @@ fn stored(streams: &Streams) -> Option<BTreeMap<String, i64>> {
 }
 
 async fn failure(streams: &Streams) -> StreamsError {
-    tokio::time::timeout(TIMEOUT, streams.stopped()).await.expect("the instance stops").unwrap_err()
+    in_time("the instance stops", streams.stopped()).await.unwrap_err()
 }

@@ -117,8 +117,9 @@ impl App {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn changed_store_fails_the_start_on_a_new_machine_until_a_way_out_is_taken() {
+    simulate();
     let app = App::with_line().await;
     app.count(app.config("a"), "x x y").await;
     let windowed: Aggregate = |words| drop(words.windowed_by(Windows::tumbling(MINUTE)).count("counts"));
@@ -151,8 +152,9 @@ async fn changed_store_fails_the_start_on_a_new_machine_until_a_way_out_is_taken
     expect_change(windowed, "store totals is gone").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn state_without_a_saved_definition_opens() {
+    simulate();
     let app = App::with_line().await;
     app.count(app.config("a"), "x x y").await;
     // Kafka Streams writes this metadata.
@@ -164,8 +166,9 @@ async fn state_without_a_saved_definition_opens() {
     app.count(app.config("a"), "x x y y").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn empty_store_may_change_all_but_its_layout() {
+    simulate();
     let app = App::new().await;
     app.create(&[("lines", 1)]).await;
     app.run(|words| drop(words.count("totals")), app.config("a")).await;
@@ -176,8 +179,9 @@ async fn empty_store_may_change_all_but_its_layout() {
     app.count(app.config("a"), "x x y").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn local_store_shows_a_change_after_the_offsets_were_reset() {
+    simulate();
     let app = App::with_line().await;
     app.count(app.config("a"), "x x y").await;
     let bare = |(input, commit): (_, CommittedOffset)| (input, CommittedOffset::new(commit.offset));
@@ -187,8 +191,9 @@ async fn local_store_shows_a_change_after_the_offsets_were_reset() {
     app.count(app.config("a"), "x x y").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn positions_that_kafka_streams_has_copied_into_its_commits_are_ignored() {
+    simulate();
     let app = App::with_line().await;
     app.count(app.exact("a", LostState::Stop), "x x y").await;
     let earlier = app.commits().await;
@@ -202,8 +207,9 @@ async fn positions_that_kafka_streams_has_copied_into_its_commits_are_ignored() 
     app.count(app.exact("a", LostState::Stop), "x x y y z").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn changelog_that_is_newer_than_the_offsets_stops_an_exactly_once_application() {
+    simulate();
     let app = App::with_line().await;
     app.count(app.exact("a", LostState::Stop), "x x y").await;
     let earlier = app.commits().await;
@@ -215,8 +221,9 @@ async fn changelog_that_is_newer_than_the_offsets_stops_an_exactly_once_applicat
     app.count(app.exact("a", LostState::Stop), "x x y y").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn application_continues_in_another_cluster_only_if_its_topics_fit_the_offsets() {
+    simulate();
     const ALL: [&str; 3] = ["lines", "counts-repartition", "counts-changelog"];
     if std::env::var("BOOTSTRAP").is_ok() {
         return;

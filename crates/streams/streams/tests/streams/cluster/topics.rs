@@ -49,8 +49,9 @@ async fn expect_loss(streams: &Streams, text: &str) {
     assert!(matches!(&error, StreamsError::LostState(message) if message.contains(text)), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn deleted_changelog_stops_every_instance_until_it_is_rewritten() {
+    simulate();
     let (app, streams) = App::counting().await;
     app.delete("counts-changelog").await;
     expect_loss(&streams, "store counts, was deleted").await;
@@ -60,8 +61,9 @@ async fn deleted_changelog_stops_every_instance_until_it_is_rewritten() {
     app.expect_rewrite().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn truncated_changelog_stops_every_instance_until_it_is_rewritten() {
+    simulate();
     let (app, streams) = App::counting().await;
     let (admin, topic) = (app.admin(), app.topic("counts-changelog"));
     let change = (ConfigResource::topic(&topic), vec![ConfigChange::set("cleanup.policy", "compact,delete")]);
@@ -74,8 +76,9 @@ async fn truncated_changelog_stops_every_instance_until_it_is_rewritten() {
     app.expect_rewrite().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn deleting_all_internal_topics_empties_a_store_only_with_consent() {
+    simulate();
     let (app, mut streams) = App::counting().await;
     app.produce_lines(&["z"]).await;
     expect(&streams, "x x y z").await;
@@ -96,8 +99,9 @@ async fn deleting_all_internal_topics_empties_a_store_only_with_consent() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn store_in_memory_rewrites_its_deleted_changelog() {
+    simulate();
     for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
         let app = App::new().await;
         app.create(&[("lines", 1), ("totals", 1)]).await;
@@ -122,8 +126,9 @@ async fn store_in_memory_rewrites_its_deleted_changelog() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn standby_keeps_its_copy_of_a_deleted_changelog() {
+    simulate();
     let (app, active) = App::counting().await;
     let config = app.config("b").exactly_once().standby_replicas(1);
     let other = Streams::start(app.word_count("counts".into()), config).await.unwrap();
@@ -137,8 +142,9 @@ async fn standby_keeps_its_copy_of_a_deleted_changelog() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn cleaner_keeps_a_store_whose_changelog_was_deleted() {
+    simulate();
     let (app, streams) = App::counting().await;
     streams.close().await.unwrap();
     app.delete("counts-changelog").await;
@@ -153,8 +159,9 @@ async fn cleaner_keeps_a_store_whose_changelog_was_deleted() {
     app.expect_rewrite().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn rewritten_changelogs_of_all_layouts_have_their_former_records() {
+    simulate();
     let (app, hour) = (App::new().await, Duration::from_hours(1));
     app.create(&[("lines", 1)]).await;
     app.produce_lines(&["x", "y"]).await;
@@ -184,8 +191,9 @@ async fn rewritten_changelogs_of_all_layouts_have_their_former_records() {
     assert_eq!(runs[0], runs[1]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn input_deleted_before_it_is_read_is_counted() {
+    simulate();
     let (app, streams) = App::counting().await;
     streams.close().await.unwrap();
     app.produce_lines(&["gone", "gone", "z"]).await;
@@ -197,8 +205,9 @@ async fn input_deleted_before_it_is_read_is_counted() {
     assert_eq!(streams.metrics().missed, 2);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn recreated_input_is_read_from_its_start() {
+    simulate();
     let (app, streams) = App::counting().await;
     app.delete("lines").await;
     app.create(&[("lines", 1)]).await;
@@ -227,8 +236,9 @@ async fn global_table_follows_new_partitions_and_a_recreated_topic() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn results_that_a_topic_would_reject_go_to_the_error_handler() {
+    simulate();
     let app = App::new().await;
     app.create(&[("lines", 1), ("out", 1), ("dead", 1)]).await;
     let topics = [("small", "max.message.bytes", "300"), ("compacted", "cleanup.policy", "compact")];
@@ -247,8 +257,9 @@ async fn results_that_a_topic_would_reject_go_to_the_error_handler() {
     assert_eq!(streams.metrics().failed, 7);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn exactly_once_changelogs_get_a_compaction_lag_unless_a_setting_excludes_it() {
+    simulate();
     const LAG: &str = "min.compaction.lag.ms";
     for (setting, expected) in [(None, "7200000"), (Some(LAG), "5"), (Some("max.compaction.lag.ms"), "0")] {
         let app = App::new().await;
@@ -264,8 +275,9 @@ async fn exactly_once_changelogs_get_a_compaction_lag_unless_a_setting_excludes_
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn exactly_once_run_that_is_shorter_than_the_purge_delay_purges_when_it_closes() {
+    simulate();
     let app = App::new().await;
     app.create(&[("lines", 1), ("totals", 1)]).await;
     app.produce_lines(&["x"]).await;
@@ -290,8 +302,9 @@ async fn exactly_once_run_that_is_shorter_than_the_purge_delay_purges_when_it_cl
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "local")]
 async fn topic_keys_override_defaults_or_are_reported() {
+    simulate();
     let app = App::new().await;
     app.create(&[("lines", 1), ("totals", 1)]).await;
     for (retention, ignored) in [("9000000", None), ("7000000", Some("topic.retention.ms"))] {

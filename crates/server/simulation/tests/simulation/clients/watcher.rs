@@ -1,0 +1,66 @@
+//! Reads all partitions over and over, and lets the history compare what it sees.
+
+use std::collections::BTreeMap;
+
+use types::Offset;
+
+use super::{Client, Worker, committer, reader};
+use crate::history::Place;
+use crate::script::Deed;
+
+/// The reader.
+pub(crate) struct Watcher {
+    client: Client,
+    places: Vec<Place>,
+    /// And how many partitions they read.
+    groups: &'static [(&'static str, i32)],
+    positions: BTreeMap<(Place, bool), Offset>,
+}
+
+impl Worker for Watcher {
+    async fn work(&mut self, seed: u64, deed: Deed) {
+        if let Deed::Watch = deed {
+            self.watch(seed).await;
+        }
+    }
+}
+
+impl Watcher {
+    pub(crate) fn new(client: Client, places: Vec<Place>, groups: &'static [(&'static str, i32)]) -> Watcher {
+        Watcher { client, places, groups, positions: BTreeMap::new() }
+    }
+
+    /// Reads some pages, and asks what some groups have committed.
+    async fn watch(&mut self, seed: u64) {
+        self.client.reseed(seed);
+        for _ in 0..6 {
+            let place = self.places[self.client.below(self.places.len() as u64) as usize].clone();
+            let committed = self.client.below(3) > 0;
+            self.look(&place, committed).await;
+        }
+        let (group, partitions) = self.groups[self.client.below(self.groups.len() as u64) as usize];
+        let partition = self.client.below(partitions as u64) as i32;
+        committer::recall(&mut self.client, group, partition).await;
+    }
+
+    async fn look(&mut self, place: &Place, committed: bool) {
+        let position = self.positions.entry((place.clone(), committed)).or_insert(0);
+        match reader::fetch(&mut self.client, place, *position, committed).await {
+            Some(page) => {
+                *position = page.next;
+                self.client.history.lock().read(place, &page);
+            }
+            // Perhaps the log ends before: a loss of power takes what nobody was told of.
+            None => *position = 0,
+        }
+    }
+
+    /// Looks at every partition once more.
+    pub(crate) async fn look_at_all(&mut self) {
+        for place in self.places.clone() {
+            // The cached leader epoch may be old, and the first attempt finds that out.
+            self.look(&place, true).await;
+            self.look(&place, true).await;
+        }
+    }
+}
