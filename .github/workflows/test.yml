@@ -1,0 +1,39 @@
+# Runs what `.ci/run` runs anywhere else: all default steps of ./test, where a skipped test is a failure.
+name: test
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    # The tests install Debian's packages as root, mount small disks, and create network namespaces.
+    container:
+      image: rust:bookworm
+      options: --privileged --init
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # Some checks build or read earlier commits.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install what ./test needs to start
+        run: |
+          apt-get -q update && apt-get -q install -y python3-venv python3-dev
+          rustup component add clippy rustfmt
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs
+          path: |
+            interop/.cache/logs/**/*.log
+            target/nextest/*/junit.xml
+          include-hidden-files: true
