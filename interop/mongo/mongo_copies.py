@@ -241,6 +241,24 @@ def stream_continues_after_a_drop(rig: Rig) -> None:
         expect(found == expected, f"{topic} has {found}")
 
 
+def replaced_collection_is_reported_whatever_the_pipeline_hides(rig: Rig) -> None:
+    """`$out` renames a new collection over the old one. Each source sees that differently."""
+    shop = rig.mongo.client.shop
+    shop.prices.insert_one({})
+    changes = {"pipeline": "[{$match: {operationType: 'insert', 'ns.coll': 'prices'}}]"}
+    sources = {"one": {}, "one-filtered": changes, "whole": {"collection": ""},
+               "whole-filtered": changes | {"collection": ""}}
+    for name, keys in sources.items():
+        rig.source(name, "prices", dict(keys))
+    shop.unrelated.insert_one({})
+    shop.unrelated.drop()
+    shop.staged.insert_one({})
+    shop.staged.aggregate([{"$out": "prices"}])
+    for name in sources:
+        rig.wait_for_status(name, "shop.prices (replaced)")
+        expect("unrelated (replaced)" not in rig.status(name), rig.status(name))
+
+
 def bad_records_stop_the_task_or_go_to_the_queue(rig: Rig) -> None:
     rig.mongo.client.shop.bad.insert_many([{"_id": 1, "u": 1}, {"_id": 2, "u": raw(b"\x02s\0\x02\0\0\0\xff\0")},
                                            {"_id": 3, "u": 1}, {"_id": 4, "u": 4}])
@@ -375,6 +393,6 @@ CHECKS = [*EDGES, copy_equals_the_source_under_kills, interrupted_copy_reports_d
           record_changes_only_its_own_document, retry_does_not_duplicate_documents,
           rotated_unique_values_converge_and_a_lasting_duplicate_changes_nothing, replaced_things_are_reported,
           lasting_duplicate_keeps_the_id_of_a_business_key, later_copy_existing_is_reported,
-          copy_through_mongos_equals_the_source,
+          replaced_collection_is_reported_whatever_the_pipeline_hides, copy_through_mongos_equals_the_source,
           *([exactly_once_has_each_event_once, tls_and_passwords_are_checked, *LONG_EDGES] if IS_LONG else []),
           expired_token_stops_the_task_or_goes_to_the_queue]

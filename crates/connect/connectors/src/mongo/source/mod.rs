@@ -11,6 +11,7 @@ mod keys;
 mod offset;
 mod queries;
 mod records;
+mod replacements;
 mod schemas;
 mod task;
 mod topics;

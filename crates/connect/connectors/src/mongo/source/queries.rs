@@ -24,7 +24,7 @@ pub(super) enum Start<'a> {
 
 pub(super) struct Queries {
     config: Config,
-    pipeline: Vec<Document>,
+    pub pipeline: Vec<Document>,
     copy_pipeline: Vec<Document>,
     copied: Option<Pattern>,
     collation: Document,

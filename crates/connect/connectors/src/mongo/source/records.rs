@@ -5,6 +5,7 @@ use mongodb::bson::{RawBsonRef, RawDocument, rawdoc};
 
 use super::infer::Inferrer;
 use super::keys::{DOCUMENT_KEY, FORMATTER, FULL_ONLY, INFER, QUEUE, TOMBSTONES};
+use super::replacements;
 use super::topics::Topics;
 use super::values::Converter;
 use crate::mongo::json::{Style, Writer, to_text};
@@ -87,6 +88,8 @@ struct Parts<'a> {
     id: Option<&'a RawDocument>,
     operation: Option<&'a str>,
     ns: Option<&'a RawDocument>,
+    /// The new name in a rename.
+    to: Option<&'a RawDocument>,
     key: Option<&'a RawDocument>,
     full: Option<RawBsonRef<'a>>,
 }
@@ -112,10 +115,15 @@ impl Records {
                 ID => parts.id = value.as_document(),
                 "operationType" => parts.operation = value.as_str(),
                 "ns" => parts.ns = value.as_document(),
+                "to" => parts.to = value.as_document(),
                 "documentKey" => parts.key = value.as_document(),
                 "fullDocument" => parts.full = Some(value),
                 _ => {}
             }
+        }
+        // The event goes to the topic of the old name, so the consumers of the new one do not see it.
+        if let (Some("rename"), Some(target)) = (parts.operation, parts.to) {
+            replacements::report(&self.config, target);
         }
         let position = || format!("the event {}", parts.id.map(readable).unwrap_or_default());
         let skip = |reason: &str| host.skip_at(&position(), 1, reason);

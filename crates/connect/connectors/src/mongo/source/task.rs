@@ -12,11 +12,13 @@ use futures_util::TryStreamExt;
 use mongodb::bson::{RawDocument, RawDocumentBuf, Timestamp};
 use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
 use serde_json::json;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::fragments::Fragments;
 use super::queries::{self, Queries, Start};
 use super::records::Records;
+use super::replacements::{self, Watcher};
 use super::{keys, offset};
 use crate::mongo::client::{self, Client, DriverResult, Topology, failure};
 use crate::mongo::json::{Style, to_text};
@@ -67,6 +69,8 @@ pub(super) struct ChangeTask {
     rest: Option<(RawBatch, usize)>,
     fragments: Fragments,
     last_heartbeat: Instant,
+    /// It has the [`Watcher`], which ends with the task.
+    _background: JoinSet<()>,
 }
 
 /// The token after a response's events, and after those that the pipeline has filtered out.
@@ -144,6 +148,10 @@ impl ChangeTask {
             }
             None => config.warnings().withdraw(MISSING),
         }
+        let mut background = JoinSet::new();
+        if let Some(watcher) = Watcher::new(&config, &queries.pipeline, &token).filter(|_| !context.is_trial) {
+            background.spawn(watcher.run(Client::new(&context.connector).await?));
+        }
         let (records, host, last_heartbeat) = (Records::new(&config)?, context.host, Instant::now());
         Ok(ChangeTask {
             config,
@@ -162,6 +170,7 @@ impl ChangeTask {
             rest: None,
             fragments: Fragments::default(),
             last_heartbeat,
+            _background: background,
         })
     }
 
@@ -200,6 +209,11 @@ impl ChangeTask {
     fn convert(&mut self, response: RawBatch, mut done: usize) -> Result<SourceBatch> {
         let (mut records, mut bytes, mut last, mut has_more) = (Vec::new(), 0, None, false);
         let is_split = self.queries.splits_events();
+        // The server closes a stream when its collection or database is dropped, renamed or replaced.
+        let cursor_id = response.as_raw_document().get_document("cursor").and_then(|cursor| cursor.get_i64("id"));
+        if self.copy.is_none() && cursor_id.is_ok_and(|id| id == 0) {
+            replacements::report_all(&self.config);
+        }
         for event in response.doc_slices().map_err(failure)?.into_iter().skip(done) {
             let event =
                 event.ok().and_then(|it| it.as_document()).ok_or_else(|| Error::failed("a corrupt response"))?;
