@@ -205,7 +205,7 @@ impl Envelopes {
         envelope: &Schema,
         key: Data,
         [before, after, source, transaction]: [Value; 4],
-        header: Option<Header>,
+        own_headers: [Option<Header>; 2],
     ) {
         let now = now_us();
         let values = vec![
@@ -218,7 +218,7 @@ impl Envelopes {
             Value::Int64(now),
             Value::Int64(now * 1000),
         ];
-        let headers = header.into_iter().chain(self.headers.iter().cloned()).collect();
+        let headers = own_headers.into_iter().flatten().chain(self.headers.iter().cloned()).collect();
         // A truncate has no key, and concerns the rows of every partition.
         let partition = (op == "t").then_some(Record::ALL_PARTITIONS);
         let record = Record { key, headers, partition, ..Record::new(topic.clone(), data(envelope, values)) };

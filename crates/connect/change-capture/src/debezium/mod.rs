@@ -3,6 +3,7 @@
 pub(crate) mod coverage;
 pub(crate) mod envelopes;
 pub(crate) mod keys;
+pub(crate) mod renames;
 pub(crate) mod selection;
 pub(crate) mod time;
 pub(crate) mod topics;

@@ -21,6 +21,7 @@ use super::wire::Wire;
 use super::{coverage, partition, schema_changes, snapshot};
 use crate::debezium::coverage::{Names, OFFSET_KEY as LISTS_KEY, Unmatched, lists};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
+use crate::debezium::renames::FormerNames;
 use crate::debezium::topics::Topics;
 use crate::debezium::waiting::{LOCK_TIMEOUT, is_blocked};
 use crate::incremental::topic::Received;
@@ -51,6 +52,8 @@ pub(super) struct Capture {
     /// The columns that the catalog has shown, newest first. The binlog can still have those that are gone.
     pub known: HashMap<Name, Vec<Column>>,
     pub history: History,
+    /// The renames of columns that this task has streamed, by the stored name of their table.
+    pub former_names: HashMap<Name, FormerNames>,
     /// The connection that holds the lock of `snapshot.locking.mode=extended`, until the task has to wait.
     pub lock: Option<Wire>,
     unmatched: Unmatched,
@@ -85,6 +88,7 @@ impl Capture {
             signals: None,
             known: HashMap::new(),
             history: History::default(),
+            former_names: HashMap::new(),
             lock: None,
             unmatched: Unmatched::default(),
             lists: lists(&settings.config, "database"),
@@ -307,7 +311,8 @@ impl Capture {
         let Definition { name, columns, .. } = &definition;
         self.unmatched
             .note(&Names::new(&name.database, &name.table, columns.iter().map(|it| &it.name)), &self.settings.config);
-        Table::new(definition, &self.settings, &self.events.envelopes)
+        let former_names = self.former_names.get(&self.server.stored_name(name.clone())).cloned().unwrap_or_default();
+        Table::new(definition, &former_names, &self.settings, &self.events.envelopes)
     }
 
     /// The `source` of rows that a query has read.

@@ -10,6 +10,7 @@ use super::binlog::{Event, Kind};
 use super::capture::{Capture, MAX_CACHED};
 use super::catalog::{Definition, Name};
 use super::config::{ACCEPTED_DDL, FAILURE_MODE, is_system};
+use super::ddl::Parsed;
 use super::events::Source;
 use super::input::{Input, malformed, text};
 use super::offset::{Cursor, Position};
@@ -353,6 +354,12 @@ impl<'a> Changes<'a> {
                 continue;
             }
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
+            let renamed_columns = Parsed::new(sql, capture.server.is_mariadb).renamed_columns();
+            if ddl.renames || ddl.action == "DROP" {
+                capture.former_names.remove(name);
+            } else if !renamed_columns.is_empty() && capture.former_names.len() < MAX_CACHED {
+                capture.former_names.entry(name.clone()).or_default().rename(&renamed_columns);
+            }
             capture.server.check_cascades(name, sql)?;
             if ddl.has_boolean {
                 capture.warn_of_booleans(name);

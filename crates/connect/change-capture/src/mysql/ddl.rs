@@ -147,6 +147,21 @@ impl<'a> Parsed<'a> {
         self.body().is_some_and(|body| body.split().into_iter().any(renames))
     }
 
+    /// The old and the new name of each column that ALTER TABLE renames.
+    pub(super) fn renamed_columns(&self) -> Vec<(String, String)> {
+        let renamed = |mut clause: Words<'_>| {
+            let is_change = clause.eat("CHANGE");
+            let is_rename = !is_change && clause.eat("RENAME");
+            let has_column = clause.eat("COLUMN");
+            clause.condition();
+            let from = clause.next().filter(|_| is_change || (is_rename && has_column))?;
+            let to = if is_change || clause.eat("TO") { clause.next()? } else { return None };
+            (from != to).then(|| (from.to_owned(), to.to_owned()))
+        };
+        let clauses = self.body().filter(|_| self.starts_with("ALTER")).map(Words::split);
+        clauses.into_iter().flatten().filter_map(renamed).collect()
+    }
+
     /// The character set of CREATE DATABASE or ALTER DATABASE.
     pub(super) fn charset(&self) -> Option<String> {
         Words(&self.tokens).charset()

@@ -122,7 +122,8 @@ impl Events {
         }
         let transaction = self.envelopes.count(&table.id, || source.transaction_id());
         let source = self.source(source, table.database.clone(), table.name.clone().into());
-        self.envelopes.change(op, &table.topic, &table.envelope, key, [before, after, source, transaction], header);
+        let headers = [header, table.former_names.clone()];
+        self.envelopes.change(op, &table.topic, &table.envelope, key, [before, after, source, transaction], headers);
     }
 
     pub(super) fn skip(&self, what: &str, source: &Source, reason: &str) {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value};
+use connect_api::{Data, Error, Field, Header, Result, Schema, Struct, Text, Type, Value};
 
 use super::catalog::{Column, Definition};
 use super::config::Settings;
@@ -12,6 +12,7 @@ use super::rows::Cell;
 use super::source_type::SourceType;
 use super::types::Codec;
 use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
+use crate::debezium::renames::FormerNames;
 use crate::debezium::selection::Mask;
 use crate::debezium::topics::topic;
 
@@ -44,6 +45,8 @@ pub(super) struct Table {
     pub name: Text,
     pub topic: Text,
     pub envelope: Schema,
+    /// The header of its events, if a column has been renamed.
+    pub former_names: Option<Header>,
     key: Fields,
     row: Fields,
     is_strict: bool,
@@ -51,7 +54,12 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, envelopes: &Envelopes) -> Result<Table> {
+    pub(super) fn new(
+        definition: Definition,
+        former_names: &FormerNames,
+        settings: &Arc<Settings>,
+        envelopes: &Envelopes,
+    ) -> Result<Table> {
         let (config, selection, columns) = (&settings.config, &settings.selection, &definition.columns);
         let (id, topic) =
             (definition.name.to_string(), topic(&definition.name.database, &definition.name.table, config));
@@ -109,6 +117,7 @@ impl Table {
             fields(&captured, false)?,
         );
         Ok(Table {
+            former_names: former_names.header(&row.schema, config),
             envelope: envelopes.envelope(&row.schema).named(schema_name(config, &topic, "Envelope")),
             database: definition.name.database.as_str().into(),
             name: definition.name.table.as_str().into(),

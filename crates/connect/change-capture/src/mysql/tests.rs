@@ -19,6 +19,14 @@ fn random(mut state: u64) -> impl FnMut() -> u8 {
 }
 
 #[test]
+fn alter_table_names_its_renamed_columns() {
+    let sql = "ALTER TABLE t RENAME COLUMN a TO b, CHANGE `c c` d int, CHANGE COLUMN e e text, RENAME INDEX f TO g, \
+        MODIFY h int, RENAME TO u";
+    let expected = [("a", "b"), ("c c", "d")].map(|(from, to)| (from.to_owned(), to.to_owned()));
+    assert_eq!(Parsed::new(sql, false).renamed_columns(), expected);
+}
+
+#[test]
 fn statements_name_their_tables() {
     let cases = [
         ("/* a */ -- b\n truncate /*!50000 TABLE */ `o``k` . t", "truncate o`k.t"),

@@ -11,6 +11,7 @@ use super::catalog::{Catalog, Definition, Listed, get};
 use super::config::Settings;
 use super::events::{Events, now_us};
 use super::offset::{self, Lsn, Offset, Progress};
+use super::renames::ColumnNames;
 use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
@@ -59,6 +60,7 @@ pub(super) struct Capture {
     /// See [`incarnation::COMMIT_KEY`].
     pub last_commit: Option<Lsn>,
     unmatched: Unmatched,
+    column_names: ColumnNames,
     queue: Queue,
     queue_text: Option<String>,
     has_queue_changed: bool,
@@ -88,6 +90,7 @@ impl Capture {
             details: SourceOffset::new(),
             last_commit: None,
             unmatched: Unmatched::default(),
+            column_names: ColumnNames::default(),
             queue: Queue::default(),
             queue_text: None,
             has_queue_changed: false,
@@ -229,6 +232,7 @@ impl Capture {
         self.check_publication().await?;
         let tables = self.tables().await?;
         add_topics(&mut self.topics, &tables, &self.settings)?;
+        self.read_column_names(&Vec::from_iter(tables.iter().map(|table| table.oid))).await?;
         if self.catalog.value("SELECT current_setting('synchronous_standby_names') LIKE '%*%'").await? {
             let message = "`*` in synchronous_standby_names matches this connector, so commits may wait for it; list \
                 the standbys by name";
@@ -263,11 +267,17 @@ impl Capture {
         &mut self.queue
     }
 
+    /// A table's records name the renames that the catalog has shown by the last such call.
+    pub(super) async fn read_column_names(&mut self, tables: &[u32]) -> Result<()> {
+        self.column_names.read(&self.catalog, tables).await
+    }
+
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
         let names = Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|it| &it.name));
         self.unmatched.note(&names, &self.settings.config);
-        Table::new(definition, &self.settings, &self.events)
+        let former_names = self.column_names.former_names(&definition);
+        Table::new(definition, &former_names, &self.settings, &self.events)
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -22,6 +22,7 @@ mod incarnation;
 mod offset;
 mod pgoutput;
 mod publication;
+mod renames;
 mod replication;
 mod signals;
 mod slot;

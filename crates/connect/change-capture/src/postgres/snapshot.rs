@@ -246,6 +246,7 @@ impl Scan {
         query: Option<&str>,
     ) -> Result<Scan> {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
+        capture.read_column_names(&[definition.oid]).await?;
         let table = capture.table(definition)?;
         if capture.catalog.value(&format!("SELECT row_security_active({}::oid)", listed.oid)).await? {
             table.copy_differs(

@@ -267,6 +267,7 @@ impl<'a> Stream<'a> {
             return Ok(());
         }
         let definition = self.capture.catalog.definition(&relation).await?;
+        self.capture.read_column_names(&[relation.oid]).await?;
         self.define(relation, definition)
     }
 

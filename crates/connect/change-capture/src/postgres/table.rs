@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value};
+use connect_api::{Data, Error, Field, Header, Result, Schema, Struct, Text, Type, Value};
 
 use super::catalog::{Column, Definition};
 use super::config::Settings;
@@ -12,6 +12,7 @@ use super::pgoutput::Cell;
 use super::publication::PARTIAL_KEY;
 use super::types::{self, Codec, SqlType};
 use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
+use crate::debezium::renames::FormerNames;
 use crate::debezium::selection::Mask;
 use crate::debezium::topics::topic;
 
@@ -57,6 +58,8 @@ pub(super) struct Table {
     pub name: Text,
     pub topic: Text,
     pub envelope: Schema,
+    /// The header of its events, if a column has been renamed.
+    pub former_names: Option<Header>,
     /// Whether old rows contain all columns of the key.
     has_old_key: bool,
     key: Option<Fields>,
@@ -66,7 +69,12 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, schemas: &Envelopes) -> Result<Table> {
+    pub(super) fn new(
+        definition: Definition,
+        former_names: &FormerNames,
+        settings: &Arc<Settings>,
+        schemas: &Envelopes,
+    ) -> Result<Table> {
         let (config, selection) = (&settings.config, &settings.selection);
         let id = format!("{}.{}", definition.schema, definition.name);
         let topic = topic(&definition.schema, &definition.name, config);
@@ -102,6 +110,7 @@ impl Table {
             settings.warn(&id, "identity", NO_OLD_KEY);
         }
         Ok(Table {
+            former_names: former_names.header(&row.schema, config),
             envelope: schemas.envelope(&row.schema).named(schema_name("Envelope")),
             has_old_key,
             settings: settings.clone(),
