@@ -1,18 +1,24 @@
 """A PostgreSQL table becomes an Iceberg table with one connector and one setting, and stays equal to it."""
 
 import random
+import shlex
+import subprocess
 
+import duckdb
 import pytest
+from pyiceberg.exceptions import CommitFailedException, ValidationException
 
 from connect.crashes import QUICK_RECOVERY
 from connect.servers import Postgres, Worker
 from harness.cluster import cluster
-from harness.environment import IS_LONG
+from harness.environment import IS_LONG, VLTAVA
 from harness.ports import reserve_address
 from harness.waiting import wait_for
+from registry.registries import call
 from tables.engines import Engines
 from tables.expected import is_same
 from tables.lake import SEED, Lake
+from tables.migrations import KINDS, Items
 from tables.shapes import SCALARS
 from tables.writers import in_node
 
@@ -85,37 +91,111 @@ def verify(lake, topic, orders):
     wait_for("an equal table", compare, until=lambda it: not it, max_delay=1)
 
 
-@pytest.mark.parametrize("converter", ["json", "avro"] if IS_LONG else ["json"])
-def test_table_equals_its_source(folder, checks, converter):
+@pytest.fixture(scope="module", params=["json", "avro"] if IS_LONG else ["json"])
+def servers(request, module_folder):
+    """A lake, a database, a worker, and a function that captures a table with the parameter as its converter."""
+    folder = module_folder / request.param
+    folder.mkdir()
     address, registry = reserve_address(), reserve_address()
     settings = in_node(address, folder) | {"vltava.store.url": (folder / "bucket").as_uri(),
                                            "vltava.registry.listener": registry}
-    with (cluster(f"postgres-{converter}", folder, settings) as nodes, Postgres() as postgres,
+    converters = {f"{side}.converter{key}": value for side in ("key", "value")
+                  for key, value in {"": request.param, ".schema.registry.url": f"http://{registry}"}.items()}
+    with (cluster(f"postgres-{request.param}", folder, settings) as nodes, Postgres() as postgres,
           Worker(folder, nodes.brokers[0], "workers", QUICK_RECOVERY) as worker,
           Engines(f"http://{address}") as engines):
-        lake = Lake(nodes, f"http://{address}", engines)
-        topic = lake.create("shop.public.orders", 3)
-        orders = Orders(postgres, "orders")
-        converters = {f"{side}.converter{key}": value for side in ("key", "value")
-                      for key, value in {"": converter, ".schema.registry.url": f"http://{registry}"}.items()}
-        with checks.step("the snapshot"):
-            orders.change()
-            worker.create("shop", postgres.connector("shop") | converters | {"skipped.operations": "none"})
-            verify(lake, topic, orders)
-        with checks.step("inserts, deletes, and updates that omit a large value"):
-            orders.change()
-            verify(lake, topic, orders)
-        with checks.step("a new column, and a kill of the node that writes the table"):
-            postgres.sql("ALTER TABLE orders ADD added int")
-            orders.kinds["added"] = "int"
-            orders.change()
-            nodes.brokers[0].kill()
-            orders.change()
-            nodes.brokers[0].start()
-            verify(lake, topic, orders)
-        with checks.step("a TRUNCATE removes the older rows of all partitions, and no newer one"):
-            orders.change()
-            postgres.sql("TRUNCATE orders")
-            orders.rows.clear()
-            orders.change(8)
-            verify(lake, topic, orders)
+        # Not every migration is backward compatible.
+        wait_for("the registry", lambda: call(f"http://{registry}/config", {"compatibility": "NONE"}, "PUT")[0] == 200)
+
+        def capture(prefix, table, keys):
+            worker.create(prefix, postgres.connector(prefix) | converters | {"table.include.list": table} | keys)
+
+        yield Lake(nodes, f"http://{address}", engines), postgres, worker, capture
+
+
+def verify_items(lake, topic, items):
+    def differences():
+        schema = lake.engines.table(topic.name).schema()
+        return (items.differences(schema, lake.engines.pyiceberg_rows(topic.name))
+                or items.differences(schema, lake.engines.duckdb_rows(topic.name)))
+
+    wait_for("the first commit", lambda: lake.describe(topic.name).get("committed_ms"))
+    wait_for(f"an equal table with SEED={SEED}", differences, until=lambda it: not it, max_delay=1)
+
+
+def write_with_another_engine(lake, topic, items, step):
+    """A commit of the service can make that of the engine fail, so it is repeated."""
+    number = items.chance.choice([row["id"] for row in lake.engines.duckdb_rows(topic.name)])
+    table = f'lake.kafka."{topic.name}"'
+    statements = [lambda: lake.engines.database.execute(f"DELETE FROM {table} WHERE id = {number}"),
+                  lambda: lake.engines.database.execute(f"UPDATE {table} SET id = id WHERE id >= {number}"),
+                  lambda: lake.engines.table(topic.name).delete(f"id = {number}")]
+    wait_for("the engine's commit", lambda: [statements[step % 3]()],
+             transient=(duckdb.TransactionException, CommitFailedException, ValidationException))
+    if step % 3 != 1:
+        items.erased.add(number)
+
+
+def apply_remedy(lake, worker, items):
+    """Pastes the commands that `copy-differs` prints."""
+    def remedies():
+        conditions = worker.call("GET", "/connectors/stock/status")["connector"].get("conditions", [])
+        return [it["remedy"] for it in conditions if it["name"] == "copy-differs"]
+
+    empty, snapshot, _ = wait_for("the condition", remedies)[0].split("`")[1::2]
+    for command in (empty, snapshot):
+        subprocess.run([VLTAVA, *shlex.split(command)[1:]], env={"VLTAVA_TABLES_URL": lake.url}, check=True,
+                       stdin=subprocess.DEVNULL)
+    items.erased.clear()
+
+
+def test_table_equals_its_source_under_migrations_and_the_writes_of_other_engines(servers, checks):
+    lake, postgres, worker, capture = servers
+    topic = lake.create("stock.public.items", 2)
+    items = Items(postgres, topic.chance)
+    items.change(30)
+    capture("stock", "public.items", {})
+    verify_items(lake, topic, items)
+
+    for _ in range(6 if IS_LONG else 1):
+        for step, kind in enumerate(topic.chance.sample(KINDS, len(KINDS))):
+            with checks.step(f"a write of another engine, and the migration: {kind}"):
+                write_with_another_engine(lake, topic, items, step)
+                items.migrate(kind)
+                items.change()
+                verify_items(lake, topic, items)
+        with checks.step("the remedy removes the rows of a skipped TRUNCATE"):
+            postgres.sql("TRUNCATE items")
+            items.erased.clear()
+            items.change(20)
+            apply_remedy(lake, worker, items)
+            verify_items(lake, topic, items)
+    worker.call("DELETE", "/connectors/stock")
+
+
+def test_table_equals_its_source(servers, checks):
+    lake, postgres, _, capture = servers
+    nodes = lake.nodes
+    topic = lake.create("shop.public.orders", 3)
+    orders = Orders(postgres, "orders")
+    with checks.step("the snapshot"):
+        orders.change()
+        capture("shop", "public.orders", {"skipped.operations": "none"})
+        verify(lake, topic, orders)
+    with checks.step("inserts, deletes, and updates that omit a large value"):
+        orders.change()
+        verify(lake, topic, orders)
+    with checks.step("a new column, and a kill of the node that writes the table"):
+        postgres.sql("ALTER TABLE orders ADD added int")
+        orders.kinds["added"] = "int"
+        orders.change()
+        nodes.brokers[0].kill()
+        orders.change()
+        nodes.brokers[0].start()
+        verify(lake, topic, orders)
+    with checks.step("a TRUNCATE removes the older rows of all partitions, and no newer one"):
+        orders.change()
+        postgres.sql("TRUNCATE orders")
+        orders.rows.clear()
+        orders.change(8)
+        verify(lake, topic, orders)

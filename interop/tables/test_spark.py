@@ -1,4 +1,4 @@
-"""Spark reads the tables, and compacts them through the catalog while the service writes."""
+"""Spark reads, creates and changes the tables, and compacts them through the catalog while the service writes."""
 
 import json
 import os
@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from harness.cluster import cluster
 from harness.environment import CACHE, LOGS
 from harness.java import QUICK_JVM
+from harness.waiting import TIMEOUT_SECONDS
 from tables.catalogs import JavaCatalog
 from tables.engines import Engines
 from tables.expected import last_by_key
@@ -23,6 +24,16 @@ PROCEDURES = [
     "rewrite_position_delete_files(table => 'kafka.{}', options => map('rewrite-all', 'true'))",
     "rewrite_manifests(table => 'kafka.{}')",
     "expire_snapshots(table => 'kafka.{}', older_than => TIMESTAMP '2200-01-01', retain_last => 2)",
+]
+CHANGES = [
+    "DELETE FROM {table} WHERE id = 0",
+    "ALTER TABLE {table} SET TBLPROPERTIES ('write.update.mode' = 'merge-on-read')",
+    "UPDATE {table} SET price = 9 WHERE id IN (2, 4)",
+    "ALTER TABLE {table} ADD PARTITION FIELD bucket(4, id)",
+    "MERGE INTO {table} t USING (SELECT 5 id) s ON t.id = s.id WHEN MATCHED THEN UPDATE SET price = 8",
+    "ALTER TABLE {table} WRITE ORDERED BY id",
+    "CALL {catalog}.system.compute_table_stats(table => 'kafka.{name}')",
+    "ALTER TABLE {table} ALTER COLUMN id TYPE bigint",
 ]
 # A commit of the service can make that of Spark fail.
 CONFLICTS = ("ValidationException", "CommitFailedException", "Cannot commit")
@@ -74,6 +85,28 @@ def compact_before_a_commit(spark, catalog, lake, topic, source):
     lake.fill(topic, source, 20)
 
 
+def create_and_change(spark, catalog, lake):
+    """After each statement, the service writes the same keys again. Key 0 is never written after its delete."""
+    name = f"{catalog}_changed"
+    table = f"{catalog}.kafka.{name}"
+    spark.sql(f"CREATE TABLE {table} (id int NOT NULL, region string, price decimal(9, 2)) USING iceberg "
+              "PARTITIONED BY (region)")
+    topic = lake.create(name, 1, is_upsert=True, configs=[])
+
+    def write(ids):
+        for it in ids:
+            lake.producer.produce(name, json.dumps({"id": it, "region": f"r{it % 2}", "price": it / 4}), str(it))
+        assert lake.producer.flush(TIMEOUT_SECONDS) == 0
+        lake.await_records(topic)
+
+    write(range(6))
+    for statement in CHANGES:
+        spark.sql(statement.format(table=table, catalog=catalog, name=name))
+        write([2, 3])
+    rows = spark.sql(f"SELECT id, price FROM {table} WHERE id IN (0, 1, 2, 3, 4, 5) ORDER BY id")
+    assert [(it["id"], it["price"]) for it in rows] == [(1, 0.25), (2, 0.5), (3, 0.75), (4, 9), (5, 8)]
+
+
 def test_spark_compacts_tables_that_are_being_written(folder, checks):
     with ExitStack() as stack:
         nodes = stack.enter_context(cluster("spark", folder, BROKER_SETTINGS))
@@ -100,3 +133,5 @@ def test_spark_compacts_tables_that_are_being_written(folder, checks):
                     records = last_by_key(lake.log(topic)) if topic.is_upsert else lake.log(topic)
                     rows = spark.sql(f"SELECT _kafka.partition, _kafka.offset FROM {name}.kafka.{topic.name}")
                     assert sorted((it["partition"], it["offset"]) for it in rows) == sorted(it[:2] for it in records)
+            with checks.step(f"a table that Spark creates and changes in the {name} catalog"):
+                create_and_change(spark, name, lake)

@@ -26,16 +26,24 @@ REGISTRY = reserve_address()
 FIRST = b'{"long": 1, "double": 0.5, "text": "a", "struct": {"a": 1}, "list": [1]}'
 # After the first record, each of these may get an error. None may change silently.
 ODD_OBJECTS = [
-    b'{"long": 2.75}', b'{"long": 18446744073709551617}', b'{"long": 2.0}', b'{"long": "1"}', b'{"long": true}',
-    b'{"long": 1e3}', b'{"long": -9223372036854775809}', b'{"double": 9007199254740993}', b'{"double": 1e400}',
-    b'{"double": 0.1234567890123456789012}', b'{"double": 1e-400}', b'{"double": 3}', b'{"text": 1}', b'{"text": {}}',
-    b'{"struct": [1]}', b'{"struct": {"a": {"b": 1}}}', b'{"struct": {"A": 2}}', b'{"list": [1, "a", null]}',
-    b'{"list": {"a": 1}}', b'{"list": [[1]]}', b'{"LONG": 5}', b'{"_kafka": 1}', b'{"_KAFKA": {"offset": 1}}',
-    b'{"": 1}', b'{"empty": {}}', b'{"none": []}', b'{"nulls": [null]}', b'{"hollow": {"a": null}}',
-    b'{"mixed": [1, 2.5]}', b'{"huge": 123456789012345678901234567890}', b'{"exact": 0.12345678901234567890123}',
-    b'{"huger": 1%s}' % (b"0" * 50), b'{"twin": 1, "TWIN": 2}', b'{"list": [1], "long": 1.5, "text": "kept"}',
-    b'{"deep": %s1%s}' % (b'{"a":' * 40, b"}" * 40), b'{"objects": [{}, {"a": 1}, null]}', b'{"_file": 1, "_pos": 2}',
+    b'{"long": 2.0}', b'{"long": "1"}', b'{"long": true}', b'{"long": 1e3}', b'{"double": 1e400}',
+    b'{"double": 1e-400}', b'{"double": 3}', b'{"text": 1}', b'{"struct": [1]}', b'{"struct": {"a": {"b": 1}}}',
+    b'{"list": [1, "a", null]}', b'{"list": {"a": 1}}', b'{"list": [[1]]}', b'{"mixed": [1, 2.5]}',
+    b'{"huge": 123456789012345678901234567890}', b'{"exact": 0.12345678901234567890123}',
+    b'{"huger": 1%s}' % (b"0" * 50), b'{"deep": %s1%s}' % (b'{"a":' * 40, b"}" * 40),
+    b'{"objects": [{}, {"a": 1}, null]}',
 ]
+# These get no error. Each has the columns in which it arrives.
+VALID_OBJECTS = {
+    b'{"long": 2.75}': {"long_double": 2.75},
+    b'{"long": 18446744073709551617}': {"long_decimal_38_0": 2**64 + 1},
+    b'{"double": 9007199254740993}': {"double_long": 2**53 + 1},
+    b'{"list": [1.5], "text": "kept"}': {"list_list_double": [1.5], "text": "kept"},
+    b'{"struct": {"A": 2}, "LONG": 5}': {"struct": {"A_2": 2}, "LONG_2": 5},
+    b'{"_kafka": 1, "_KAFKA": {"offset": 1}, "": 1}': {"_kafka_2": 1, "_KAFKA_3": {"offset": 1}, "_": 1},
+    b'{"_file": 1, "_pos": 2}': {"_file_2": 1, "_pos_2": 2},
+    b'{"empty": {}, "none": [], "nulls": [null], "hollow": {"a": null}, "text": {}}': {},
+}
 UNDECODABLE = [b"", b"text", b'{"long": 1', b'{"long": 1} x', b'{"text": "\xff"}', b"[1]", b"[" * 100_000,
                b"\0\0\0\x30\x39unknown schema", b"\0", b'{"text": "\\ud800"}']
 
@@ -80,6 +88,7 @@ def test_a_value_that_does_not_fit_keeps_its_bytes_and_stops_nothing(lake, is_up
     lake.await_records(topic)
     lake.send(topic, [json_sample(it, Fit.EITHER) for it in ODD_OBJECTS])
     lake.send(topic, [*(Sample(it, None, Fit.NEVER) for it in UNDECODABLE), json_sample(FIRST)])
+    lake.send(topic, [Sample(*it) for it in VALID_OBJECTS.items()])
     lake.verify(topic)
 
 

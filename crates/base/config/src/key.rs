@@ -150,6 +150,12 @@ pub enum Valid {
     AddressCounts,
     /// Where a share group begins.
     OffsetReset,
+    /// The name of an Iceberg table.
+    TableName,
+    /// A list of columns with their types.
+    TableColumns,
+    /// A list of Iceberg's partition transforms.
+    TablePartitioning,
 }
 
 /// How much a key matters to an operator.

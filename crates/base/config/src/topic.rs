@@ -109,8 +109,12 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
          events."
     "vltava.table.format" Str = Is("auto"), OneOf(&["auto", "registry", "json", "bytes"]), Medium, PerResource, Yes;
         "How values become columns. `auto` tries a registered schema, then a JSON object, then bytes."
-    "vltava.table.partition.by" Str = Is("day"), OneOf(&["none", "hour", "day", "month"]), Medium, PerResource, Yes;
-        "How a new append table is partitioned by the records' timestamps."
+    "vltava.table.name" Str = Is(""), TableName, Medium, PerResource, Yes;
+        "The table's name, if it is not the topic's. `{topic}` is the topic's name with `_` in place of `.` and `-`."
+    "vltava.table.columns" Str = Is(""), TableColumns, Medium, PerResource, Yes;
+        "The types of columns. The other columns get their types from the records."
+    "vltava.table.partition.by" Str = Is("day"), TablePartitioning, Medium, PerResource, Yes;
+        "How a new table is partitioned. An item without a column uses the records' timestamps, in append tables only."
     "vltava.table.commit.interval.ms" Int = Is("60000"), AtLeast(1000), Medium, PerResource, Yes;
         "The longest time that a record waits for the table's next commit, in milliseconds."
     "vltava.table.retention.ms" Long = Is("-1"), AtLeast(-1), Medium, PerResource, Yes;

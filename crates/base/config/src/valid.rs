@@ -6,6 +6,7 @@ use crate::group_options::OffsetReset;
 use crate::key::Valid;
 use crate::listeners::host_port;
 use crate::quorum_voters::Voter;
+use crate::table_options::{DeclaredColumn, PartitionBy, table_name};
 use crate::value::Value;
 
 impl Valid {
@@ -28,6 +29,9 @@ impl Valid {
             (Valid::ThrottledReplicas, Value::List(items)) => throttled_replicas(items),
             (Valid::AddressCounts, Value::Text(text)) => address_counts(text).is_some(),
             (Valid::OffsetReset, Value::Text(text)) => OffsetReset::parse(text).is_some(),
+            (Valid::TableName, Value::Text(text)) => table_name(text, "topic").is_some(),
+            (Valid::TableColumns, Value::Text(text)) => DeclaredColumn::parse_list(text).is_some(),
+            (Valid::TablePartitioning, Value::Text(text)) => PartitionBy::parse_list(text).is_some(),
             _ => false,
         }
     }
@@ -50,6 +54,13 @@ impl Valid {
             Valid::ThrottledReplicas => "a list of `partition:broker`, or `*`".to_owned(),
             Valid::AddressCounts => "a list of `address:count`".to_owned(),
             Valid::OffsetReset => "`latest`, `earliest` or `by_duration:` with an ISO 8601 duration".to_owned(),
+            Valid::TableName => "letters, digits, `.`, `_`, `-` and `{topic}`".to_owned(),
+            Valid::TableColumns => {
+                "a list of `NAME TYPE` with Iceberg's types, such as `price decimal(10, 2), at timestamptz`".to_owned()
+            }
+            Valid::TablePartitioning => "`none`, or a list of `hour`, `day`, `month`, `year`, these with `(COLUMN)`, \
+                `identity(COLUMN)`, `bucket(N, COLUMN)` and `truncate(N, COLUMN)`"
+                .to_owned(),
         }
     }
 }

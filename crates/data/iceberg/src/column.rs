@@ -18,7 +18,7 @@ pub struct Column {
     pub(crate) bytes: Vec<u8>,
     /// The definition level of a value.
     max_definition: i16,
-    has_bytes: bool,
+    pub(crate) has_bytes: bool,
     pub(crate) rows: usize,
 }
 
@@ -33,9 +33,7 @@ pub struct Span {
 impl Column {
     /// An empty column for a leaf.
     pub fn of(field: &Field) -> Column {
-        let has_bytes =
-            matches!(field.kind, Kind::String | Kind::Binary | Kind::Uuid | Kind::Fixed(_) | Kind::Decimal { .. });
-        Column { max_definition: field.definition, has_bytes, ..Column::default() }
+        Column { max_definition: field.definition, has_bytes: field.kind.has_bytes(), ..Column::default() }
     }
 
     /// Appends an entry. If its level is that of a value, append the value too.
@@ -86,13 +84,15 @@ impl Column {
         index.checked_sub(1).map_or(0, |previous| self.words[previous] as usize)
     }
 
-    /// Turns integers into doubles. Returns false, and changes nothing, if a double cannot hold one of them.
-    pub fn make_double(&mut self) -> bool {
-        let is_exact = self.words.iter().all(|word| word.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS);
-        if is_exact {
-            self.words.iter_mut().for_each(|word| *word = (*word as f64).to_bits().cast_signed());
-        }
-        is_exact
+    /// Whether a double can hold each of its integers.
+    pub fn fits_double(&self) -> bool {
+        self.words.iter().all(|word| word.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS)
+    }
+
+    /// Turns integers into doubles. They must pass [`Column::fits_double`].
+    pub fn make_double(&mut self) {
+        debug_assert!(self.fits_double());
+        self.words.iter_mut().for_each(|word| *word = (*word as f64).to_bits().cast_signed());
     }
 
     /// The span of each row.
@@ -173,6 +173,24 @@ impl Batch {
             selected.for_each(|(_, span)| column.push_row(source, &span));
         }
         self.rows += (0..source.rows).filter(|row| is_selected(*row)).count();
+    }
+
+    /// Distributes the rows among `count` batches. Each column's memory is freed once it has been copied.
+    pub(crate) fn split(self, part_of_row: &[usize], count: usize) -> Vec<Batch> {
+        let mut parts = vec![Batch::default(); count];
+        for source in self.columns {
+            let empty =
+                Column { max_definition: source.max_definition, has_bytes: source.has_bytes, ..Column::default() };
+            let mut columns = vec![empty; count];
+            for (span, part) in source.spans().zip(part_of_row) {
+                columns[*part].push_row(&source, &span);
+            }
+            for (part, column) in parts.iter_mut().zip(columns) {
+                part.rows = column.rows;
+                part.columns.push(column);
+            }
+        }
+        parts
     }
 
     /// The same rows in another schema of the table. Leaves are matched by id, and those that `from` lacks are null.

@@ -1,28 +1,16 @@
 //! Makes the next snapshot of a table: writes its manifests, and returns the request that commits it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use crate::manifest::{self, Entry, Manifest, Origin, Status};
+use crate::manifest::{self, Entry, Manifest, Origin, Status, TypedSpec};
 use crate::metadata::{Commit, MAIN, Reference, Requirement, Snapshot, Update};
-use crate::{Content, DataFile, LiveFile, Result, Schema, Table};
+use crate::{Content, DataFile, Expiry, LiveFile, Result, Schema, Table};
 
 /// With more small manifests of one content, a commit merges them.
 const MAX_SMALL_MANIFESTS: usize = 32;
 /// The most entries of a new manifest. One with less than half of them is small.
 const MAX_MANIFEST_ENTRIES: usize = 1000;
-/// Beyond this much memory for summaries and schemas, snapshots expire early. Each commit loads them all.
-const MAX_HISTORY_BYTES: usize = 16 << 20;
-/// A schema's memory, for each byte of its JSON.
-const SCHEMA_BYTES_PER_BYTE: usize = 10;
-
-/// Which snapshots a commit removes. Those of tags and branches stay.
-#[derive(Clone, Copy, Debug)]
-pub struct Expiry {
-    /// How long a snapshot stays after the next one.
-    pub retention_ms: i64,
-    /// The most snapshots that stay.
-    pub max_count: usize,
-}
+const TOTAL_BYTES: &str = "total-files-size";
 
 /// The difference between a snapshot and the next.
 #[derive(Default)]
@@ -33,6 +21,8 @@ pub struct Change<'a> {
     pub added: Vec<DataFile>,
     /// Files that leave the table.
     pub removed: Vec<&'a LiveFile>,
+    /// Whether all other files leave the table too.
+    pub removes_all: bool,
     /// Whether the rows stay the same, as in a merge.
     pub keeps_rows: bool,
     /// Further entries of the snapshot's summary.
@@ -59,22 +49,25 @@ impl Table {
         }
         let origin = Origin {
             schema: &schema,
-            spec: metadata.spec()?,
             snapshot_id: (self.files.random.next_u64() >> 1).cast_signed().max(1),
             parent_id: parent.map(|parent| parent.snapshot_id),
             sequence_number: metadata.last_sequence_number + 1,
         };
-        let (deletes, data): (Vec<_>, Vec<_>) = self.manifests().await?.into_iter().partition(|it| it.has_deletes);
-        let mut manifests = self.next_manifests(&origin, &change, data, true).await?;
-        manifests.extend(self.next_manifests(&origin, &change, deletes, false).await?);
-        let timestamp_ms = self.files.clock.now_ms().max(parent.map_or(0, |parent| parent.timestamp_ms));
+        let manifests = self.next_manifests(&origin, &change).await?;
+        // A query by time finds only the last of several snapshots with one time.
+        let previous_ms = metadata.snapshot_log.last().map(|it| it.timestamp_ms).max(parent.map(|it| it.timestamp_ms));
+        let timestamp_ms = self.files.clock.now_ms().max(previous_ms.map_or(0, |it| it.saturating_add(1)));
+        let mut summary = summary(&change, parent, &manifests);
+        if !summary.contains_key(TOTAL_BYTES) {
+            summary.insert(TOTAL_BYTES.to_owned(), self.count_bytes(&manifests).await?.to_string());
+        }
         let snapshot = Snapshot {
             snapshot_id: origin.snapshot_id,
             parent_snapshot_id: origin.parent_id,
             sequence_number: origin.sequence_number,
             timestamp_ms,
             manifest_list: manifest::write_list(&self.files, &origin, &manifests).await?,
-            summary: summary(&change, parent),
+            summary,
             schema_id: schema["schema-id"].as_i64().map(|id| id as i32),
         };
         let mut others = metadata.refs.get(MAIN).map(|main| main.others.clone()).unwrap_or_default();
@@ -86,7 +79,7 @@ impl Table {
             commit.updates.push(Update::SetProperties { updates: change.properties });
         }
         if let Some(expiry) = change.expiry {
-            commit.updates.extend(self.expire(Expiry { max_count: expiry.max_count.saturating_sub(1), ..expiry }));
+            self.expire(expiry, &mut commit);
         }
         Ok(commit)
     }
@@ -102,40 +95,37 @@ impl Table {
         Commit { requirements, updates: Vec::new() }
     }
 
-    /// The update that removes old snapshots, if there are any.
-    pub fn expire(&self, expiry: Expiry) -> Option<Update> {
-        let mut snapshots: Vec<&Snapshot> = self.metadata.snapshots.iter().collect();
-        snapshots.sort_by_key(|snapshot| snapshot.sequence_number);
-        let surplus = snapshots.len().saturating_sub(expiry.max_count.min(self.count_affordable(&snapshots)));
-        let cutoff_ms = self.files.clock.now_ms().saturating_sub(expiry.retention_ms);
-        let old = snapshots.windows(2).enumerate();
-        let old = old.filter(|(index, pair)| *index < surplus || pair[1].timestamp_ms <= cutoff_ms);
-        let mut snapshot_ids: Vec<i64> = old.map(|(_, pair)| pair[0].snapshot_id).collect();
-        snapshot_ids.retain(|id| self.metadata.refs.values().all(|reference| reference.snapshot_id != *id));
-        (!snapshot_ids.is_empty()).then_some(Update::RemoveSnapshots { snapshot_ids })
+    /// The size of the live files, for a snapshot whose parent lacks that total.
+    async fn count_bytes(&self, manifests: &[Manifest]) -> Result<i64> {
+        let mut bytes = 0_i64;
+        for manifest in manifests {
+            let entries = manifest.entries(&self.files).await?;
+            let live = entries.iter().filter(|entry| entry.status != Status::Deleted);
+            bytes = live.map(|entry| entry.file.bytes).fold(bytes, i64::saturating_add);
+        }
+        Ok(bytes)
     }
 
-    /// How many of the last snapshots fit into [`MAX_HISTORY_BYTES`].
-    fn count_affordable(&self, snapshots: &[&Snapshot]) -> usize {
-        let schemas = self.metadata.schemas.iter();
-        let mut uncounted: HashMap<_, _> = schemas.map(|schema| (schema["schema-id"].as_i64(), schema)).collect();
-        let mut bytes = 0;
-        let fits = |snapshot: &&&Snapshot| {
-            let schema = uncounted.remove(&snapshot.schema_id.map(i64::from));
-            bytes += schema.map_or(0, |schema| SCHEMA_BYTES_PER_BYTE * schema.to_string().len());
-            bytes += snapshot.summary.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
-            bytes <= MAX_HISTORY_BYTES
-        };
-        snapshots.iter().rev().take_while(fits).count()
+    async fn next_manifests(&self, origin: &Origin<'_>, change: &Change<'_>) -> Result<Vec<Manifest>> {
+        let mut current = if change.removes_all { Vec::new() } else { self.manifests().await? };
+        let mut groups: BTreeSet<Group> = current.iter().map(|it| (it.has_deletes, it.spec_id)).collect();
+        groups.extend(change.added.iter().map(group_of));
+
+        let mut manifests = Vec::new();
+        for group in groups {
+            let own = current.extract_if(.., |it| (it.has_deletes, it.spec_id) == group).collect();
+            manifests.extend(self.next_manifests_of(origin, change, own, group).await?);
+        }
+        Ok(manifests)
     }
 
-    /// The manifests of the data files or of the delete files. It rewrites those that lose a file, and small ones.
-    async fn next_manifests(
+    /// The manifests of one group. It rewrites those that lose a file, and small ones.
+    async fn next_manifests_of(
         &self,
         origin: &Origin<'_>,
         change: &Change<'_>,
         current: Vec<Manifest>,
-        is_data: bool,
+        group: Group,
     ) -> Result<Vec<Manifest>> {
         let removed: HashSet<&str> = change.removed.iter().map(|it| it.file.path.as_str()).collect();
         let affected: HashSet<&str> = change.removed.iter().map(|it| it.manifest.as_str()).collect();
@@ -143,8 +133,19 @@ impl Table {
         let merges = current.iter().filter(|manifest| is_small(manifest)).count() >= MAX_SMALL_MANIFESTS;
         let (rewritten, kept): (Vec<_>, Vec<_>) =
             current.into_iter().partition(|it| affected.contains(it.path.as_str()) || (merges && is_small(it)));
+        let added: Vec<&DataFile> = change.added.iter().filter(|file| group_of(file) == group).collect();
+        if added.is_empty() && rewritten.is_empty() {
+            return Ok(kept);
+        }
+
+        let spec = TypedSpec::new(&self.metadata, group.1, origin.schema)?;
+        let mut manifests = Vec::new();
         let mut entries = Vec::new();
-        for file in change.added.iter().filter(|file| (file.content == Content::Data) == is_data) {
+        for file in added {
+            if entries.len() >= MAX_MANIFEST_ENTRIES {
+                manifests.push(Manifest::write(&self.files, origin, &spec, &entries).await?);
+                entries.clear();
+            }
             entries.push(Entry {
                 status: Status::Added,
                 snapshot_id: origin.snapshot_id,
@@ -153,11 +154,10 @@ impl Table {
                 file: file.clone(),
             });
         }
-        let mut manifests = Vec::new();
         for manifest in rewritten {
             for entry in manifest.entries(&self.files).await? {
                 if entries.len() >= MAX_MANIFEST_ENTRIES {
-                    manifests.push(Manifest::write(&self.files, origin, &entries).await?);
+                    manifests.push(Manifest::write(&self.files, origin, &spec, &entries).await?);
                     entries.clear();
                 }
                 match entry.status {
@@ -170,11 +170,18 @@ impl Table {
             }
         }
         if !entries.is_empty() {
-            manifests.push(Manifest::write(&self.files, origin, &entries).await?);
+            manifests.push(Manifest::write(&self.files, origin, &spec, &entries).await?);
         }
         manifests.extend(kept);
         Ok(manifests)
     }
+}
+
+/// What the files of one manifest share: whether they have deletes, and the id of their partition spec.
+type Group = (bool, i32);
+
+fn group_of(file: &DataFile) -> Group {
+    (file.content != Content::Data, file.partition.spec_id)
 }
 
 /// The names of a count in the summary for added files, removed files and the table, and what one file adds to it.
@@ -183,7 +190,7 @@ type Count = ([&'static str; 3], fn(&DataFile) -> i64);
 const COUNTS: [Count; 6] = [
     (["added-data-files", "deleted-data-files", "total-data-files"], |it| (it.content == Content::Data).into()),
     (["added-delete-files", "removed-delete-files", "total-delete-files"], |it| (it.content != Content::Data).into()),
-    (["added-files-size", "removed-files-size", "total-files-size"], |it| it.bytes),
+    (["added-files-size", "removed-files-size", TOTAL_BYTES], |it| it.bytes),
     (["added-records", "deleted-records", "total-records"], |it| rows(it, Content::Data)),
     (["added-position-deletes", "removed-position-deletes", "total-position-deletes"], |it| {
         rows(it, Content::PositionDeletes)
@@ -197,11 +204,13 @@ fn rows(file: &DataFile, content: Content) -> i64 {
     if file.content == content { file.rows } else { 0 }
 }
 
-fn summary(change: &Change<'_>, parent: Option<&Snapshot>) -> BTreeMap<String, String> {
+fn summary(change: &Change<'_>, parent: Option<&Snapshot>, manifests: &[Manifest]) -> BTreeMap<String, String> {
+    let parent = parent.filter(|_| !change.removes_all);
     let adds_rows = change.added.iter().any(|file| file.content == Content::Data);
     let deletes_rows = !change.removed.is_empty() || change.added.iter().any(|file| file.content != Content::Data);
     let operation = match (adds_rows, deletes_rows) {
         _ if change.keeps_rows => "replace",
+        _ if change.removes_all => "delete",
         (_, false) => "append",
         (true, true) => "overwrite",
         (false, true) => "delete",
@@ -216,5 +225,17 @@ fn summary(change: &Change<'_>, parent: Option<&Snapshot>) -> BTreeMap<String, S
         let total = before.map(|before| (total_name, before.saturating_add(added - removed)));
         summary.extend(changes.chain(total).map(|(name, number)| (name.to_owned(), number.to_string())));
     }
+    // Not every engine keeps the totals right, but the manifest list has these.
+    let sum = |has_deletes: bool, count: fn(&Manifest) -> i64| {
+        manifests.iter().filter(|it| it.has_deletes == has_deletes).map(count).fold(0, i64::saturating_add)
+    };
+    let equality_deletes = summary.get("total-equality-deletes").and_then(|text| text.parse().ok()).unwrap_or(0);
+    let totals = [
+        ("total-data-files", sum(false, Manifest::live_files)),
+        ("total-delete-files", sum(true, Manifest::live_files)),
+        ("total-records", sum(false, Manifest::live_rows)),
+        ("total-position-deletes", sum(true, Manifest::live_rows).saturating_sub(equality_deletes)),
+    ];
+    summary.extend(totals.map(|(name, total)| (name.to_owned(), total.to_string())));
     summary
 }

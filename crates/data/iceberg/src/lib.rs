@@ -10,7 +10,9 @@
 //! | How are rows held in memory? | `column.rs` |
 //! | How are Parquet files written and read? | `data_file/` |
 //! | What is in a manifest? | `manifest.rs`, `avro.rs` |
-//! | What does a commit require and change? | `metadata.rs`, `commit.rs` |
+//! | Which partition does a row have? | `partition.rs` |
+//! | What does a commit require and change? | `metadata.rs`, `metadata/updates.rs`, `commit.rs` |
+//! | Which snapshots expire? | `expiry.rs` |
 //! | Where is the current metadata? | `catalog/` |
 
 mod avro;
@@ -19,16 +21,20 @@ mod column;
 mod commit;
 pub mod data_file;
 mod error;
+mod expiry;
 mod files;
 mod manifest;
 pub mod metadata;
+mod partition;
 mod schema;
 mod table;
 
 pub use column::{Batch, Column, Span};
-pub use commit::{Change, Expiry};
+pub use commit::Change;
 pub use error::{Error, Result};
+pub use expiry::Expiry;
 pub use files::{Files, Warehouse};
 pub use manifest::{Content, DataFile};
+pub use partition::{Part, Partition, PartitionValue, Partitioner};
 pub use schema::{Field, Kind, Schema};
 pub use table::{LiveFile, LiveFiles, Table};

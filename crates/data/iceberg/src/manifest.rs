@@ -1,11 +1,13 @@
 //! Manifests, which list files, and manifest lists. Their layout is that of the specification's format version 2.
 
+mod partitions;
+
 use formats::avro::binary::{write_bytes, write_long};
 use serde_json::{Value as Json, json};
 
+pub(crate) use self::partitions::TypedSpec;
 use crate::avro::{self, Value, write_array, write_optional};
-use crate::metadata::PartitionSpec;
-use crate::{Error, Files, Result};
+use crate::{Error, Files, Partition, Result};
 
 /// The id of the column `file_path` of position delete files.
 pub(crate) const DELETED_PATH_ID: i32 = 2_147_483_546;
@@ -27,8 +29,7 @@ pub struct DataFile {
     pub content: Content,
     pub path: String,
     pub format: String,
-    /// The value of the table's only partition field, if it has one.
-    pub partition: Option<i32>,
+    pub partition: Partition,
     pub rows: i64,
     pub bytes: i64,
     pub column_sizes: Vec<(i32, i64)>,
@@ -66,7 +67,7 @@ pub(crate) struct Entry {
 pub(crate) struct Manifest {
     pub(crate) path: String,
     bytes: i64,
-    pub(crate) spec_id: i64,
+    pub(crate) spec_id: i32,
     pub(crate) has_deletes: bool,
     sequence_number: i64,
     min_sequence_number: i64,
@@ -90,7 +91,6 @@ const COUNTED: [(Status, &str); 3] =
 /// What a new manifest records about its table and its snapshot.
 pub(crate) struct Origin<'a> {
     pub(crate) schema: &'a Json,
-    pub(crate) spec: &'a PartitionSpec,
     pub(crate) snapshot_id: i64,
     pub(crate) parent_id: Option<i64>,
     pub(crate) sequence_number: i64,
@@ -102,6 +102,11 @@ impl Manifest {
         self.file_counts[0].saturating_add(self.file_counts[1])
     }
 
+    /// The number of their rows.
+    pub(crate) fn live_rows(&self) -> i64 {
+        self.row_counts[0].saturating_add(self.row_counts[1])
+    }
+
     pub(crate) async fn entries(&self, files: &Files) -> Result<Vec<Entry>> {
         avro::read(&self.path, &files.get(&self.path).await?, |row| {
             let inherited = |name| row.get(name).long().unwrap_or(self.sequence_number);
@@ -111,72 +116,69 @@ impl Manifest {
                 snapshot_id: row.get("snapshot_id").long().unwrap_or(self.snapshot_id),
                 sequence_number: inherited("sequence_number"),
                 file_sequence_number: inherited("file_sequence_number"),
-                file: read_file(row.get("data_file"))?,
+                file: read_file(row.get("data_file"), self.spec_id)?,
             })
         })
     }
 
-    /// Stores a manifest. The entries are all data files or all delete files.
-    pub(crate) async fn write(files: &Files, origin: &Origin<'_>, entries: &[Entry]) -> Result<Manifest> {
+    /// Stores a manifest. The entries are all data files or all delete files, and have one spec.
+    pub(crate) async fn write(
+        files: &Files,
+        origin: &Origin<'_>,
+        typed: &TypedSpec<'_>,
+        entries: &[Entry],
+    ) -> Result<Manifest> {
         let has_deletes = entries.iter().any(|entry| entry.file.content != Content::Data);
-        let is_partitioned = !origin.spec.fields.is_empty();
         let mut rows = Vec::new();
         for entry in entries {
             write_long(&mut rows, entry.status as i64);
             write_optional(&mut rows, Some(entry.snapshot_id), write_long);
             write_optional(&mut rows, Some(entry.sequence_number), write_long);
             write_optional(&mut rows, Some(entry.file_sequence_number), write_long);
-            write_file(&mut rows, &entry.file, is_partitioned);
+            write_file(&mut rows, &entry.file, typed)?;
         }
         let header = [
             ("schema", origin.schema.to_string()),
             ("schema-id", origin.schema["schema-id"].to_string()),
-            ("partition-spec", json!(origin.spec.fields).to_string()),
-            ("partition-spec-id", origin.spec.spec_id.to_string()),
+            ("partition-spec", json!(typed.spec.fields).to_string()),
+            ("partition-spec-id", typed.spec.spec_id.to_string()),
             ("format-version", "2".to_owned()),
             ("content", if has_deletes { "deletes" } else { "data" }.to_owned()),
         ];
-        let schema = entry_schema(origin.spec).to_string();
+        let schema = entry_schema(typed).to_string();
         let content = avro::write(&schema, &header, entries.len(), rows, files.random.next_16())?;
         let with = |status| entries.iter().filter(move |entry| entry.status == status);
         let live = entries.iter().filter(|entry| entry.status != Status::Deleted);
-        let values = || entries.iter().filter_map(|entry| entry.file.partition);
-        let summary = PartitionSummary {
-            has_null: entries.iter().any(|entry| entry.file.partition.is_none()),
-            has_nan: Some(false),
-            bounds: [values().min(), values().max()].map(|bound| bound.map(|it| it.to_le_bytes().to_vec())),
-        };
         let manifest = Manifest {
             path: files.new_path("manifests", "avro"),
             bytes: content.len() as i64,
-            spec_id: origin.spec.spec_id.into(),
+            spec_id: typed.spec.spec_id,
             has_deletes,
             sequence_number: origin.sequence_number,
             min_sequence_number: live.map(|entry| entry.sequence_number).min().unwrap_or(origin.sequence_number),
             snapshot_id: origin.snapshot_id,
             file_counts: COUNTED.map(|(status, _)| with(status).count() as i64),
             row_counts: COUNTED.map(|(status, _)| with(status).map(|entry| entry.file.rows).sum()),
-            partitions: Vec::from_iter(is_partitioned.then_some(summary)),
+            partitions: typed.summarize(entries),
         };
         files.put(&manifest.path, content).await?;
         Ok(manifest)
     }
 }
 
-fn read_file(row: &Value<'_>) -> Option<DataFile> {
+fn read_file(row: &Value<'_>, spec_id: i32) -> Option<DataFile> {
     let id = |pair: &Value<'_>| i32::try_from(pair.get("key").long()?).ok();
     let counts =
         |name| row.get(name).items().iter().filter_map(|it| Some((id(it)?, it.get("value").long()?))).collect();
     let bounds =
         |name| row.get(name).items().iter().filter_map(|it| Some((id(it)?, it.get("value").bytes()?.into()))).collect();
     let longs = |name| row.get(name).items().iter().filter_map(Value::long).collect();
-    let Value::Record(partition) = row.get("partition") else { return None };
     let contents = [Content::Data, Content::PositionDeletes, Content::EqualityDeletes];
     let mut file = DataFile {
         content: *contents.get(usize::try_from(row.get("content").long().unwrap_or(0)).ok()?)?,
         path: row.get("file_path").text()?,
         format: row.get("file_format").text()?,
-        partition: partition.first().and_then(|(_, value)| value.long()?.try_into().ok()),
+        partition: partitions::read(row.get("partition"), spec_id)?,
         rows: row.get("record_count").long().filter(|rows| *rows >= 0)?,
         bytes: row.get("file_size_in_bytes").long().filter(|bytes| *bytes >= 0)?,
         column_sizes: counts("column_sizes"),
@@ -196,13 +198,11 @@ fn read_file(row: &Value<'_>) -> Option<DataFile> {
     Some(file)
 }
 
-fn write_file(out: &mut Vec<u8>, file: &DataFile, is_partitioned: bool) {
+fn write_file(out: &mut Vec<u8>, file: &DataFile, typed: &TypedSpec<'_>) -> Result<()> {
     write_long(out, file.content as i64);
     write_bytes(out, file.path.as_bytes());
     write_bytes(out, file.format.as_bytes());
-    if is_partitioned {
-        write_optional(out, file.partition.map(i64::from), write_long);
-    }
+    typed.write(out, &file.partition)?;
     write_long(out, file.rows);
     write_long(out, file.bytes);
     for counts in [&file.column_sizes, &file.value_counts, &file.null_counts, &file.nan_counts] {
@@ -223,6 +223,7 @@ fn write_file(out: &mut Vec<u8>, file: &DataFile, is_partitioned: bool) {
     write_array(out, &file.equality_ids, |out, id| write_long(out, *id));
     write_optional(out, file.sort_order_id, write_long);
     write_optional(out, file.referenced_file.as_deref().map(str::as_bytes), write_bytes);
+    Ok(())
 }
 
 pub(crate) async fn read_list(files: &Files, path: &str) -> Result<Vec<Manifest>> {
@@ -238,7 +239,7 @@ pub(crate) async fn read_list(files: &Files, path: &str) -> Result<Vec<Manifest>
         Some(Manifest {
             path: row.get("manifest_path").text()?,
             bytes: row.get("manifest_length").long()?,
-            spec_id: row.get("partition_spec_id").long()?,
+            spec_id: row.get("partition_spec_id").long()?.try_into().ok()?,
             has_deletes: row.get("content").long()? == 1,
             sequence_number: row.get("sequence_number").long()?,
             min_sequence_number: row.get("min_sequence_number").long()?,
@@ -259,8 +260,14 @@ pub(crate) async fn write_list(files: &Files, origin: &Origin<'_>, manifests: &[
     let mut rows = Vec::new();
     for it in manifests {
         write_bytes(&mut rows, it.path.as_bytes());
-        let numbers =
-            [it.bytes, it.spec_id, it.has_deletes.into(), it.sequence_number, it.min_sequence_number, it.snapshot_id];
+        let numbers = [
+            it.bytes,
+            it.spec_id.into(),
+            it.has_deletes.into(),
+            it.sequence_number,
+            it.min_sequence_number,
+            it.snapshot_id,
+        ];
         numbers.into_iter().chain(it.file_counts).chain(it.row_counts).for_each(|number| write_long(&mut rows, number));
         // Java needs an empty array rather than null for an unpartitioned table.
         match it.partitions.is_empty() {
@@ -300,21 +307,17 @@ fn array(element_id: i32, items: impl Into<Json>) -> Json {
     json!({"type": "array", "items": items.into(), "element-id": element_id})
 }
 
-fn entry_schema(spec: &PartitionSpec) -> Json {
+fn entry_schema(typed: &TypedSpec<'_>) -> Json {
     let map = |id, name, key_id: i32, kind: &str| {
         let fields = vec![required(key_id, "key", "int"), required(key_id + 1, "value", kind)];
         let items = record(&format!("k{key_id}_v{}", key_id + 1), fields);
         optional(id, name, json!({"type": "array", "items": items, "logicalType": "map"}))
     };
-    let partition = spec.fields.iter().map(|field| {
-        let kind = if field.transform == "day" { json!({"type": "int", "logicalType": "date"}) } else { json!("int") };
-        optional(field.field_id, &field.name, kind)
-    });
     let file = vec![
         required(134, "content", "int"),
         required(100, "file_path", "string"),
         required(101, "file_format", "string"),
-        required(102, "partition", record("r102", partition.collect())),
+        required(102, "partition", record("r102", typed.avro_fields())),
         required(103, "record_count", "long"),
         required(104, "file_size_in_bytes", "long"),
         map(108, "column_sizes", 117, "long"),

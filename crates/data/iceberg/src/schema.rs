@@ -61,6 +61,16 @@ impl Kind {
         matches!(self, Kind::Struct | Kind::List | Kind::Map)
     }
 
+    /// Whether a [`Column`](crate::Column) has its values as bytes.
+    pub(crate) fn has_bytes(self) -> bool {
+        matches!(self, Kind::String | Kind::Binary | Kind::Uuid | Kind::Fixed(_) | Kind::Decimal { .. })
+    }
+
+    /// The length of a decimal in a file: the digits' bits and the sign, in whole bytes.
+    pub(crate) fn decimal_bytes(precision: u8) -> usize {
+        (10_u128.pow(precision.into()).ilog2() + 2).div_ceil(8) as usize
+    }
+
     /// Whether every value of `narrow` is one of this type, and Iceberg allows a column to change from it to this.
     pub fn includes(self, narrow: Kind) -> bool {
         match (narrow, self) {
@@ -81,7 +91,8 @@ impl Kind {
         }
     }
 
-    fn parse_primitive(name: &str) -> Option<Kind> {
+    /// The inverse of [`Kind::name`] for a type without children.
+    pub fn parse_primitive(name: &str) -> Option<Kind> {
         if let Some(numbers) = name.strip_prefix("decimal(") {
             let (precision, scale) = numbers.strip_suffix(')')?.split_once(',')?;
             let (precision, scale) = (precision.trim().parse().ok()?, scale.trim().parse().ok()?);

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use crate::data_file::read_deleted_positions;
 use crate::manifest::{self, Manifest, Status};
 use crate::metadata::Metadata;
-use crate::{Content, DataFile, Error, Files, Result};
+use crate::{Content, DataFile, Files, Result};
 
 /// One version of a table.
 pub struct Table {
@@ -51,9 +51,21 @@ impl LiveFiles {
 
     /// All position delete files that may apply to this data file.
     pub fn all_deletes_of<'a>(&'a self, data: &'a LiveFile) -> impl Iterator<Item = &'a LiveFile> + Send {
-        let applies =
-            |it: &&LiveFile| it.file.partition == data.file.partition && it.sequence_number >= data.sequence_number;
+        let applies = |it: &&LiveFile| {
+            it.file.partition.may_equal(&data.file.partition) && it.sequence_number >= data.sequence_number
+        };
         self.deletes_of(data).iter().chain(&self.shared_deletes).filter(applies)
+    }
+
+    /// The position delete files whose data files have left the table, as after another engine's rewrite.
+    pub fn dangling_deletes(&self) -> Vec<&LiveFile> {
+        let paths: HashSet<&str> = self.data.iter().map(|data| data.file.path.as_str()).collect();
+        let own = self.deletes.iter().filter(|(path, _)| !paths.contains(path.as_str())).flat_map(|(_, files)| files);
+        let is_unused = |shared: &&LiveFile| {
+            let mut older = self.data.iter().take_while(|data| data.sequence_number <= shared.sequence_number);
+            !older.any(|data| data.file.partition.may_equal(&shared.file.partition))
+        };
+        own.chain(self.shared_deletes.iter().filter(is_unused)).collect()
     }
 
     /// The deleted rows of a data file, in ascending order.
@@ -75,9 +87,6 @@ impl Table {
         let Some(snapshot) = self.metadata.snapshot() else { return Ok(Vec::new()) };
         let mut manifests = manifest::read_list(&self.files, &snapshot.manifest_list).await?;
         manifests.retain(|manifest| manifest.live_files() > 0);
-        if manifests.iter().any(|manifest| manifest.spec_id != i64::from(self.metadata.default_spec_id)) {
-            return Err(Error::invalid("the table's partitioning has been changed, which is not supported"));
-        }
         Ok(manifests)
     }
 

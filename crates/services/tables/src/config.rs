@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ::config::Scope;
 use ::config::service::tables::KEYS;
-use access::{HttpSettings, is_http_key};
+use access::{HttpSettings, Service, is_http_key};
 use formats::client::ClientOptions;
 use iceberg::Expiry;
 use iceberg::catalog::RestOptions;
@@ -45,6 +45,8 @@ pub(crate) const BACKUP_DIRECTORY: &str = "vltava";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selection {
     pattern: Option<Regex>,
+    /// The topics of the node's own services.
+    service_topics: Vec<String>,
     /// By the topic keys without their prefix.
     pub(crate) defaults: BTreeMap<String, String>,
 }
@@ -52,6 +54,7 @@ pub(crate) struct Selection {
 impl Selection {
     pub(crate) fn matches(&self, topic: &str) -> bool {
         self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(topic))
+            && self.service_topics.iter().all(|it| it != topic)
     }
 }
 
@@ -118,9 +121,26 @@ impl TablesConfig {
         self
     }
 
+    /// Names the topics of other services, which the pattern `topics` leaves out.
+    #[must_use]
+    pub fn beside_services(mut self, topics: Vec<String>) -> TablesConfig {
+        self.selection.service_topics = topics;
+        self
+    }
+
     /// Whether callers of the REST API must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
+    }
+
+    /// The listeners, and who may call them.
+    pub fn http(&self) -> &HttpSettings {
+        &self.http
+    }
+
+    /// The object store that has the tables, unless an external catalog chooses it.
+    pub fn store(&self) -> Option<StoreConfig> {
+        self.store.config(&self.store.home.as_ref()?.0).ok()
     }
 
     /// Reads the keys; of several with one name, the last counts. Also returns a warning for each key that is ignored.
@@ -155,7 +175,7 @@ impl TablesConfig {
         warnings.extend(properties.iter().filter_map(|(key, value)| registry_warning(key, value)));
         let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
         let config = TablesConfig {
-            http: HttpSettings::from_properties(&properties, default_listener, &consumer.client)?,
+            http: HttpSettings::from_properties(Service::Tables, &properties, default_listener, &consumer.client)?,
             consumer,
             group,
             session_timeout,
@@ -232,7 +252,7 @@ impl Keys {
             ::config::validate(Scope::Topic, &key, value)
                 .map_err(|it| ConfigError(it.to_string().replace(PREFIX, "table.")))?;
         }
-        Ok(Selection { pattern, defaults })
+        Ok(Selection { pattern, service_topics: Vec::new(), defaults })
     }
 
     fn store(&mut self, cluster: Vec<(String, String)>) -> Result<StoreKeys, ConfigError> {

@@ -12,6 +12,7 @@ use runtime::{Clock, Random};
 use types::Backoff;
 
 use crate::error::Result;
+use crate::options::Mode;
 use crate::progress::Progress;
 use crate::topics::Topic;
 use crate::values::debezium::Placeholder;
@@ -46,6 +47,8 @@ pub(crate) struct Lake {
 
 /// What a process keeps about one of its tables. It outlives the table's writer, which any error discards.
 pub(crate) struct TableState {
+    /// The table's name when its writer was last opened.
+    pub(crate) table_name: parking_lot::Mutex<Option<String>>,
     /// It is held during a commit, so that the writer and maintenance do not conflict with each other.
     pub(crate) index: tokio::sync::Mutex<KeyIndex>,
     /// The data files whose rows would take too much memory in the current schema. They are merged with no others.
@@ -64,6 +67,7 @@ pub(crate) struct TableState {
 impl TableState {
     pub(crate) fn new(lake: &Lake) -> TableState {
         TableState {
+            table_name: parking_lot::Mutex::default(),
             index: KeyIndex::new(lake.state_dir.clone(), lake.random.next_16()).into(),
             narrow_files: parking_lot::Mutex::default(),
             records: 0.into(),
@@ -99,6 +103,13 @@ impl TableState {
 }
 
 impl Lake {
+    /// The table of a topic, if this service writes it.
+    pub(crate) async fn load_own(&self, state: &TableState, topic: &str) -> Result<Option<Table>> {
+        let name = state.table_name.lock().clone();
+        let table = self.catalog.load(name.as_deref().unwrap_or(topic)).await?;
+        Ok(table.filter(|table| Mode::for_topic(table, topic).is_some()))
+    }
+
     /// Commits a snapshot if the table still has this version. The snapshot and the table's properties get the progress.
     pub(crate) async fn commit(&self, table: &Table, change: Change<'_>, progress: Option<&Progress>) -> Result<Table> {
         let summary = progress.map(Progress::entries).unwrap_or_default();

@@ -10,9 +10,11 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | Which topics have a table, and which process writes it? | `topics.rs`, `group.rs` |
+//! | Which topics have a table, and which process writes it? | `topics.rs`, `service_topics.rs`, `group.rs` |
 //! | When does a table flush or commit, and what limits memory? | `engine/` |
 //! | Which columns does a value get? | `values/`, `rows/` |
+//! | What if a type or a name changes? | `rows/binding.rs`, `rows/evolve.rs`, `rows/sources.rs` |
+//! | How is a table created, emptied or rebuilt? | `writer/create.rs`, `api/reset.rs` |
 //! | Why is each record written once? When does a table stop? | `writer/commit.rs`, `progress.rs` |
 //! | How does an upsert find the row that it replaces? | `writer/upserts.rs`, `writer/key_index.rs` |
 //! | What if a key moves to another partition, or a tombstone is missed? | `writer/order.rs`, `writer/reconcile.rs` |
@@ -29,6 +31,7 @@ mod maintenance;
 mod options;
 mod progress;
 mod rows;
+mod service_topics;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -93,6 +96,8 @@ struct Shared {
     writing: Mutex<BTreeMap<String, Option<i64>>>,
     /// Those that were dropped or resumed through this process, until the engine has opened them again.
     changed: Mutex<BTreeSet<String>>,
+    /// The ids of the topics that the pattern matches, and whose records have turned out to be a service's state.
+    service_topics: Mutex<BTreeSet<types::Uuid>>,
     buffered_bytes: AtomicUsize,
     /// One scan of a log runs at a time, which limits their memory.
     scanning: tokio::sync::Mutex<()>,
@@ -119,7 +124,7 @@ impl Tables {
         let member = link.classic_member(group::PROTOCOL, config.session_timeout, config.session_timeout);
         let access = Arc::new(api::TokenAccess::new(config.http.access()?, lake.clone()));
         let bound = Server::bind(config.http.server.clone()).await?;
-        let url = advertised_url(&bound.listeners()[0]);
+        let url = bound.listeners()[0].advertised(None).url();
         let conditions = Conditions::new(&format!("the table writer {url}"), clock, random);
         conditions.set_value("url", &url);
         let shared = Arc::new(Shared {
@@ -133,6 +138,7 @@ impl Tables {
             assigned: Mutex::default(),
             writing: Mutex::default(),
             changed: Mutex::default(),
+            service_topics: Mutex::default(),
             buffered_bytes: AtomicUsize::default(),
             scanning: tokio::sync::Mutex::default(),
         });
@@ -175,11 +181,6 @@ impl Tables {
 
 fn invalid(error: impl std::fmt::Display) -> ConfigError {
     ConfigError(error.to_string())
-}
-
-fn advertised_url(listener: &Listener) -> String {
-    let machine = listener.is_wildcard().then(|| runtime::host_name().unwrap_or_else(|| "localhost".to_owned()));
-    Listener { host: machine.unwrap_or_else(|| listener.host.clone()), ..listener.clone() }.url()
 }
 
 fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<Lake, ConfigError> {

@@ -4,10 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use config::Scope;
+use config::table_options::{DeclaredColumn, PartitionBy, table_name};
+use iceberg::Table;
 
 pub(crate) const PREFIX: &str = "vltava.table.";
 /// The table property with the topic's name. A catalog may ignore case, and so give two topics one table.
 pub(crate) const TOPIC_PROPERTY: &str = "vltava.topic";
+/// The table property with the highest field id of a table that was created in advance.
+pub(crate) const ADOPTED_PROPERTY: &str = "vltava.last-adopted-field-id";
+
+/// The topic to which a table belongs, and whose ACLs it has.
+pub(crate) fn topic_of(table: &Table) -> &str {
+    table.metadata.properties.get(TOPIC_PROPERTY).unwrap_or(&table.name)
+}
 
 /// How values are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +60,13 @@ impl Mode {
         matches!(self, Mode::Changes | Mode::ChangesByNumber)
     }
 
-    /// `None` for a table that this service has not created for the topic of its name.
-    pub(crate) fn of(table: &iceberg::Table) -> Option<Mode> {
-        if table.metadata.properties.get(TOPIC_PROPERTY).is_some_and(|topic| *topic != table.name) {
-            return None;
-        }
+    /// `None` for a table that this service does not write from this topic.
+    pub(crate) fn for_topic(table: &Table, topic: &str) -> Option<Mode> {
+        Mode::of(table).filter(|_| topic_of(table) == topic)
+    }
+
+    /// `None` for a table that this service does not write.
+    pub(crate) fn of(table: &Table) -> Option<Mode> {
         let name = table.metadata.properties.get(Mode::PROPERTY)?;
         let modes = [Mode::Append, Mode::Upsert, Mode::UpsertByPartition, Mode::Changes, Mode::ChangesByNumber];
         modes.into_iter().find(|mode| mode.name() == name)
@@ -67,8 +78,10 @@ pub(crate) struct Options {
     /// The mode for records that are no change events. `None` is `auto`.
     pub(crate) mode: Option<Mode>,
     pub(crate) format: Format,
-    /// The name of Iceberg's transform.
-    pub(crate) partition_by: Option<String>,
+    /// Empty for the topic's name.
+    name: String,
+    pub(crate) columns: Vec<DeclaredColumn>,
+    partition_by: Vec<PartitionBy>,
     pub(crate) commit_interval: Duration,
     pub(crate) retention_ms: Option<i64>,
 }
@@ -89,9 +102,26 @@ impl Options {
                 .iter()
                 .find(|(name, _)| *name == text("format"))
                 .map_or(Format::Auto, |(_, format)| *format),
-            partition_by: (text("partition.by") != "none").then(|| text("partition.by").to_owned()),
+            name: text("name").to_owned(),
+            columns: DeclaredColumn::parse_list(text("columns")).unwrap_or_default(),
+            partition_by: PartitionBy::parse_list(text("partition.by")).unwrap_or_default(),
             commit_interval: Duration::from_millis(text("commit.interval.ms").parse().unwrap_or(u64::from(u32::MAX))),
             retention_ms: text("retention.ms").parse().ok().filter(|retention| *retention >= 0),
         }
+    }
+
+    /// A name that would be too long with the topic's in it is the topic's.
+    pub(crate) fn table_name(&self, topic: &str) -> String {
+        table_name(&self.name, topic).unwrap_or_else(|| topic.to_owned())
+    }
+
+    /// An upsert can hit a row of any age, so the records' timestamps would only spread its deletes.
+    pub(crate) fn partition_by(&self, mode: Mode) -> impl Iterator<Item = &PartitionBy> {
+        self.partition_by.iter().filter(move |item| mode == Mode::Append || !item.path.is_empty())
+    }
+
+    /// Whether a writer must start again to apply the other options.
+    pub(crate) fn needs_new_writer(&self, other: &Options) -> bool {
+        self.name != other.name || self.columns != other.columns
     }
 }

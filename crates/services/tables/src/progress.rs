@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::options::Mode;
-use crate::rows::{KafkaColumn, check_schema, kafka_field};
+use crate::rows::{KafkaColumn, Report, check_schema, kafka_field};
 use crate::topics::Topic;
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
-const KEY: &str = "vltava.progress";
+pub(crate) const KEY: &str = "vltava.progress";
 const MOVED: &str = "another cluster writes the table since a mirror's switch, so resume or drop it there; here, give \
     the service another `namespace`, or run";
 const ROLLED_BACK: &str = "it was rolled back to a snapshot whose offsets are unknown, so it may lack rows";
@@ -50,6 +50,15 @@ pub(crate) struct Progress {
     /// Why the table may have rows that the topic lacks. `resume` clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) difference: Option<String>,
+    /// By partition, the offset at which the table was emptied. A rebuild starts there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) emptied_below: BTreeMap<i32, i64>,
+    /// By partition, the offset below which records are older than the schema of the running rebuild.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) rebuilt_below: BTreeMap<i32, i64>,
+    /// The errors that rows keep having. `resume` clears them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) errors: Vec<Report>,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -103,7 +112,31 @@ impl Progress {
             lost_below: BTreeMap::new(),
             newest_lost_ms: None,
             difference: None,
+            emptied_below: BTreeMap::new(),
+            rebuilt_below: BTreeMap::new(),
+            errors: Vec::new(),
         }
+    }
+
+    /// That of a table without rows that continues at the log's end. `topic` must know all its logs.
+    pub(crate) fn emptied(topic: &Topic, now_ms: i64) -> Progress {
+        let positions = topic.ends().into_values().map(|end| Position(end, None)).collect();
+        Progress { positions, emptied_below: topic.ends(), ..Progress::initial(topic, now_ms) }
+    }
+
+    /// That of a table without rows that reads the log again, apart from what was discarded by emptying it.
+    pub(crate) fn rebuilding(&self, topic: &Topic, now_ms: i64) -> Progress {
+        let ends = topic.ends();
+        let mut rebuilding = Progress::initial(topic, now_ms);
+        for (partition, offset) in self.emptied_below.iter().filter(|_| topic.has_id(&self.topic_id)) {
+            // After a truncation, the offset is one of another log.
+            if ends.get(partition).is_some_and(|end| offset <= end) {
+                let position = &mut rebuilding.positions[*partition as usize];
+                position.0 = position.0.max(*offset);
+                rebuilding.emptied_below.insert(*partition, *offset);
+            }
+        }
+        Progress { rebuilt_below: ends, ..rebuilding }
     }
 
     /// The progress of the current snapshot. After a rollback, that is not the latest one.
@@ -145,7 +178,9 @@ impl Progress {
 
     /// Why the topic may lack the records of some rows. `None` if it can rebuild the table.
     pub(crate) fn loss(&self, topic: &Topic, mode: Mode) -> Option<String> {
-        let is_trimmed = topic.logs.iter().flatten().any(|log| log.start > 0);
+        let is_trimmed = (0..).zip(&topic.logs).any(|(partition, log)| {
+            log.is_some_and(|log| log.start > self.emptied_below.get(&partition).copied().unwrap_or(0))
+        });
         let is_compacted = mode == Mode::Append && topic.tombstone_retention_ms.is_some();
         let causes = [
             (is_trimmed, "the topic's oldest records have been deleted"),
@@ -200,6 +235,8 @@ impl Progress {
                 caught_up_ms: self.caught_up_ms,
                 newest_delete_ms: self.newest_delete_ms,
                 doubts: self.doubts.clone(),
+                emptied_below: self.emptied_below.clone(),
+                rebuilt_below: self.rebuilt_below.clone(),
                 ..initial
             },
             false => initial,
@@ -219,6 +256,7 @@ impl Progress {
         let below = self.lost_below.entry(partition).or_default();
         *below = offset.max(*below);
         self.newest_lost_ms = None;
+        self.rebuilt_below.remove(&partition);
     }
 
     /// Sets `newest_lost_ms` from the files' statistics. The progress must be committed on this version of the table.

@@ -12,11 +12,11 @@ use vltava_client::{
 };
 use wire::MirrorRequest;
 
-use crate::Shared;
 use crate::config::Selection;
 use crate::error::{Error, Result};
 use crate::options::{Options, PREFIX};
 use crate::progress::Progress;
+use crate::{Shared, service_topics};
 
 /// The pause between two looks at the cluster. Each topic adds to it, because each look describes all their keys.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +37,8 @@ pub(crate) struct Topic {
     pub(crate) id: Uuid,
     pub(crate) former_ids: Vec<String>,
     pub(crate) is_enabled: bool,
+    /// Only the pattern `topics` enables it.
+    pub(crate) is_matched: bool,
     pub(crate) options: Options,
     /// `delete.retention.ms`, if the topic is compacted.
     pub(crate) tombstone_retention_ms: Option<i64>,
@@ -60,6 +62,15 @@ impl Topic {
     /// A mirror keeps the offsets, so a table continues from the topic's copy.
     pub(crate) fn has_id(&self, id: &str) -> bool {
         self.id.to_string() == id || self.former_ids.iter().any(|former| former == id)
+    }
+
+    pub(crate) fn table_name(&self) -> String {
+        self.options.table_name(&self.name)
+    }
+
+    /// By partition, the ends of the logs that are known.
+    pub(crate) fn ends(&self) -> BTreeMap<i32, i64> {
+        (0..).zip(&self.logs).filter_map(|(partition, log)| Some((partition, (*log)?.end))).collect()
     }
 
     /// The offsets that are not read yet. `None` if an end is unknown.
@@ -86,11 +97,14 @@ impl Topic {
         let is_compacted = value("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         let retention_ms = value("delete.retention.ms").and_then(|text| text.parse().ok()).unwrap_or(i64::MAX);
         let is_enabled = values.get("enable").map(|flag| flag.trim().eq_ignore_ascii_case("true"));
+        let matches =
+            selection.matches(&description.name) && !service_topics::has_usual_name(&description.name, is_compacted);
         Topic {
             name: description.name.clone(),
             id: description.id,
             former_ids: value(FORMER_IDS).unwrap_or_default().split_terminator(',').map(str::to_owned).collect(),
-            is_enabled: is_enabled.unwrap_or_else(|| selection.matches(&description.name)),
+            is_enabled: is_enabled.unwrap_or(matches),
+            is_matched: is_enabled.is_none() && matches,
             options: Options::new(&values),
             tombstone_retention_ms: is_compacted.then_some(retention_ms),
             watched_ms: now_ms,
@@ -173,6 +187,7 @@ impl Shared {
         }
         let (published, interval) = (self.topics.borrow().clone(), interval_for(descriptions.len()));
         for topic in &mut topics {
+            topic.is_enabled &= !(topic.is_matched && self.service_topics.lock().contains(&topic.id));
             if let Some(previous) = published.get(&topic.name) {
                 topic.follow(previous, interval);
             }

@@ -29,6 +29,33 @@ kinds! {
              the table from the topic with `vltava tables drop {topic} --discard-rows --url {url}`",
         );
 
+    /// The values of one field keep failing to fit their column.
+    TABLE_COLUMN_ERRORS = Kind::warning("table-column-errors")
+        .source(Service)
+        .problem("rows of the table of topic {topic} keep having errors in the column {key}")
+        .remedy(
+            "declare a type that fits with `vltava configs alter --topic {topic} --set {setting}`, and write the rows \
+             again with `vltava tables rebuild {topic} --url {url}`; or correct the producer",
+        );
+
+    /// Records keep having errors that concern no single column, as when they cannot be decoded or have no key.
+    TABLE_RECORD_ERRORS = Kind::warning("table-record-errors")
+        .source(Service)
+        .problem("records of topic {topic} keep having errors in its table")
+        .remedy(
+            "correct the producer or the key vltava.table.format, and accept the rows that have errors with \
+             `vltava tables resume {topic} --url {url}`",
+        );
+
+    /// A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map.
+    TABLE_FULL = Kind::warning("table-full")
+        .source(Service)
+        .problem("the table of topic {topic} can get no further columns, and {key} has most of them")
+        .remedy(
+            "store that as one column with `vltava configs alter --topic {topic} --set {setting}`, and write the rows \
+             again with `vltava tables rebuild {topic} --url {url}`",
+        );
+
     /// Merging a table's files or deleting its old ones fails.
     TABLE_UNMAINTAINED = Kind::warning("table-unmaintained")
         .source(Service)

@@ -101,7 +101,7 @@ async fn table_shows_errors_and_ignored_keys_and_keeps_the_only_copy_of_rows() {
     let described = lake.operator.run(&command("describe"));
     assert!(!described.contains("Errors") && !described.contains("Ignored"), "{described}");
 
-    lake.produce(r#"{"p":2.75}"#);
+    lake.produce(r#"{"p":"n/a"}"#);
     lake.wait_until("running", "rows", 2).await;
     lake.operator
         .run("vltava configs alter --topic orders --set vltava.table.mode=upsert --set vltava.table.partition.by=hour");
@@ -118,6 +118,30 @@ async fn table_shows_errors_and_ignored_keys_and_keeps_the_only_copy_of_rows() {
     assert!(lake.operator.run(&command("describe")).contains("disabled: the topic has been deleted"));
     lake.operator.run(&command("drop --discard-rows"));
     assert!(!lake.operator.try_run(&command("describe")).status.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remedies_end_the_errors_of_rows() {
+    let lake = Lake::start(1).await;
+    let produce_all = |values: Vec<String>| lake.produce(&values.join("\n"));
+    produce_all((0..11).map(|n| if n == 0 { r#"{"p":1}"# } else { r#"{"p":"n/a"}"# }.to_owned()).collect());
+    let condition = lake.operator.wait_for("table-column-errors").await;
+    lake.operator.run_all_commands(&condition);
+    lake.operator.wait_until_cleared("table-column-errors").await;
+
+    let members: Vec<String> = (0..1001).map(|n| format!(r#""user{n}":1"#)).collect();
+    lake.produce(&format!(r#"{{"scores":{{{}}}}}"#, members.join(",")));
+    let condition = lake.operator.wait_for("table-full").await;
+    lake.operator.run_all_commands(&condition);
+    lake.operator.wait_until_cleared("table-full").await;
+    lake.wait_until("running", "rows", 12).await;
+    lake.wait_until("running", "error_rows", 0).await;
+
+    produce_all(vec!["{".to_owned(); 10]);
+    let condition = lake.operator.wait_for("table-record-errors").await;
+    lake.wait_until("running", "rows", 22).await;
+    lake.operator.run_all_commands(&condition);
+    lake.operator.wait_until_cleared("table-record-errors").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

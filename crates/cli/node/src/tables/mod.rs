@@ -29,9 +29,21 @@ enum Verb {
     /// Show a table's state, files and columns, and how engines connect to it.
     #[command(after_help = "Examples:\n  vltava tables describe orders")]
     Describe(Named),
-    /// Continue a stopped table with the rows that it has, or accept that it differs from its topic.
+    /// Continue a stopped table with the rows that it has, or accept its errors or that it differs from its topic.
     #[command(after_help = "Examples:\n  vltava tables resume orders")]
     Resume(Named),
+    /// Write a table again from its topic, with the types of the newest records and of `vltava.table.columns`.
+    #[command(after_help = "Examples:\n  vltava tables rebuild orders")]
+    Rebuild {
+        /// Rebuild the table even if its topic no longer has the records of all rows.
+        #[arg(long)]
+        discard_rows: bool,
+        #[command(flatten)]
+        named: Named,
+    },
+    /// Remove a table's rows and columns, and continue at the end of its topic. Do this before a new snapshot of its source.
+    #[command(after_help = "Examples:\n  vltava tables empty shop.public.orders")]
+    Empty(Named),
     /// Delete a table with its files. If its topic has `vltava.table.enable=true`, it is written again from the log's start.
     #[command(after_help = "Examples:\n  vltava tables drop orders")]
     Drop {
@@ -64,7 +76,9 @@ impl Tables {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let mut report = Report::new();
-        let query = matches!(self.verb, Verb::Drop { discard_rows: true, .. }).then_some("discard-rows=true");
+        let discards_rows =
+            matches!(self.verb, Verb::Drop { discard_rows: true, .. } | Verb::Rebuild { discard_rows: true, .. });
+        let query = discards_rows.then_some("discard-rows=true");
         let (named, method, suffix, show): (_, _, _, fn(&Value, &mut Report)) = match self.verb {
             Verb::Serve(serve) => return serve.run(),
             Verb::List(request) => {
@@ -75,6 +89,8 @@ impl Tables {
             }
             Verb::Describe(named) => (named, Method::GET, None, show_table),
             Verb::Resume(named) => (named, Method::POST, Some("resume"), show_resumed),
+            Verb::Rebuild { named, .. } => (named, Method::POST, Some("rebuild"), show_rebuilding),
+            Verb::Empty(named) => (named, Method::POST, Some("empty"), show_emptied),
             Verb::Drop { named, .. } => (named, Method::DELETE, None, show_dropped),
         };
         let path: Vec<&str> = [named.topic.as_str()].into_iter().chain(suffix).collect();
@@ -150,6 +166,17 @@ fn show_resumed(response: &Value, report: &mut Report) {
         Some(_) => report.line(format_args!("Resumed the table of {topic}.")),
         None => report.line(format_args!("The table of {topic} has not stopped.")),
     }
+}
+
+fn show_rebuilding(response: &Value, report: &mut Report) {
+    let topic = cell(&response["topic"]);
+    report.line(format_args!(
+        "The table of {topic} is being written again. `vltava tables describe {topic}` shows its lag."
+    ));
+}
+
+fn show_emptied(response: &Value, report: &mut Report) {
+    report.line(format_args!("Emptied the table of {}. It continues at the log's end.", cell(&response["topic"])));
 }
 
 fn show_dropped(response: &Value, report: &mut Report) {

@@ -57,12 +57,23 @@ impl Herder {
         let condition = |(key, it): (String, Difference)| {
             let cause = format!("{key}: {}", it.message);
             let condition = match it.table {
-                Some(table) => COPY_DIFFERS.because(cause).with("table", table),
+                Some(table) => {
+                    COPY_DIFFERS.because(cause).with("copies", self.copies_of(connector, &table)).with("table", table)
+                }
                 None => COPY_UNVERIFIED.because(cause),
             };
             condition.connector(connector).key(key).with("url", &self.url).since(it.since_ms)
         };
         self.differences(connector).all().into_iter().map(condition).collect()
+    }
+
+    /// Names the copies of a captured table in a remedy. Its topic ends with its name, unless a transform routes it.
+    fn copies_of(&self, connector: &str, table: &str) -> String {
+        let simplify = |name: &str| name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+        let ending = format!("_{}", simplify(table));
+        let topics = self.statuses.topics(connector).into_iter().filter(|topic| simplify(topic).ends_with(&ending));
+        let topic = topics.min_by_key(String::len).unwrap_or_else(|| "TOPIC".to_owned());
+        format!("the copies (an Iceberg table with `vltava tables empty {topic}`)")
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde_json::json;
 use store::ErrorKind;
 
 use crate::files::MAX_METADATA_BYTES;
@@ -60,13 +61,22 @@ impl BuiltIn {
         Ok(table)
     }
 
+    /// A staged table is not stored, and has no metadata location. [`BuiltIn::create_from`] completes it.
     pub(super) async fn create(&self, table: NewTable) -> Result<Table> {
         let name = table.name.clone();
-        let files = self.files(&name)?;
-        let (version, None) = current(&files).await? else { return Err(Error::Conflict("it exists".to_owned())) };
-        let metadata = Metadata::new(table, files.location().to_owned(), files.random.next_16(), files.clock.now_ms())?;
-        publish(&files, version + 1, serde_json::to_vec(&metadata).map_err(Error::invalid)?).await?;
-        self.table(&name, &files, version + 1, metadata)
+        if !table.stage_create {
+            return self.create_from(&name, &table.into_commit()).await;
+        }
+        let (_, metadata) = first_version(&self.files(&name)?, &table.into_commit()).await?;
+        super::table(&self.warehouse, &name, metadata, None)
+    }
+
+    /// Creates a table from the updates of a commit, or fails with [`Error::Conflict`].
+    pub async fn create_from(&self, name: &str, commit: &Commit) -> Result<Table> {
+        let files = self.files(name)?;
+        let (version, metadata) = first_version(&files, commit).await?;
+        publish(&files, version, serde_json::to_vec(&metadata).map_err(Error::invalid)?).await?;
+        self.table(name, &files, version, metadata)
     }
 
     pub(super) async fn commit(&self, base: &Table, commit: &Commit) -> Result<Table> {
@@ -74,6 +84,12 @@ impl BuiltIn {
         let version = base.metadata_location.as_deref().and_then(version_of).unwrap_or(0) + 1;
         let mut metadata = base.metadata.clone();
         metadata.apply(commit, files.clock.now_ms())?;
+
+        // The log names only files that stay.
+        let log = metadata.list("metadata-log");
+        log.push(json!({"timestamp-ms": base.metadata.last_updated_ms, "metadata-file": path(&files, version - 1)}));
+        log.drain(..log.len().saturating_sub(KEPT_VERSIONS as usize - 1));
+
         publish(&files, version, serde_json::to_vec(&metadata).map_err(Error::invalid)?).await?;
         self.table(&base.name, &files, version, metadata)
     }
@@ -98,6 +114,13 @@ impl BuiltIn {
         }
         Ok(exists)
     }
+}
+
+async fn first_version(files: &Files, commit: &Commit) -> Result<(u64, Metadata)> {
+    let (version, None) = current(files).await? else { return Err(Error::Conflict("it exists".to_owned())) };
+    let mut metadata = Metadata::blank(files.location().to_owned(), files.random.next_16());
+    metadata.apply(commit, files.clock.now_ms())?;
+    Ok((version + 1, metadata))
 }
 
 fn path(files: &Files, version: u64) -> String {
@@ -153,6 +176,11 @@ async fn publish(files: &Files, version: u64, content: Vec<u8>) -> Result<()> {
     let versions = versions(files).await?;
     if versions.last().is_none_or(|last| version + KEPT_VERSIONS <= *last) {
         return Err(Error::Catalog(format!("version {version} of the table is outdated, and may not have been used")));
+    }
+    if versions.last() == Some(&version) && content != DROPPED {
+        // Only readers without a catalog use it, and the next commit writes it again.
+        let hint = format!("{}/metadata/version-hint.text", files.location());
+        let _ = files.put(&hint, version.to_string().into_bytes()).await;
     }
     for old in versions.into_iter().filter(|old| old + KEPT_VERSIONS <= version) {
         // The commit has succeeded, and the next one deletes what is left.

@@ -19,7 +19,7 @@ fn schema() -> Schema {
 /// Writes the deletes of a data file. The positions are in ascending order.
 pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: &[u32]) -> Result<DataFile> {
     let schema = schema();
-    let mut writer = DataWriter::new(files, &schema, data.partition)?;
+    let mut writer = DataWriter::new(files, &schema, data.partition.clone())?;
     for group in positions.chunks(GROUP_ROWS) {
         let mut batch = Batch::of(&schema);
         for position in group {

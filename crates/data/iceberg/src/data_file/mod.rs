@@ -1,6 +1,7 @@
 //! Parquet files: data files and position delete files.
 
 mod deletes;
+mod levels;
 mod parquet_writer;
 mod read;
 mod statistics;

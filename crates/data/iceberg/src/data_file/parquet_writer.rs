@@ -4,19 +4,26 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parquet::basic::ConvertedType;
-use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
+use parquet::basic::{ConvertedType, Type};
+use parquet::column::writer::{ColumnCloseResult, ColumnWriter, ColumnWriterImpl, get_column_writer};
 use parquet::data_type::{ByteArray, DataType};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::properties::WriterProperties;
-use parquet::file::writer::SerializedFileWriter;
+use parquet::file::statistics::{Statistics, ValueStatistics};
+use parquet::file::writer::{SerializedFileWriter, SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::TypePtr;
 
 use crate::Column;
 
 /// Values are converted to Parquet's types in steps of about this many entries, which stay in the CPU's cache.
 const STEP_ENTRIES: usize = 4096;
+
+/// A column order in Thrift's compact encoding is a union with an empty struct. These are its two variants.
+const TYPE_DEFINED_ORDER: [u8; 3] = [0x1c, 0, 0];
+const IEEE_754_TOTAL_ORDER: [u8; 3] = [0x2c, 0, 0];
+/// What follows the list of column orders: the end of the footer's struct, its length, and the magic.
+const BYTES_AFTER_ORDERS: usize = 9;
 
 /// A Parquet file that is being written to memory.
 pub struct ParquetWriter {
@@ -31,11 +38,23 @@ impl ParquetWriter {
 
     /// Writes a row group with one column for each leaf of the schema.
     pub fn write_group(&mut self, columns: impl IntoIterator<Item = Column>) -> Result<()> {
+        let descriptors = self.file.schema_descr().columns().to_vec();
+        let properties = self.file.properties().clone();
         let mut group = self.file.next_row_group()?;
-        for column in columns {
-            let Some(mut writer) = group.next_column()? else { break };
-            write_column(writer.untyped(), column)?;
-            writer.close()?;
+        for (column, descriptor) in columns.into_iter().zip(descriptors) {
+            let is_float = matches!(descriptor.physical_type(), Type::FLOAT | Type::DOUBLE);
+            if is_float && column.words.iter().any(|word| f64::from_bits(word.cast_unsigned()).is_nan()) {
+                // Only a chunk that is written apart can get other statistics.
+                let mut chunk = TrackedWrite::new(Vec::new());
+                let pages = Box::new(SerializedPageWriter::new(&mut chunk));
+                let mut writer = get_column_writer(descriptor, properties.clone(), pages);
+                write_column(&mut writer, column)?;
+                let close = without_bounds_of_nans(writer.close()?)?;
+                group.append_column(&Bytes::from(chunk.into_inner()?), close)?;
+            } else if let Some(mut writer) = group.next_column()? {
+                write_column(writer.untyped(), column)?;
+                writer.close()?;
+            }
         }
         group.close().map(drop)
     }
@@ -49,8 +68,40 @@ impl ParquetWriter {
     pub fn finish(mut self) -> Result<(Vec<u8>, ParquetMetaData)> {
         let metadata = self.file.finish()?;
         self.file.flush()?;
-        Ok((self.take_output(), metadata))
+        let mut output = self.take_output();
+        use_type_defined_orders(&mut output, metadata.file_metadata().schema_descr().num_columns())?;
+        Ok((output, metadata))
     }
+}
+
+/// The `parquet` crate gives floats a column order that many readers reject, and has no option for that. The bounds of
+/// a chunk without NaNs are valid in the older order too.
+fn use_type_defined_orders(file_end: &mut [u8], columns: usize) -> Result<()> {
+    let unexpected = || ParquetError::General("the footer does not end with the column orders".to_owned());
+    let end = file_end.len().checked_sub(BYTES_AFTER_ORDERS).ok_or_else(unexpected)?;
+    let start = end.checked_sub(columns * TYPE_DEFINED_ORDER.len()).ok_or_else(unexpected)?;
+    for order in file_end[start..end].as_chunks_mut::<3>().0 {
+        if ![TYPE_DEFINED_ORDER, IEEE_754_TOTAL_ORDER].contains(order) {
+            return Err(unexpected());
+        }
+        *order = TYPE_DEFINED_ORDER;
+    }
+    Ok(())
+}
+
+/// Bounds leave NaNs out. A reader that does not know their count would skip the chunk in a search for them.
+pub(super) fn without_bounds_of_nans(mut chunk: ColumnCloseResult) -> Result<ColumnCloseResult> {
+    let Some(known) = chunk.metadata.statistics().filter(|it| it.nan_count_opt() > Some(0)) else { return Ok(chunk) };
+    let (nulls, nans) = (known.null_count_opt(), known.nan_count_opt());
+    let statistics = match known {
+        Statistics::Float(_) => {
+            Statistics::Float(ValueStatistics::new(None, None, None, nulls, false).with_nan_count(nans))
+        }
+        _ => Statistics::Double(ValueStatistics::new(None, None, None, nulls, false).with_nan_count(nans)),
+    };
+    chunk.metadata = chunk.metadata.into_builder().set_statistics(statistics).build()?;
+    chunk.column_index = None;
+    Ok(chunk)
 }
 
 fn write_column(writer: &mut ColumnWriter<'_>, mut column: Column) -> Result<()> {

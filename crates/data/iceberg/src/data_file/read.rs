@@ -18,6 +18,7 @@ use parquet::file::reader::{ChunkReader, Length};
 use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::schema::types::ColumnDescriptor;
 
+use super::levels::{self, Levels};
 use super::widen_decimal;
 use crate::files::MAX_METADATA_BYTES;
 use crate::{Batch, Column, DataFile, Error, Field, Files, Kind, Result, Schema};
@@ -45,6 +46,8 @@ pub struct DataReader<'a> {
     /// The part of the schema that the file has, and the positions of its leaves in the file.
     present: Schema,
     indexes: Vec<usize>,
+    /// For each of these leaves.
+    levels: Vec<Levels>,
     next_groups: Range<usize>,
     group: Option<Group>,
 }
@@ -90,12 +93,19 @@ impl<'a> DataReader<'a> {
         let index_of = |leaf: &Field| columns.iter().position(|column| id(column) == Some(leaf.id));
         let present = schema.project(|leaf| index_of(leaf).is_some());
         let indexes: Vec<usize> = present.root().leaves().into_iter().filter_map(index_of).collect();
-        let mut pairs = present.root().leaves().into_iter().zip(&indexes);
-        if let Some((leaf, _)) = pairs.find(|(leaf, index)| !is_readable(leaf, &columns[**index])) {
-            return Err(invalid(&format!("its column {} does not have the table's type", leaf.name)));
+        let in_file = levels::paths_in_file(metadata.file_metadata().schema_descr().root_schema());
+        let in_schema = levels::paths_in_schema(present.root());
+        let mut levels = Vec::new();
+        for ((leaf, index), path) in present.root().leaves().into_iter().zip(&indexes).zip(&in_schema) {
+            let translated = in_file.get(*index).and_then(|own| levels::translate(own, path));
+            let translated = translated.filter(|_| has_type(leaf, &columns[*index]));
+            levels.push(
+                translated
+                    .ok_or_else(|| invalid(&format!("its column {} does not have the table's type", leaf.name)))?,
+            );
         }
         let next_groups = 0..metadata.num_row_groups();
-        Ok(DataReader { files, name, size, tail, metadata, schema, present, indexes, next_groups, group: None })
+        Ok(DataReader { files, name, size, tail, metadata, schema, present, indexes, levels, next_groups, group: None })
     }
 
     /// The positions of the rows of each row group, and its size in the file.
@@ -142,8 +152,11 @@ impl<'a> DataReader<'a> {
                     .root()
                     .leaves()
                     .into_iter()
+                    .zip(&self.levels)
                     .zip(group.readers.get_mut().unwrap_or_else(PoisonError::into_inner));
-                let read = || leaves.map(|(leaf, reader)| read_column(leaf, reader, rows)).collect::<Result<_>>();
+                let columns =
+                    leaves.map(|((leaf, levels), reader)| translate(read_column(leaf, reader, rows)?, levels));
+                let read = || columns.collect::<Result<_>>();
                 // The `parquet` crate panics on some corrupt pages.
                 let corrupt = |_| Error::Invalid(format!("{} has a corrupt page", self.name));
                 let columns = catch_unwind(AssertUnwindSafe(read)).map_err(corrupt)??;
@@ -227,10 +240,10 @@ fn padding_entries(parent: &Field, surplus: &HashMap<i32, i64>) -> i64 {
     parent.children.iter().map(of_child).fold(0, i64::saturating_add)
 }
 
-fn is_readable(leaf: &Field, column: &ColumnDescriptor) -> bool {
+fn has_type(leaf: &Field, column: &ColumnDescriptor) -> bool {
     use parquet::basic::Type::{BOOLEAN, BYTE_ARRAY, DOUBLE, FIXED_LEN_BYTE_ARRAY, FLOAT, INT32, INT64};
     let physical = column.physical_type();
-    let has_type = match (leaf.kind, column.logical_type_ref()) {
+    match (leaf.kind, column.logical_type_ref()) {
         (Kind::Boolean, _) => physical == BOOLEAN,
         (Kind::Int | Kind::Date, _) => physical == INT32,
         (Kind::Long, _) => matches!(physical, INT32 | INT64),
@@ -244,8 +257,18 @@ fn is_readable(leaf: &Field, column: &ColumnDescriptor) -> bool {
         }
         (Kind::Decimal { scale, .. }, _) => column.type_scale() == i32::from(scale),
         _ => matches!(physical, BYTE_ARRAY | FIXED_LEN_BYTE_ARRAY),
-    };
-    has_type && column.max_def_level() == leaf.definition && column.max_rep_level() == leaf.depth
+    }
+}
+
+fn translate(mut column: Column, levels: &Levels) -> Result<Column> {
+    if levels.iter().copied().eq((0..levels.len() as i16).map(Some)) {
+        return Ok(column);
+    }
+    for definition in &mut column.definitions {
+        let translated = levels.get(*definition as usize).copied().flatten();
+        *definition = translated.ok_or_else(|| Error::invalid("a file has a null in a required column"))?;
+    }
+    Ok(column)
 }
 
 fn read_column(leaf: &Field, reader: &mut ColumnReader, rows: usize) -> Result<Column> {

@@ -4,6 +4,7 @@ use parquet::file::metadata::ParquetMetaData;
 use parquet::file::statistics::Statistics;
 
 use super::widen_decimal;
+use crate::partition::shortest_bytes;
 use crate::{DataFile, Field, Kind, Schema};
 
 /// Of a wider table, only the first and the last columns have statistics. They would otherwise dominate the manifests.
@@ -76,10 +77,7 @@ fn range(leaf: &Field, statistics: &Statistics) -> Option<[Bound; 2]> {
 /// The single-value serialization of the specification's appendix D. Iceberg orders -0.0 before 0.0.
 fn serialize(kind: Kind, bound: Bound, zero: f64) -> Vec<u8> {
     match (kind, bound) {
-        (Kind::Decimal { .. }, Bound::Integer(number)) => {
-            let sign_bits = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
-            number.to_be_bytes()[(sign_bits as usize - 1) / 8..].to_vec()
-        }
+        (Kind::Decimal { .. }, Bound::Integer(number)) => shortest_bytes(number),
         (Kind::Int | Kind::Date, Bound::Integer(number)) => (number as i32).to_le_bytes().to_vec(),
         (_, Bound::Integer(number)) => (number as i64).to_le_bytes().to_vec(),
         (kind, Bound::Float(number)) => {

@@ -9,8 +9,9 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 use store::Upload;
 
+use super::parquet_writer::without_bounds_of_nans;
 use super::{DataReader, ParquetWriter, statistics};
-use crate::{Batch, Column, DataFile, Field, Files, Kind, Result, Schema};
+use crate::{Batch, Column, DataFile, Field, Files, Kind, Partition, Result, Schema};
 
 /// A column whose first values are nearly all different gets no dictionary, which would only cost time.
 const SAMPLE_VALUES: usize = 1024;
@@ -28,7 +29,7 @@ pub struct DataWriter<'a> {
 
 impl<'a> DataWriter<'a> {
     /// Starts a file with a new name.
-    pub fn new(files: &Files, schema: &'a Schema, partition: Option<i32>) -> Result<DataWriter<'a>> {
+    pub fn new(files: &Files, schema: &'a Schema, partition: Partition) -> Result<DataWriter<'a>> {
         let fields = schema.root().children.iter().map(parquet_type).collect::<Result<_>>()?;
         let descriptor =
             SchemaDescriptor::new(Arc::new(Type::group_type_builder("table").with_fields(fields).build()?));
@@ -36,6 +37,11 @@ impl<'a> DataWriter<'a> {
         let upload = files.store.upload(&files.name(&path)?);
         let file = DataFile { path, format: "PARQUET".to_owned(), partition, ..DataFile::default() };
         Ok(DataWriter { schema, descriptor, parquet: None, upload, file })
+    }
+
+    /// The partition of its rows.
+    pub fn partition(&self) -> &Partition {
+        &self.file.partition
     }
 
     fn take_parquet(&mut self, sample: &[Column]) -> Result<ParquetWriter> {
@@ -93,7 +99,7 @@ impl<'a> DataWriter<'a> {
                     column_index: None,
                     offset_index: None,
                 };
-                writer.append_column(&source, close)?;
+                writer.append_column(&source, without_bounds_of_nans(close)?)?;
             }
             writer.close()?;
         }
@@ -157,8 +163,7 @@ fn parquet_type(field: &Field) -> Result<TypePtr> {
         Kind::TimestampTz => logical(Physical::INT64, LogicalType::timestamp(true, TimeUnit::MICROS)),
         Kind::Decimal { precision, scale } => {
             let decimal = LogicalType::decimal(scale.into(), precision.into());
-            // The digits' bits and the sign, in whole bytes.
-            let length = (10_u128.pow(precision.into()).ilog2() + 2).div_ceil(8);
+            let length = Kind::decimal_bytes(precision);
             let builder = match precision {
                 ..=9 => logical(Physical::INT32, decimal),
                 10..=18 => logical(Physical::INT64, decimal),

@@ -10,7 +10,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use futures_util::{StreamExt, stream};
 use iceberg::Table;
-use iceberg::metadata::{Commit, NewTable};
+use iceberg::catalog::Catalog;
+use iceberg::metadata::{Commit, NewTable, Update};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use vltava_http::{Body, Caller, HttpError, Operation, Query, Resource, json_response};
@@ -18,9 +19,11 @@ use vltava_http::{Body, Caller, HttpError, Operation, Query, Resource, json_resp
 use super::{State, TokenAccess, manage, ok, require, tokens};
 use crate::Shared;
 use crate::lake::MAX_COMMIT_ATTEMPTS;
+use crate::options::{TOPIC_PROPERTY, topic_of};
 
-const ENDPOINTS: [&str; 9] = [
+const ENDPOINTS: [&str; 10] = [
     "GET /v1/{prefix}/namespaces",
+    "POST /v1/{prefix}/namespaces",
     "GET /v1/{prefix}/namespaces/{namespace}",
     "HEAD /v1/{prefix}/namespaces/{namespace}",
     "GET /v1/{prefix}/namespaces/{namespace}/tables",
@@ -75,7 +78,7 @@ pub(super) fn routes(access: Arc<TokenAccess>) -> Router<Arc<Shared>> {
     Router::new()
         .route("/v1/config", get(config))
         .route("/v1/oauth/tokens", post(token))
-        .route("/v1/namespaces", get(namespaces))
+        .route("/v1/namespaces", get(namespaces).post(create_namespace))
         .route("/v1/namespaces/{namespace}", get(namespace).head(namespace_exists))
         .route("/v1/namespaces/{namespace}/tables", get(tables).post(create))
         .route("/v1/namespaces/{namespace}/tables/{table}", get(load).head(exists).post(commit).delete(drop_table))
@@ -106,8 +109,36 @@ async fn find(
     if *namespace != shared.config.namespace || types::validate_topic_name(name).is_err() {
         return Err(no_table(name));
     }
-    require(caller, operation, name)?;
-    shared.lake.catalog.load(name).await?.ok_or_else(|| no_table(name))
+    let loaded = shared.lake.catalog.load(name).await;
+    require_on_table(caller, operation, name, &loaded)?;
+    loaded?.ok_or_else(|| no_table(name))
+}
+
+/// A table has the ACLs of its topic, and otherwise those of its own name. Returns that topic or name.
+fn require_on_table(
+    caller: &Caller,
+    operation: Operation,
+    name: &str,
+    loaded: &iceberg::Result<Option<Table>>,
+) -> Result<String, Failure> {
+    let topic = loaded.as_ref().ok().and_then(Option::as_ref).map_or(name, topic_of);
+    if topic == name || caller.may(operation, Resource::topic(topic)) {
+        require(caller, operation, topic)?;
+        return Ok(topic.to_owned());
+    }
+    // The caller may not know the topic's name.
+    Err(HttpError::new(403, format!("the table {name} has the ACLs of its topic, which do not allow this")).into())
+}
+
+/// Whoever gives a table to a topic must be allowed to create that topic's table.
+fn require_on_new_topic(caller: &Caller, properties: &BTreeMap<String, String>) -> Result<(), Failure> {
+    properties.get(TOPIC_PROPERTY).map_or(Ok(()), |topic| require_creation(caller, topic))
+}
+
+/// The responses of a creation and of a commit have the metadata, so they need Read too.
+fn require_creation(caller: &Caller, name: &str) -> Result<(), Failure> {
+    require(caller, Operation::Alter, name)?;
+    Ok(require(caller, Operation::Read, name)?)
 }
 
 fn loaded(table: &Table) -> Outcome {
@@ -141,6 +172,16 @@ async fn namespaces(shared: State, caller: Login, query: Query) -> Outcome {
     }
 }
 
+/// Engines create the namespace before a table, unless it exists.
+async fn create_namespace(shared: State, caller: Login, body: Body) -> Outcome {
+    caller?;
+    let namespace = &shared.config.namespace;
+    if body.json()?["namespace"] == json!([namespace]) {
+        return Err(Failure(StatusCode::CONFLICT, "AlreadyExistsException", "the namespace exists".into()));
+    }
+    Err(HttpError::new(400, format!("the only namespace is {namespace}")).into())
+}
+
 async fn namespace(shared: State, caller: Login, Path(namespace): Path<String>) -> Outcome {
     caller?;
     check_namespace(&shared, &namespace).map(|()| ok(&json!({"namespace": [namespace], "properties": {}})))
@@ -154,7 +195,9 @@ async fn tables(shared: State, caller: Login, Path(namespace): Path<String>) -> 
     let caller = caller?;
     check_namespace(&shared, &namespace)?;
     let mut names = shared.lake.catalog.names().await?;
-    names.retain(|name| caller.may(Operation::Describe, Resource::topic(name)));
+    let topics = shared.topics.borrow().clone();
+    let topic_by_table: BTreeMap<String, &String> = topics.values().map(|it| (it.table_name(), &it.name)).collect();
+    names.retain(|name| caller.may(Operation::Describe, Resource::topic(topic_by_table.get(name).unwrap_or(&name))));
     let checks: Vec<_> = names.iter().map(|name| shared.lake.catalog.exists(name)).collect();
     let checks: Vec<iceberg::Result<bool>> = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
     let mut identifiers = Vec::new();
@@ -172,17 +215,17 @@ async fn exists(shared: State, caller: Login, path: TablePath) -> Outcome {
     find(&shared, &caller?, Operation::Describe, &path).await.map(|_| StatusCode::NO_CONTENT.into_response())
 }
 
-/// The responses of this and of a commit have the metadata, so they need Read too.
 async fn create(shared: State, caller: Login, Path(namespace): Path<String>, body: Body) -> Outcome {
     let caller = caller?;
     check_namespace(&shared, &namespace)?;
     let table: NewTable = parse(&body)?;
-    require(&caller, Operation::Alter, &table.name)?;
-    require(&caller, Operation::Read, &table.name)?;
-    if table.stage_create {
-        return Err(HttpError::new(400, "a staged creation is not supported").into());
-    }
-    match shared.lake.catalog.create(table).await {
+    require_creation(&caller, &table.name)?;
+    require_on_new_topic(&caller, &table.properties)?;
+    created(shared.lake.catalog.create(table).await)
+}
+
+fn created(outcome: iceberg::Result<Table>) -> Outcome {
+    match outcome {
         Err(iceberg::Error::Conflict(_)) => {
             Err(Failure(StatusCode::CONFLICT, "AlreadyExistsException", "the table exists".into()))
         }
@@ -192,12 +235,23 @@ async fn create(shared: State, caller: Login, Path(namespace): Path<String>, bod
 
 async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Outcome {
     let caller = caller?;
-    require(&caller, Operation::Read, &path.1)?;
     let commit: Commit = parse(&body)?;
+    for update in &commit.updates {
+        if let Update::SetProperties { updates } = update {
+            require_on_new_topic(&caller, updates)?;
+        }
+    }
+    if let (true, Catalog::BuiltIn(catalog)) = (commit.creates(), &shared.lake.catalog) {
+        require_creation(&caller, &path.1)?;
+        check_namespace(&shared, &path.0.0)?;
+        return created(catalog.create_from(&path.1, &commit).await);
+    }
+
     // The requirements decide, so a version that another commit has taken meanwhile is no conflict yet.
     let (mut attempts, mut tried) = (0, None);
     loop {
         let table = find(&shared, &caller, Operation::Alter, &path).await?;
+        require(&caller, Operation::Read, topic_of(&table))?;
         attempts += 1;
         let is_last = attempts == MAX_COMMIT_ATTEMPTS || tried == table.metadata_location;
         match shared.lake.catalog.commit(&table, &commit).await {
@@ -208,8 +262,9 @@ async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Ou
 }
 
 async fn drop_table(shared: State, caller: Login, Path((namespace, name)): TablePath) -> Outcome {
-    require(&caller?, Operation::Delete, &name)?;
+    let caller = caller?;
+    let topic = require_on_table(&caller, Operation::Delete, &name, &shared.lake.catalog.load(&name).await)?;
     check_namespace(&shared, &namespace)?;
-    let existed = manage::drop_table(&shared, &name, false).await.map_err(HttpError::from)?;
+    let existed = manage::drop_table(&shared, &topic, &name, false).await.map_err(HttpError::from)?;
     existed.then(|| StatusCode::NO_CONTENT.into_response()).ok_or_else(|| no_table(&name))
 }

@@ -8,14 +8,15 @@ use futures_util::{StreamExt, stream};
 use iceberg::Table;
 use serde_json::{Value, json};
 
+use super::manage::table_name;
 use crate::Shared;
 use crate::error::Result;
-use crate::options::Mode;
+use crate::options::{ADOPTED_PROPERTY, Mode, topic_of};
 use crate::progress::Progress;
 use crate::rows::{KafkaColumn, check_schema, kafka_field};
 use crate::topics::Topic;
 
-const MAX_CONCURRENT_LOADS: usize = 8;
+pub(super) const MAX_CONCURRENT_LOADS: usize = 8;
 
 /// What is kept of a table's metadata, which can be large.
 #[derive(Default)]
@@ -25,8 +26,10 @@ struct Stored {
     progress: Option<Progress>,
     columns: Vec<Value>,
     mode: Option<Mode>,
-    /// The name of the partition transform.
-    transform: Option<String>,
+    /// The topic that it belongs to.
+    topic: Option<String>,
+    /// The names of the partition transforms. `None` for a table that was created in advance.
+    transforms: Option<Vec<String>>,
     error_rows: Option<i64>,
     /// Why it cannot be loaded.
     failure: Option<String>,
@@ -63,24 +66,44 @@ impl Stored {
         let schema = with_columns.then(|| table.metadata.schema()).transpose()?;
         let columns = schema.iter().flat_map(|schema| &schema.root().children);
         let columns = columns.map(|field| json!({"name": field.name, "type": field.type_name()})).collect();
-        let transform = table.metadata.spec().ok().and_then(|spec| spec.fields.first().map(|it| it.transform.clone()));
-        let progress = Progress::of(table)?;
-        Ok(Stored { fields: Some(fields), progress, columns, mode: Mode::of(table), transform, ..Stored::default() })
+        let spec = table.metadata.spec().ok().filter(|_| !table.metadata.properties.contains_key(ADOPTED_PROPERTY));
+        Ok(Stored {
+            fields: Some(fields),
+            progress: Progress::of(table)?,
+            columns,
+            mode: Mode::of(table),
+            topic: Some(topic_of(table).to_owned()),
+            transforms: spec.map(|spec| spec.fields.iter().map(|field| field.transform.clone()).collect()),
+            ..Stored::default()
+        })
+    }
+
+    /// A topic can name any table, and must not show one that belongs to another.
+    fn for_topic<'a>(&'a self, topic: &str, none: &'a Stored) -> &'a Stored {
+        if self.topic.as_ref().is_some_and(|own| own != topic) { none } else { self }
     }
 
     /// The topic's keys that differ from what was fixed at the table's creation.
     fn ignored_keys(&self, topic: &Topic) -> Vec<&'static str> {
         let Some(mode) = self.mode else { return Vec::new() };
         let plain_mode = if mode.has_change_events() { Mode::Upsert } else { mode };
+        let wanted = topic.options.partition_by(mode).map(|item| &item.transform);
         let keys = [
             ("vltava.table.mode", topic.options.mode.is_some_and(|wanted| wanted != plain_mode)),
-            ("vltava.table.partition.by", mode == Mode::Append && topic.options.partition_by != self.transform),
+            ("vltava.table.partition.by", self.transforms.as_ref().is_some_and(|own| !wanted.eq(own))),
         ];
         keys.into_iter().filter(|(_, is_ignored)| *is_ignored).map(|(key, _)| key).collect()
     }
 
     /// `None` if the topic neither has a table nor should have one.
-    fn describe(&self, shared: &Shared, name: &str, topic: Option<&Topic>, conditions: &[Active]) -> Option<Value> {
+    fn describe(
+        &self,
+        shared: &Shared,
+        name: &str,
+        table_name: &str,
+        topic: Option<&Topic>,
+        conditions: &[Active],
+    ) -> Option<Value> {
         let topic = topic.filter(|topic| topic.is_enabled);
         // The catalog can have tables of other writers.
         let is_own = self.fields.as_ref().is_some_and(|fields| !fields["mode"].is_null());
@@ -108,7 +131,7 @@ impl Stored {
             })
         });
         fields["topic"] = name.into();
-        fields["table"] = format!("{}.{name}", shared.config.namespace).into();
+        fields["table"] = format!("{}.{table_name}", shared.config.namespace).into();
         fields["state"] = state.into();
         fields["cause"] = cause.into();
         fields["lag"] = lag.into();
@@ -134,12 +157,13 @@ async fn conditions(shared: &Shared, topic: Option<&str>) -> Vec<Active> {
 }
 
 pub(super) async fn list(shared: &Shared, is_visible: impl Fn(&str) -> bool) -> Result<Value> {
-    let mut names: BTreeSet<String> = shared.topics.borrow().keys().cloned().collect();
+    let enabled = shared.topics.borrow().clone();
+    let enabled: Vec<_> = enabled.values().filter(|topic| is_visible(&topic.name)).collect();
+    let mut names: BTreeSet<String> = enabled.iter().map(|topic| topic.table_name()).collect();
     let listed = shared.lake.catalog.names().await.map_err(|error| error.to_string());
     names.extend(listed.iter().flatten().filter(|name| types::validate_topic_name(name).is_ok()).cloned());
-    names.retain(|name| is_visible(name));
     let failure = listed.err();
-    let loads = names.clone().into_iter().map(|name| async {
+    let loads = names.into_iter().map(|name| async {
         // Each load from a catalog that is down could take its whole timeout.
         let stored = match &failure {
             Some(failure) => Stored { failure: Some(failure.clone()), ..Stored::default() },
@@ -149,22 +173,34 @@ pub(super) async fn list(shared: &Shared, is_visible: impl Fn(&str) -> bool) -> 
     });
     let stored: BTreeMap<String, Stored> =
         stream::iter(loads.collect::<Vec<_>>()).buffer_unordered(MAX_CONCURRENT_LOADS).collect().await;
-    let enabled = shared.topics.borrow().clone();
-    let topics = shared.describe(names.into_iter().filter(|name| enabled.contains_key(name)).collect()).await?;
-    let topics: BTreeMap<&str, &Topic> = topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
+
+    // By the names of the topic and of the table. The logs are described after the load, so that they are not behind it.
+    let topics = shared.describe(enabled.iter().map(|topic| topic.name.clone()).collect()).await?;
+    let owners =
+        stored.iter().map(|(name, it)| ((it.topic.clone().unwrap_or_else(|| name.clone()), name.clone()), None));
+    let mut entries: BTreeMap<(String, String), Option<&Topic>> =
+        owners.filter(|((it, _), _)| is_visible(it)).collect();
+    entries.extend(topics.iter().map(|topic| ((topic.name.clone(), topic.table_name()), Some(topic))));
+
     let conditions = conditions(shared, None).await;
-    let described = stored
-        .iter()
-        .filter_map(|(name, it)| it.describe(shared, name, topics.get(name.as_str()).copied(), &conditions));
-    Ok(described.collect())
+    let none = Stored::default();
+    let describe = |((name, table_name), topic): ((String, String), Option<&Topic>)| {
+        stored.get(&table_name)?.for_topic(&name, &none).describe(shared, &name, &table_name, topic, &conditions)
+    };
+    Ok(entries.into_iter().filter_map(describe).collect())
 }
 
 pub(super) async fn one(shared: &Shared, name: &str, own_url: &str, shows_columns: bool) -> Result<Option<Value>> {
+    let table_name = table_name(shared, name).await?;
+    let loaded = Stored::load(shared, &table_name, shows_columns, true).await;
+    let none = Stored::default();
+    let stored = loaded.for_topic(name, &none);
     // The logs are described after the load, so that they are not behind the table.
-    let stored = Stored::load(shared, name, shows_columns, true).await;
     let topic = shared.describe(vec![name.to_owned()]).await?.pop();
     let conditions = conditions(shared, Some(name)).await;
-    let Some(mut fields) = stored.describe(shared, name, topic.as_ref(), &conditions) else { return Ok(None) };
+    let Some(mut fields) = stored.describe(shared, name, &table_name, topic.as_ref(), &conditions) else {
+        return Ok(None);
+    };
     let positions = stored.progress.as_ref().map_or(&[][..], |progress| &progress.positions);
     let logs = topic.as_ref().map_or(&[][..], |topic| &topic.logs);
     let partition = |index: usize| {
@@ -177,8 +213,8 @@ pub(super) async fn one(shared: &Shared, name: &str, own_url: &str, shows_column
     }
     fields["error_rows"] = stored.error_rows.into();
     fields["ignored_keys"] = topic.as_ref().map(|topic| stored.ignored_keys(topic)).unwrap_or_default().into();
-    fields["columns"] = stored.columns.into();
-    fields["connect"] = connection_lines(shared, name, own_url);
+    fields["columns"] = stored.columns.clone().into();
+    fields["connect"] = connection_lines(shared, &table_name, own_url);
     Ok(Some(fields))
 }
 

@@ -1,30 +1,58 @@
 //! Resumes and drops tables. Both change only the catalog, where the table's writer finds them.
 
-use iceberg::Change;
+use futures_util::{StreamExt, stream};
+use iceberg::{Change, Table};
 
+use super::describe::MAX_CONCURRENT_LOADS;
 use crate::Shared;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, MAX_COMMIT_ATTEMPTS};
-use crate::options::Mode;
+use crate::options::{Mode, topic_of};
 use crate::progress::Progress;
 use crate::topics::is_standby;
 
-/// Returns the obstacle and the difference that it has accepted. `None` if there is no table.
+/// The name of a topic's table. Without the topic, only the tables know which one that is.
+pub(super) async fn table_name(shared: &Shared, topic: &str) -> Result<String> {
+    if let Some(topic) = shared.describe(vec![topic.to_owned()]).await?.pop() {
+        return Ok(topic.table_name());
+    }
+    let catalog = &shared.lake.catalog;
+    let mut names = catalog.names().await.unwrap_or_default();
+    // The topic's own name is the most likely.
+    names.sort_by_key(|name| name != topic);
+    let loads: Vec<_> = names.iter().map(|name| catalog.load(name)).collect();
+    let mut tables = stream::iter(loads).buffered(MAX_CONCURRENT_LOADS);
+    while let Some(loaded) = tables.next().await {
+        if let Some(table) = loaded.ok().flatten().filter(|table| topic_of(table) == topic) {
+            return Ok(table.name);
+        }
+    }
+    Ok(topic.to_owned())
+}
+
+pub(super) fn not_own(table: &Table) -> Error {
+    Error::Stopped(format!("the table {} was not created from this topic", table.name))
+}
+
+/// Returns the obstacle, the difference and the errors that it has accepted. `None` if there is no table.
 pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<String>>> {
     check_not_standby(shared, name).await?;
+    let table_name = table_name(shared, name).await?;
     let accepted = retried(&shared.lake, || async {
-        let Some(table) = shared.lake.catalog.load(name).await? else { return Ok(None) };
-        if Mode::of(&table).is_none() {
-            return Err(Error::Stopped(format!("the table {name} was not created from this topic")));
-        }
+        let Some(table) = shared.lake.catalog.load(&table_name).await? else { return Ok(None) };
+        Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
         let Some(progress) = Progress::of(&table)? else { return Ok(Some(Vec::new())) };
         // The logs are described after the load, so that they are not behind the table.
         let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
         let topic = shared.describe_whole(name).await?.ok_or_else(gone)?;
         progress.check_not_moved(&topic)?;
-        let accepted: Vec<String> = progress.obstacle(&topic).into_iter().chain(progress.difference.clone()).collect();
+        let mut accepted: Vec<String> =
+            progress.obstacle(&topic).into_iter().chain(progress.difference.clone()).collect();
+        let mut resumed =
+            if accepted.is_empty() { progress.clone() } else { progress.resumed(&topic, shared.lake.clock.now_ms()) };
+        accepted.extend((!progress.errors.is_empty()).then(|| "rows have errors".to_owned()));
         if !accepted.is_empty() {
-            let mut resumed = progress.resumed(&topic, shared.lake.clock.now_ms());
+            resumed.errors.clear();
             resumed.date_lost_rows(&table).await?;
             let resumed = Progress { commit: shared.lake.new_commit_id(), ..resumed };
             shared.lake.commit(&table, Change::default(), Some(&resumed)).await?;
@@ -40,18 +68,10 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
 }
 
 /// Returns whether there was a table. Without `discards_rows`, it drops only a table that the topic can rebuild.
-pub(super) async fn drop_table(shared: &Shared, name: &str, discards_rows: bool) -> Result<bool> {
+pub(super) async fn drop_table(shared: &Shared, name: &str, table_name: &str, discards_rows: bool) -> Result<bool> {
     check_not_standby(shared, name).await?;
-    // The service's credentials may reach tables that no topic's ACLs cover.
-    if shared.config.catalog.is_some()
-        && shared.lake.catalog.load(name).await?.is_some_and(|it| Mode::of(&it).is_none())
-    {
-        return Err(Error::Stopped(format!(
-            "the table {name} was not created from this topic; drop it in its catalog"
-        )));
-    }
-    check_drop(shared, name, discards_rows).await?;
-    let existed = retried(&shared.lake, || async { Ok(shared.lake.catalog.drop_table(name).await?) }).await?;
+    check_drop(shared, name, table_name, discards_rows).await?;
+    let existed = retried(&shared.lake, || async { Ok(shared.lake.catalog.drop_table(table_name).await?) }).await?;
     if existed {
         tracing::info!(topic = name, "dropped a table");
         shared.changed.lock().insert(name.to_owned());
@@ -59,18 +79,28 @@ pub(super) async fn drop_table(shared: &Shared, name: &str, discards_rows: bool)
     Ok(existed)
 }
 
-async fn check_drop(shared: &Shared, name: &str, discards_rows: bool) -> Result<()> {
-    let hint = format!("to delete the rows, run `vltava tables drop {name} --discard-rows`");
-    let load = async {
-        let Some(table) = shared.lake.catalog.load(name).await? else { return Ok(None) };
-        Ok::<_, Error>(Mode::of(&table).zip(Progress::of(&table)?))
+async fn check_drop(shared: &Shared, name: &str, table_name: &str, discards_rows: bool) -> Result<()> {
+    let is_external = shared.config.catalog.is_some();
+    let unchecked = |error: Error| {
+        Error::Unavailable(format!("cannot check the table {table_name}: {error}; {}", discard_hint("drop", name)))
     };
-    let (mode, progress) = match load.await {
-        Ok(Some(stored)) => stored,
+    let table = match shared.lake.catalog.load(table_name).await {
+        Ok(Some(table)) => table,
         Ok(None) => return Ok(()),
-        // A corrupt table can be dropped too.
+        // A corrupt table can be dropped too, if its name shows whose it is.
+        Err(error) if is_external || table_name != name => return Err(error.into()),
         Err(_) if discards_rows => return Ok(()),
-        Err(error) => return Err(Error::Unavailable(format!("cannot check the table {name}: {error}; {hint}"))),
+        Err(error) => return Err(unchecked(error.into())),
+    };
+    // The service's credentials may reach tables that the topic's ACLs do not cover.
+    if topic_of(&table) != name || (is_external && Mode::of(&table).is_none()) {
+        return Err(Error::Stopped(format!("{}; drop it in its catalog", not_own(&table))));
+    }
+
+    let (mode, progress) = match (Mode::of(&table), Progress::of(&table)) {
+        (Some(mode), Ok(Some(progress))) => (mode, progress),
+        (_, Err(error)) if !discards_rows => return Err(unchecked(error)),
+        _ => return Ok(()),
     };
     let loss = match shared.describe_whole(name).await? {
         Some(topic) => {
@@ -79,15 +109,21 @@ async fn check_drop(shared: &Shared, name: &str, discards_rows: bool) -> Result<
         }
         None => Some("the topic has been deleted".to_owned()),
     };
-    match loss.filter(|_| !discards_rows) {
-        Some(cause) => {
-            Err(Error::Stopped(format!("the table {name} may have the only copy of some rows ({cause}); {hint}")))
-        }
-        None => Ok(()),
-    }
+    check_loss(loss.filter(|_| !discards_rows), "drop", name)
 }
 
-async fn check_not_standby(shared: &Shared, name: &str) -> Result<()> {
+fn discard_hint(verb: &str, name: &str) -> String {
+    format!("to delete the rows, run `vltava tables {verb} {name} --discard-rows`")
+}
+
+/// Fails with the reason why the topic cannot bring all rows back, if there is one.
+pub(super) fn check_loss(loss: Option<String>, verb: &str, name: &str) -> Result<()> {
+    let Some(cause) = loss else { return Ok(()) };
+    let hint = discard_hint(verb, name);
+    Err(Error::Stopped(format!("the table {name} may have the only copy of some rows ({cause}); {hint}")))
+}
+
+pub(super) async fn check_not_standby(shared: &Shared, name: &str) -> Result<()> {
     // Also for a topic that seems to have no table: it may not be discovered yet, or be enabled only in the primary.
     match is_standby(&shared.admin, name).await? {
         true => Err(Error::Stopped(format!(
@@ -97,7 +133,7 @@ async fn check_not_standby(shared: &Shared, name: &str) -> Result<()> {
     }
 }
 
-async fn retried<T, F: Future<Output = Result<T>>>(lake: &Lake, attempt: impl Fn() -> F) -> Result<T> {
+pub(super) async fn retried<T, F: Future<Output = Result<T>>>(lake: &Lake, attempt: impl Fn() -> F) -> Result<T> {
     let mut failures = 0;
     loop {
         match attempt().await {

@@ -5,13 +5,14 @@
 //! | `GET /tables`, `GET /tables/T`, the catalog's listings | Describe |
 //! | loading a table from the catalog | Read |
 //! | `POST /tables/T/resume`, creating or changing a table in the catalog | Alter |
-//! | `DELETE /tables/T`, dropping a table from the catalog | Delete |
+//! | `DELETE /tables/T`, `POST /tables/T/empty` and `/rebuild`, dropping a table from the catalog | Delete |
 //! | `GET /metrics` | Describe on the cluster |
 
 mod catalog;
 mod describe;
 mod manage;
 mod metrics;
+mod reset;
 mod tokens;
 
 use std::sync::Arc;
@@ -24,6 +25,9 @@ use axum::routing::{get, post};
 use serde_json::Value;
 use vltava_http::{Caller, HttpError, Operation, Resource, json_response};
 
+use self::reset::Reset;
+#[cfg(test)]
+pub(crate) use self::reset::start_over;
 pub(crate) use self::tokens::TokenAccess;
 use crate::Shared;
 use crate::error::Error;
@@ -35,7 +39,9 @@ pub(crate) fn router(shared: Arc<Shared>, access: Arc<TokenAccess>) -> Router {
         .route("/metrics", get(metrics::print))
         .route("/tables", get(list))
         .route("/tables/{topic}", get(describe).delete(drop_table))
-        .route("/tables/{topic}/resume", post(resume));
+        .route("/tables/{topic}/resume", post(resume))
+        .route("/tables/{topic}/empty", post(empty))
+        .route("/tables/{topic}/rebuild", post(rebuild));
     // An external catalog has its own users and rules, which a proxy would bypass.
     let router = if shared.config.catalog.is_none() { own.merge(catalog::routes(access)) } else { own };
     router.fallback(async || HttpError::new(404, "there is no such route")).with_state(shared)
@@ -98,10 +104,30 @@ async fn resume(shared: State, caller: Caller, Path(topic): Path<String>) -> Res
     Ok(ok(&serde_json::json!({"topic": topic, "accepted": accepted})))
 }
 
+async fn empty(shared: State, caller: Caller, Path(topic): Path<String>) -> Result<Response, HttpError> {
+    reset_table(&shared, &caller, &topic, Reset::Empty).await
+}
+
+async fn rebuild(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {
+    reset_table(&shared, &caller, &topic, Reset::Rebuild { discards_rows: discards_rows(&uri) }).await
+}
+
+async fn reset_table(shared: &Shared, caller: &Caller, topic: &str, reset: Reset) -> Result<Response, HttpError> {
+    require(caller, Operation::Delete, topic)?;
+    if !reset::reset(shared, topic, reset).await? {
+        return Err(no_table(topic));
+    }
+    Ok(ok(&serde_json::json!({"topic": topic})))
+}
+
+fn discards_rows(uri: &Uri) -> bool {
+    uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "discard-rows=true"))
+}
+
 async fn drop_table(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {
     require(&caller, Operation::Delete, &topic)?;
-    let discards_rows = uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "discard-rows=true"));
-    if !manage::drop_table(&shared, &topic, discards_rows).await? {
+    let table_name = manage::table_name(&shared, &topic).await?;
+    if !manage::drop_table(&shared, &topic, &table_name, discards_rows(&uri)).await? {
         return Err(no_table(&topic));
     }
     let is_rebuilt = shared.topics.borrow().contains_key(&topic);

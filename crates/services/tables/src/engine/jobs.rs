@@ -50,5 +50,9 @@ async fn provide(shared: &Shared, writer: &mut Writer, need: Need) -> Result<()>
     if matches!(need, Need::Commit) && writer.has_changes() {
         shared.confirm(&writer.topic).await?;
     }
+    if matches!(need, Need::Exclusion) {
+        tracing::info!(topic = writer.topic.name, "the pattern `topics` leaves out a topic with a service's state");
+        shared.service_topics.lock().insert(writer.topic.id);
+    }
     writer.provide(need).await
 }

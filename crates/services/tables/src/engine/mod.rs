@@ -11,6 +11,7 @@
 //! any number of them can wait for a catalog or an operator. Few are busy at a time.
 
 mod jobs;
+mod ranges;
 mod scan;
 mod schedule;
 
@@ -30,6 +31,7 @@ use types::TopicPartition;
 use vltava_client::{Consumer, ConsumerError, ConsumerRecord};
 
 use self::jobs::Job;
+pub(crate) use self::ranges::RangeReader;
 use self::scan::Scans;
 use crate::Shared;
 use crate::error::{Error, Result};
@@ -76,7 +78,7 @@ struct Slot {
     /// The number of commits when the last failure happened.
     failed_at: Option<u64>,
     was_stopped: bool,
-    /// It holds `table-differs`.
+    /// It holds `table-differs`, and the conditions about errors in rows.
     difference: Raiser,
     scans: Scans,
 }
@@ -233,7 +235,8 @@ impl Engine {
         {
             slot.recover();
         }
-        slot.difference.set(writer.committed.difference.as_ref().map(|cause| TABLE_DIFFERS.because(cause).topic(name)));
+        let difference = writer.committed.difference.iter().map(|cause| TABLE_DIFFERS.because(cause).topic(name));
+        slot.difference.set(difference.chain(writer.committed.errors.iter().map(|it| it.condition(&writer.topic))));
         self.shared.writing.lock().insert(name.to_owned(), writer.topic.options.retention_ms);
         slot.phase = Phase::Reading(writer);
         self.consumer.iter_mut().for_each(|consumer| _ = consumer.resume(&slot.partitions));
@@ -246,7 +249,7 @@ impl Engine {
         let was_stopped = std::mem::replace(&mut slot.was_stopped, matches!(error, Error::Stopped(_)));
         let pause = match error {
             Error::Superseded => TICK,
-            Error::Dormant => {
+            Error::Dormant | Error::OfService => {
                 slot.recover();
                 RECHECK_INTERVAL
             }

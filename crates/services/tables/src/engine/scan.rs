@@ -10,9 +10,9 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use types::TopicPartition;
-use vltava_client::{Consumer, IsolationLevel, OffsetSpec};
+use vltava_client::{IsolationLevel, OffsetSpec};
 
-use super::{READ_TIMEOUT, TICK};
+use super::ranges::{RangeReader, failed};
 use crate::Shared;
 use crate::error::{Error, Result};
 use crate::writer::{LogKeys, LogScan, Writer};
@@ -70,10 +70,6 @@ async fn run(shared: Arc<Shared>, scan: LogScan) -> (Result<LogKeys>, Duration) 
     (read(&shared, scan).await, start.elapsed())
 }
 
-fn failed(error: impl std::fmt::Display) -> Error {
-    Error::Unavailable(error.to_string())
-}
-
 async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
     let name = scan.topic.name.clone();
     let (mut specs, mut ends) = (Vec::new(), BTreeMap::new());
@@ -82,40 +78,17 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
         specs.push((partition.clone(), since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp)));
         ends.insert(partition, end);
     }
-    // The next offset of each partition that has not reached its end.
-    let mut open = BTreeMap::new();
+    let mut ranges = BTreeMap::new();
     for (partition, listed) in shared.admin.list_offsets(specs, IsolationLevel::ReadCommitted).await {
         let end = ends[&partition];
         let start = listed.map_err(failed)?.offset.unwrap_or(end);
         scan.begin_at(partition.partition, start);
-        open.extend((start < end).then_some((partition, start)));
+        ranges.insert(partition, start..end);
     }
-    if !open.is_empty() {
-        let mut consumer = Consumer::new(shared.config.consumer.clone()).map_err(failed)?;
-        consumer.assign(open.keys().cloned()).map_err(failed)?;
-        open.iter().try_for_each(|(partition, start)| consumer.seek(partition, *start)).map_err(failed)?;
-        let mut moved = Instant::now();
-        while !open.is_empty() {
-            let records = consumer.poll(TICK).await.map_err(failed)?;
-            for record in records.iter() {
-                scan.add(record).await?;
-            }
-            for (partition, position) in consumer.positions() {
-                if open.get(&partition).is_none_or(|next| *next == position.offset) {
-                    continue;
-                }
-                moved = Instant::now();
-                if position.offset < ends[&partition] {
-                    open.insert(partition, position.offset);
-                } else {
-                    open.remove(&partition);
-                    consumer.pause(&[partition]).map_err(failed)?;
-                }
-            }
-            if moved.elapsed() > READ_TIMEOUT {
-                return Err(failed("the brokers do not return its records"));
-            }
-            tokio::task::yield_now().await;
+    let mut reader = RangeReader::new(shared, ranges)?;
+    while let Some(records) = reader.next().await? {
+        for record in records.iter() {
+            scan.add(record).await?;
         }
     }
     let topic = shared.describe_whole(&name).await?.ok_or_else(|| failed("it has been deleted"))?;

@@ -53,7 +53,7 @@ impl Engine {
                 (Phase::Reading(_), Some(_)) if changed.contains(&name) => self.close(&name, &Error::Superseded),
                 (Phase::Reading(writer), Some(topic)) => {
                     if topic.described_ms > writer.topic.described_ms {
-                        if topic.id != writer.topic.id {
+                        if topic.id != writer.topic.id || topic.options.needs_new_writer(&writer.topic.options) {
                             self.close(&name, &Error::Superseded);
                             continue;
                         }
@@ -153,7 +153,7 @@ impl Slot {
         };
         let interval = writer.topic.options.commit_interval;
         if !writer.has_changes() {
-            let has_difference = writer.committed.difference.is_some();
+            let has_difference = writer.committed.difference.is_some() || !writer.committed.errors.is_empty();
             return Some(
                 self.worked
                     + if has_difference { 2 * RECHECK_INTERVAL } else { (5 * interval).min(MAX_CHECK_INTERVAL) },

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use iceberg::data_file::{DataReader, DataWriter, write_deleted_positions};
-use iceberg::{Batch, Change, DataFile, LiveFile, LiveFiles, Schema, Table};
+use iceberg::{Batch, Change, DataFile, LiveFile, LiveFiles, Partition, Schema, Table};
 
 use crate::error::{Error, Result};
 use crate::lake::{Lake, MAX_COMMIT_ATTEMPTS, Maintenance, TableState};
@@ -42,7 +42,7 @@ pub(crate) async fn merge_and_trim(
     retention_ms: Option<i64>,
 ) -> Result<bool> {
     for _ in 0..MAX_MERGES {
-        let Some(table) = lake.catalog.load(name).await?.filter(|it| Mode::of(it).is_some()) else { return Ok(true) };
+        let Some(table) = lake.load_own(state, name).await? else { return Ok(true) };
         let schema = table.metadata.schema()?;
         check_schema(&schema).map_err(iceberg::Error::Invalid)?;
         let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;
@@ -52,6 +52,10 @@ pub(crate) async fn merge_and_trim(
         let old: Vec<String> = old.map(|data| data.file.path.clone()).collect();
         if !old.is_empty() {
             commit(lake, state, name, Work::Trim(&old)).await?;
+            continue;
+        }
+        if !live.dangling_deletes().is_empty() {
+            commit(lake, state, name, Work::Tidy).await?;
             continue;
         }
         let mut narrow = state.narrow_files.lock().clone();
@@ -75,12 +79,12 @@ fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String
     if live.has_equality_deletes {
         return None;
     }
-    let mut classes: BTreeMap<(u32, Option<i32>), Vec<&LiveFile>> = BTreeMap::new();
+    let mut classes: BTreeMap<(u32, &Partition), Vec<&LiveFile>> = BTreeMap::new();
     let readable = || live.data.iter().filter(|data| data.file.format.eq_ignore_ascii_case("parquet"));
     for data in
         readable().filter(|data| data.file.bytes <= settings.target_bytes / 2 && !narrow.contains(&data.file.path))
     {
-        classes.entry((data.file.bytes.max(100_000).ilog10(), data.file.partition)).or_default().push(data);
+        classes.entry((data.file.bytes.max(100_000).ilog10(), &data.file.partition)).or_default().push(data);
     }
     if let Some(mut files) = classes.into_values().find(|files| files.len() >= settings.min_files) {
         let mut bytes = 0;
@@ -119,7 +123,7 @@ async fn rewrite(
         own_schema = (reader.max_padding_bytes() > MAX_PADDING_BYTES).then(|| reader.present_schema().clone());
     }
     let schema = own_schema.as_ref().unwrap_or(schema);
-    let mut writer = DataWriter::new(&table.files, schema, group[0].file.partition)?;
+    let mut writer = DataWriter::new(&table.files, schema, group[0].file.partition.clone())?;
     let (mut inputs, mut first, mut batch) = (Vec::new(), 0, Batch::of(schema));
     for data in group {
         let mut reader = DataReader::open(&table.files, &data.file, schema).await?;
@@ -162,6 +166,8 @@ async fn rewrite(
 
 #[derive(Clone, Copy)]
 enum Work<'a> {
+    /// Removes the delete files that apply to no data file.
+    Tidy,
     /// Removes these data files.
     Trim(&'a [String]),
     Merge {
@@ -185,16 +191,21 @@ async fn commit(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> 
 
 async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> Result<bool> {
     let _writer_waits = state.index.lock().await;
-    let Some(table) = lake.catalog.load(name).await? else { return Ok(false) };
+    let Some(table) = lake.load_own(state, name).await? else { return Ok(false) };
     let live = table.live_files(0).await?;
     let by_path: HashMap<&str, &LiveFile> = live.data.iter().map(|data| (data.file.path.as_str(), data)).collect();
     let paths: Vec<&String> = match work {
+        Work::Tidy => Vec::new(),
         Work::Trim(paths) => paths.iter().collect(),
         Work::Merge { inputs, .. } => inputs.iter().map(|input| &input.path).collect(),
     };
     let replaced: Option<Vec<&LiveFile>> = paths.iter().map(|path| by_path.get(path.as_str()).copied()).collect();
     let Some(replaced) = replaced else { return Ok(false) };
     let mut change = Change::default();
+    if matches!(work, Work::Tidy) {
+        change.removed = live.dangling_deletes();
+        change.keeps_rows = true;
+    }
     if let Work::Merge { file, inputs, begun_ms } = work {
         if !lake.is_fresh(begun_ms) {
             return Err(Error::Unavailable("a merge took longer than half of `orphan.retention.ms`".to_owned()));

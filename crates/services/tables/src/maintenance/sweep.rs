@@ -10,15 +10,14 @@ use iceberg::Change;
 
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
-use crate::options::Mode;
 use crate::progress::Progress;
 
 pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result<()> {
-    let Some(mut table) = lake.catalog.load(name).await?.filter(|it| Mode::of(it).is_some()) else { return Ok(()) };
+    let Some(mut table) = lake.load_own(state, name).await? else { return Ok(()) };
     // A table without commits expires no snapshot by itself.
-    if let Some(update) = table.expire(lake.maintenance.expiry) {
-        let mut commit = table.conditional_commit();
-        commit.updates.push(update);
+    let mut commit = table.conditional_commit();
+    table.expire(lake.maintenance.expiry, &mut commit);
+    if !commit.updates.is_empty() {
         match lake.catalog.commit(&table, &commit).await {
             Err(iceberg::Error::Conflict(_)) => {}
             committed => table = committed?,

@@ -1,16 +1,17 @@
 //! Changes the schema under the buffered rows.
 
-use std::collections::HashSet;
-
 use iceberg::{Field, Kind, Schema};
 use types::SharedSort;
 
-use super::{KAFKA, Rows, kafka_position};
+use super::names::{self, Names};
+use super::{KAFKA, Rows, sources};
 use crate::values::MAX_DEPTH;
 
 /// JSON objects that are used as maps would otherwise add columns without end.
 pub(super) const MAX_COLUMNS: usize = 1000;
-pub(super) const MAX_NAME_BYTES: usize = 255;
+/// A column's description has the name of its field, so that needs a limit too.
+const MAX_FIELD_NAME_BYTES: usize = 1024;
+const MAX_FORMER_NAMES: usize = 16;
 /// The most nulls that new columns add to the buffered rows.
 const MAX_FILLED_ENTRIES: usize = 1 << 20;
 
@@ -18,118 +19,245 @@ const MAX_FILLED_ENTRIES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Full;
 
+/// New fields have no ids, and the names that the records use. The root's id is 0.
 pub(super) enum SchemaChange {
-    /// Adds a field without ids to the struct with this id. The root's id is 0.
+    /// The field `from` of the struct with this id is now named `to`.
+    Rename { parent: i32, from: String, to: String },
+    /// Adds a field to the struct with this id.
     Add(i32, Field),
-    /// Promotes the leaf with this id. A long becomes a double only while it is in no file.
+    /// Adds a further column for a field, in which the part with this id has this type.
+    Split(i32, Field),
+    /// Promotes the leaf with this id. A long becomes a double only while it is in no file. Otherwise it is a split.
     Widen(i32, Kind),
+}
+
+/// A schema while it is being changed.
+struct Draft<'a> {
+    rows: &'a Rows,
+    root: Field,
+    last_id: i32,
+    names: Names,
+    free_columns: usize,
+    filled_entries: usize,
+    /// The positions in the batch of the long columns that become doubles.
+    doubles: Vec<usize>,
 }
 
 impl Rows {
     /// Applies the changes that the table allows. Returns false if there is none.
-    pub(super) fn evolve(&mut self, mut changes: Vec<SchemaChange>) -> Result<bool, Full> {
+    pub(super) fn evolve(&mut self, changes: Vec<SchemaChange>) -> Result<bool, Full> {
+        self.evolve_within(changes, MAX_COLUMNS)
+    }
+
+    pub(super) fn evolve_within(&mut self, mut changes: Vec<SchemaChange>, max_columns: usize) -> Result<bool, Full> {
         if changes.is_empty() {
             return Ok(false);
         }
-        // Only widening changes the rows at once, so it comes after all that can fail.
-        changes.shared_sort_by_key(|change| matches!(change, SchemaChange::Widen(..)));
-        let (mut last_id, mut filled_entries) = (self.last_id, 0);
-        let mut root = self.schema.root().clone();
-        let mut room = Room { names: HashSet::new(), columns: MAX_COLUMNS.saturating_sub(root.columns.len()) };
-        room.note_names(&root, "");
-        let mut is_changed = false;
+        // A rename frees a name that a new field may have.
+        changes.shared_sort_by_key(|change| !matches!(change, SchemaChange::Rename { .. }));
+
+        let root = self.schema.root();
+        let mut draft = Draft {
+            rows: self,
+            root: root.clone(),
+            last_id: self.last_id,
+            names: Names::of(root, &self.partition_fields),
+            free_columns: max_columns.saturating_sub(root.columns.len()),
+            filled_entries: 0,
+            doubles: Vec::new(),
+        };
         for change in changes {
-            let (SchemaChange::Add(id, _) | SchemaChange::Widen(id, _)) = change;
-            let Some((target, path, depth)) = find(&mut root, id, String::new(), 0) else { continue };
             match change {
-                SchemaChange::Add(_, mut field) => {
-                    if !room.admit(&mut field, &path, depth) {
-                        continue;
-                    }
-                    let sibling = &self.batch.columns[target.columns.start];
-                    let entries = if target.depth == 0 { self.batch.rows } else { sibling.entries() };
-                    filled_entries += entries * field.leaves().len();
-                    if filled_entries > MAX_FILLED_ENTRIES {
-                        return Err(Full);
-                    }
-                    field.assign_ids(&mut last_id);
-                    // `_kafka` stays the last column.
-                    let kafka = target.children.iter().position(|child| depth == 0 && child.name == KAFKA);
-                    target.children.insert(kafka.unwrap_or(target.children.len()), field);
-                    is_changed = true;
-                }
-                SchemaChange::Widen(_, kind) if kind != target.kind => {
-                    let is_new_long = (target.kind, kind) == (Kind::Long, Kind::Double) && id > self.last_written_id;
-                    if kind.includes(target.kind)
-                        || (is_new_long && self.batch.columns[target.columns.start].make_double())
-                    {
-                        target.kind = kind;
-                        is_changed = true;
-                    }
-                }
-                SchemaChange::Widen(..) => {}
+                SchemaChange::Rename { parent, from, to } => draft.rename(parent, &from, &to),
+                SchemaChange::Add(parent, field) => draft.add(parent, field)?,
+                SchemaChange::Split(id, field) => draft.split(id, field)?,
+                SchemaChange::Widen(id, kind) => draft.widen(id, kind)?,
             }
         }
-        if is_changed {
-            let schema = Schema::new(root.children);
-            self.batch = std::mem::take(&mut self.batch).convert(&self.schema, &schema);
-            self.bytes = self.bytes.max(self.batch.bytes());
-            self.kafka = kafka_position(&schema);
-            self.schema = schema;
-            self.last_id = last_id;
-            self.bindings.clear();
+        let Draft { root, last_id, doubles, .. } = draft;
+        if root == *self.schema.root() {
+            return Ok(false);
         }
-        Ok(is_changed)
-    }
-}
 
-/// The field with this id, the prefix of its children's paths, and its depth.
-fn find(field: &mut Field, id: i32, prefix: String, depth: usize) -> Option<(&mut Field, String, usize)> {
-    if field.id == id {
-        return Some((field, prefix, depth));
-    }
-    let child = field.children.iter_mut().find(|child| child.id == id || child.find(id).is_some())?;
-    let prefix = path(&prefix, child) + ".";
-    find(child, id, prefix, depth + 1)
-}
-
-/// Engines look up a field by its dotted path, and most ignore case.
-fn path(prefix: &str, field: &Field) -> String {
-    format!("{prefix}{}", field.name.to_lowercase())
-}
-
-/// What a schema can still take.
-struct Room {
-    names: HashSet<String>,
-    columns: usize,
-}
-
-impl Room {
-    fn note_names(&mut self, field: &Field, prefix: &str) {
-        for child in &field.children {
-            self.names.insert(path(prefix, child));
-            self.note_names(child, &(path(prefix, child) + "."));
+        for column in doubles {
+            self.batch.columns[column].make_double();
         }
+        let schema = Schema::new(root.children);
+        self.batch = std::mem::take(&mut self.batch).convert(&self.schema, &schema);
+        self.bytes = self.bytes.max(self.batch.bytes());
+        self.schema = schema;
+        self.last_id = last_id;
+        self.follow_schema();
+        Ok(true)
+    }
+}
+
+impl Draft<'_> {
+    fn add(&mut self, parent_id: i32, mut field: Field) -> Result<(), Full> {
+        let Some((parent, ..)) = find(&mut self.root, parent_id) else { return Ok(()) };
+        let is_known = !sources::named(parent, &field.name).is_empty();
+        // Several items of a list may ask for the same field. Only Protobuf's numbers tell two of one name apart.
+        if is_known && field.doc.is_none() {
+            return Ok(());
+        }
+        if is_known {
+            field.name += "_2";
+        }
+        let name = field.name.clone();
+        self.insert(parent_id, field, &name)
     }
 
-    /// Removes the parts of a new field that cannot have a column. Returns false if nothing is left.
-    fn admit(&mut self, field: &mut Field, prefix: &str, depth: usize) -> bool {
-        let path = path(prefix, field);
-        // The partition field's name starts like this, and must differ from all columns.
-        let is_reserved = depth == 0 && path.starts_with(KAFKA);
-        let has_name = (1..=MAX_NAME_BYTES).contains(&field.name.len()) && !field.name.contains(char::is_control);
-        if !has_name || is_reserved || depth >= MAX_DEPTH || self.columns == 0 || !self.names.insert(path.clone()) {
+    fn widen(&mut self, id: i32, kind: Kind) -> Result<(), Full> {
+        let Some((leaf, ..)) = find(&mut self.root, id).filter(|(leaf, ..)| !leaf.kind.includes(kind)) else {
+            return Ok(());
+        };
+        let is_new_long = (leaf.kind, kind) == (Kind::Long, Kind::Double) && id > self.rows.last_written_id;
+        if is_new_long && !self.rows.layout.is_chosen(id) && self.rows.batch.columns[leaf.columns.start].fits_double() {
+            self.doubles.push(leaf.columns.start);
+        } else if !kind.includes(leaf.kind) {
+            return self.split(id, Field::new("", kind));
+        }
+        leaf.kind = kind;
+        Ok(())
+    }
+
+    fn split(&mut self, id: i32, new_part: Field) -> Result<(), Full> {
+        // A list has only one type of element, so the whole list gets a further column.
+        let path = [vec![&self.root], sources::path_to(&self.root, id)].concat();
+        let Some([parent, column]) = path.windows(2).rfind(|pair| pair[0].kind == Kind::Struct) else { return Ok(()) };
+        let source = sources::source_name(column).into_owned();
+        let mut field = with_part(column, id, &new_part);
+        let siblings: Vec<&Field> =
+            sources::named(parent, &source).into_iter().map(|it| &parent.children[it]).collect();
+        if siblings.iter().any(|sibling| has_same_type(sibling, &field)) {
+            return Ok(());
+        }
+
+        let name = names::with_type(&siblings.first().unwrap_or(column).name, &field);
+        field.name = source;
+        field.doc.clone_from(&column.doc);
+        let parent_id = parent.id;
+        self.insert(parent_id, field, &name)
+    }
+
+    /// `field` has the name that the records use, and `wanted` is that for its column.
+    fn insert(&mut self, parent_id: i32, mut field: Field, wanted: &str) -> Result<(), Full> {
+        let Some((_, prefix, depth)) = find(&mut self.root, parent_id) else { return Ok(()) };
+        if !self.admit(&mut field, Some(wanted), &prefix, depth) {
+            return Ok(());
+        }
+
+        let (parent, ..) = find(&mut self.root, parent_id).expect("it was found before");
+        let batch = &self.rows.batch;
+        let entries = if parent.depth == 0 { batch.rows } else { batch.columns[parent.columns.start].entries() };
+        self.filled_entries += entries * field.leaves().len();
+        if self.filled_entries > MAX_FILLED_ENTRIES {
+            return Err(Full);
+        }
+
+        field.assign_ids(&mut self.last_id);
+        // `_kafka` stays the last column.
+        let kafka = parent.children.iter().position(|child| depth == 0 && child.name == KAFKA);
+        parent.children.insert(kafka.unwrap_or(parent.children.len()), field);
+        Ok(())
+    }
+
+    /// Names a new field and its members, and removes the parts that cannot have a column. Returns false if nothing is
+    /// left. The parts of a list or a map have fixed names, and so no `wanted` one.
+    fn admit(&mut self, field: &mut Field, wanted: Option<&str>, prefix: &str, depth: usize) -> bool {
+        if field.name.len() > MAX_FIELD_NAME_BYTES || depth >= MAX_DEPTH || self.free_columns == 0 {
             return false;
         }
+        match wanted {
+            Some(wanted) => {
+                let former: Vec<String> = sources::former_names(field).collect();
+                let source = std::mem::replace(&mut field.name, self.names.take(prefix, wanted));
+                sources::link(field, &source, &former);
+            }
+            None => self.names.take_exactly(prefix, &field.name),
+        }
+
+        let within = names::prefix_within(prefix, &field.name);
         let count = field.children.len();
-        field.children.retain_mut(|child| self.admit(child, &format!("{path}."), depth + 1));
+        let is_struct = field.kind == Kind::Struct;
+        let mut seen = std::collections::HashSet::new();
+        field.children.retain_mut(|child| {
+            let name = child.name.clone();
+            seen.insert(name.clone()) && self.admit(child, is_struct.then_some(name.as_str()), &within, depth + 1)
+        });
         match field.kind {
             Kind::Struct => !field.children.is_empty(),
             Kind::List | Kind::Map => field.children.len() == count,
             _ => {
-                self.columns -= 1;
+                self.free_columns -= 1;
                 true
             }
         }
     }
+
+    fn rename(&mut self, parent_id: i32, from: &str, to: &str) {
+        let Some((parent, prefix, _)) = find(&mut self.root, parent_id) else { return };
+        let (old, new) = (sources::named(parent, from), sources::named(parent, to));
+        // If both names have columns, nothing shows which values belong to which field.
+        if old.is_empty() == new.is_empty() || from.len().max(to.len()) > MAX_FIELD_NAME_BYTES {
+            return;
+        }
+
+        // Records with the old name can still come, from another partition or producer.
+        for index in old.iter().chain(&new) {
+            let column = &mut parent.children[*index];
+            let mut former: Vec<String> = sources::former_names(column).collect();
+            if !former.iter().any(|name| name == from) {
+                // An old name replaces a known one only in a real rename, so aliases cannot take turns without end.
+                former.drain(..usize::from(former.len() >= MAX_FORMER_NAMES && !old.is_empty()));
+                former.extend((former.len() < MAX_FORMER_NAMES).then(|| from.to_owned()));
+            }
+            if !old.is_empty() {
+                column.name.clear();
+            }
+            sources::link(column, to, &former);
+        }
+        if old.is_empty() {
+            return;
+        }
+
+        self.names = Names::of(&self.root, &self.rows.partition_fields);
+        let (parent, ..) = find(&mut self.root, parent_id).expect("it was found before");
+        for index in &old {
+            let column = &mut parent.children[*index];
+            let wanted = if *index == old[0] { to.to_owned() } else { names::with_type(to, column) };
+            column.name = self.names.take(&prefix, &wanted);
+            let former: Vec<String> = sources::former_names(column).collect();
+            sources::link(column, to, &former);
+        }
+        self.names = Names::of(&self.root, &self.rows.partition_fields);
+    }
+}
+
+/// The field with this id, the prefix of its children's paths, and its depth.
+fn find(root: &mut Field, id: i32) -> Option<(&mut Field, String, usize)> {
+    let mut field = root;
+    let mut prefix = String::new();
+    let mut depth = 0;
+    while field.id != id {
+        field = field.children.iter_mut().find(|child| child.id == id || child.find(id).is_some())?;
+        prefix = names::prefix_within(&prefix, &field.name);
+        depth += 1;
+    }
+    Some((field, prefix, depth))
+}
+
+/// A copy without ids of a column, or of its lists and maps, in which the part with this id is another.
+fn with_part(column: &Field, id: i32, part: &Field) -> Field {
+    if column.id == id {
+        return part.clone();
+    }
+    Field::nested("", column.kind, column.children.iter().map(|child| with_part(child, id, part)).collect())
+}
+
+/// Any two structs are the same type, because a struct can get further members.
+pub(super) fn has_same_type(column: &Field, other: &Field) -> bool {
+    let mut parts = column.children.iter().zip(&other.children);
+    column.kind.includes(other.kind)
+        && (column.kind == Kind::Struct || parts.all(|(own, other)| has_same_type(own, other)))
 }

@@ -2,16 +2,18 @@
 
 use data::Result;
 use data::json::Scanner;
-use iceberg::{Field, Kind};
+use iceberg::{Column, Field, Kind};
 
 use super::Row;
+use super::convert::{Fit, is_numeric, is_temporal, push_text};
 use super::evolve::{MAX_COLUMNS, SchemaChange};
 use super::scalar::{kind_of_number, push_number};
+use super::sources::source_name;
 use crate::values::{VALUE_COLUMN, scanner};
 
 pub(super) const OTHER_TYPE: &str = "the value has another type, or the column cannot hold it exactly";
 pub(super) const NO_COLUMN: &str =
-    "it has no column: it is empty or recursive, its name is taken, or the table is full";
+    "it has no column: it is nested too deeply, no type can hold it, or the table is full";
 
 impl Row<'_> {
     pub(super) fn json_root(&mut self, root: &Field, text: &str) -> Result<()> {
@@ -19,14 +21,9 @@ impl Row<'_> {
         if scanner.peek() == Some(b'{') {
             self.object(root, &mut scanner, 0)?;
         } else {
-            let column = root.child(VALUE_COLUMN);
-            match column {
-                Some(field) => self.json(field, &mut scanner, 0)?,
-                None => self.unknown(root, VALUE_COLUMN, &mut scanner)?,
-            }
-            let kafka_id = self.kafka_id;
-            let others = root.children.iter().filter(|it| it.name != VALUE_COLUMN && it.id != kafka_id);
-            others.for_each(|field| self.null(field, 0));
+            self.seen.resize(root.children.len(), false);
+            self.member(root, VALUE_COLUMN, &mut scanner, 0, &mut 0, 0)?;
+            self.end_object(root, 0, 0);
         }
         scanner.finish()
     }
@@ -39,7 +36,7 @@ impl Row<'_> {
             (Some(b'-' | b'0'..=b'9'), kind) => {
                 let (text, is_integer) = scanner.number()?;
                 if push_number(column, kind, text).is_none() {
-                    return self.other_number(field, kind_of_number(text, is_integer), repetition);
+                    return self.other_number(field, text, is_integer, repetition);
                 }
             }
             (Some(b't'), Kind::Boolean) => scanner.word("true").map(|()| column.push_word(1))?,
@@ -50,20 +47,75 @@ impl Row<'_> {
             (Some(b'{'), Kind::Map) if field.children[0].kind == Kind::String => {
                 return self.items(field, scanner, b'}', repetition);
             }
-            _ => return scanner.skip().and_then(|_| self.reject(field, repetition, OTHER_TYPE)),
+            _ => return self.other_type(field, scanner.skip()?, repetition),
         }
         column.push_levels(field.definition, repetition);
         Ok(())
     }
 
-    #[cold]
-    fn other_number(&mut self, field: &Field, needed: Option<Kind>, repetition: i16) -> Result<()> {
-        let is_new_long = field.kind == Kind::Long && field.id > self.last_written_id;
-        let needed = needed.filter(|kind| kind.includes(field.kind) || (is_new_long && *kind == Kind::Double));
-        if let Some(kind) = needed.filter(|kind| *kind != field.kind && self.changes.len() < MAX_COLUMNS) {
-            self.changes.push(SchemaChange::Widen(field.id, kind));
+    fn other_number(&mut self, field: &Field, text: &str, is_integer: bool, repetition: i16) -> Result<()> {
+        if !is_numeric(field.kind) {
+            return self.other_type(field, text, repetition);
+        }
+        // JSON has one type of number, so this is no stray value. Only a user's choice makes it one.
+        let may_split = self.has_valid_types || !self.layout.is_chosen(field.id);
+        let needed = kind_of_number(text, is_integer).filter(|kind| may_split || kind.includes(field.kind));
+        self.ask_for(needed.map(|kind| SchemaChange::Widen(field.id, kind)));
+        self.reject(field, repetition, OTHER_TYPE)
+    }
+
+    /// A value whose JSON type is not that of its column.
+    fn other_type(&mut self, field: &Field, text: &str, repetition: i16) -> Result<()> {
+        let converts = self.converts_to(field);
+        let column = &mut self.columns[field.columns.start];
+        if let Some(fit) = push_json(column, field.kind, text, converts) {
+            column.push_levels(field.definition, repetition);
+            self.keeps_raw |= fit == Fit::Rounded;
+            return Ok(());
+        }
+        // Some languages write an empty object as `[]`.
+        if is_empty(&mut scanner(text), &mut false)? {
+            self.keeps_raw = true;
+            self.null(field, repetition);
+            return Ok(());
+        }
+        if self.has_valid_types {
+            self.ask_for(infer("", &mut scanner(text))?.map(|new| SchemaChange::Split(field.id, new)));
         }
         self.reject(field, repetition, OTHER_TYPE)
+    }
+
+    fn converts_to(&self, field: &Field) -> bool {
+        self.layout.is_chosen(field.id) || (self.has_valid_types && self.is_replayed)
+    }
+
+    fn ask_for(&mut self, change: Option<SchemaChange>) {
+        self.changes.extend(change.filter(|_| self.changes.len() < MAX_COLUMNS));
+    }
+
+    /// Whether a column can hold the next value. The members of a struct have their own columns.
+    fn accepts(&self, field: &Field, scanner: &mut Scanner<'_>) -> Result<bool> {
+        let close = match (scanner.peek(), field.kind) {
+            (Some(b'n'), _) | (Some(b'{'), Kind::Struct) => return scanner.skip().map(|_| true),
+            (Some(b'['), Kind::List) => b']',
+            (Some(b'{'), Kind::Map) => b'}',
+            _ => {
+                return Ok(
+                    push_json(&mut Column::default(), field.kind, scanner.skip()?, self.converts_to(field)).is_some()
+                );
+            }
+        };
+        let mut has_more = scanner.open(close)?;
+        while has_more {
+            if field.kind == Kind::Map {
+                scanner.name()?;
+            }
+            if !self.accepts(&field.children[field.children.len() - 1], scanner)? {
+                return Ok(false);
+            }
+            has_more = scanner.more(close)?;
+        }
+        Ok(true)
     }
 
     /// The elements of a list, or the entries of a map.
@@ -87,49 +139,124 @@ impl Row<'_> {
     }
 
     fn object(&mut self, field: &Field, scanner: &mut Scanner<'_>, repetition: i16) -> Result<()> {
-        let (children, first) = (&field.children, self.seen.len());
-        self.seen.resize(first + children.len(), false);
-        // Members mostly come in the order of the columns.
+        let first_seen = self.seen.len();
+        self.seen.resize(first_seen + field.children.len(), false);
         let mut next = 0;
         let mut has_more = scanner.open(b'}')?;
         while has_more {
             let name = scanner.name()?;
-            let found = (next..children.len()).chain(0..next).find(|index| children[*index].name == name);
-            match found.filter(|index| children[*index].id != self.kafka_id) {
-                Some(index) if self.seen[first + index] => {
-                    scanner.skip()?;
-                    self.note(&children[index], None, "the object has this name twice");
-                }
-                Some(index) => {
-                    self.seen[first + index] = true;
-                    next = index + 1;
-                    self.json(&children[index], scanner, repetition)?;
-                }
-                None => self.unknown(field, &name, scanner)?,
-            }
+            self.member(field, &name, scanner, first_seen, &mut next, repetition)?;
             has_more = scanner.more(b'}')?;
         }
-        for (index, child) in children.iter().enumerate() {
-            if !self.seen[first + index] && child.id != self.kafka_id {
-                self.null(child, repetition);
-            }
-        }
-        self.seen.truncate(first);
+        self.end_object(field, first_seen, repetition);
         Ok(())
     }
 
-    /// A member without a column. A null needs none.
+    /// Members mostly come in the order of the columns, so the search starts at `next`.
+    #[inline]
+    fn member(
+        &mut self,
+        parent: &Field,
+        name: &str,
+        scanner: &mut Scanner<'_>,
+        first_seen: usize,
+        next: &mut usize,
+        repetition: i16,
+    ) -> Result<()> {
+        let children = &parent.children;
+        let found = match self.layout.routes(parent) {
+            None => (*next..children.len()).chain(0..*next).find(|index| children[*index].name == name),
+            Some(routes) => routes.get(name).map(|columns| self.choose(parent, columns, scanner)),
+        };
+        match found.filter(|index| children[*index].id != self.kafka_id) {
+            // A new field has taken the former name of another.
+            Some(index) if self.seen[first_seen + index] && source_name(&children[index]) != name => {
+                self.unknown(parent, name, scanner)
+            }
+            Some(index) if self.seen[first_seen + index] => {
+                self.note(&children[index], None, "the object has this name twice");
+                scanner.skip().map(drop)
+            }
+            Some(index) => {
+                self.seen[first_seen + index] = true;
+                *next = index + 1;
+                self.json(&children[index], scanner, repetition)
+            }
+            None => self.unknown(parent, name, scanner),
+        }
+    }
+
+    /// The first of a field's columns that can hold the next value.
+    fn choose(&self, parent: &Field, columns: &[usize], scanner: &Scanner<'_>) -> usize {
+        let accepts = |it: &&usize| self.accepts(&parent.children[**it], &mut scanner.clone()).unwrap_or(false);
+        if columns.len() == 1 { columns[0] } else { *columns.iter().find(accepts).unwrap_or(&columns[0]) }
+    }
+
+    #[inline]
+    fn end_object(&mut self, field: &Field, first_seen: usize, repetition: i16) {
+        for (index, child) in field.children.iter().enumerate() {
+            if !self.seen[first_seen + index] && child.id != self.kafka_id {
+                self.null(child, repetition);
+            }
+        }
+        self.seen.truncate(first_seen);
+    }
+
+    /// A member without a column. A null or an empty value needs none.
     fn unknown(&mut self, parent: &Field, name: &str, scanner: &mut Scanner<'_>) -> Result<()> {
         if scanner.peek() == Some(b'n') {
             return scanner.word("null");
         }
-        self.note(parent, Some(name), NO_COLUMN);
-        if self.changes.len() >= MAX_COLUMNS || self.columns.len() >= MAX_COLUMNS {
-            return scanner.skip().map(drop);
+        let mut start = scanner.clone();
+        let text = scanner.skip()?;
+        let mut has_items = false;
+        if is_empty(&mut crate::values::scanner(text), &mut has_items)? {
+            // The length of a list such as `[null]` is in no column.
+            self.keeps_raw |= has_items;
+            return Ok(());
         }
-        self.changes.extend(infer(name, scanner)?.map(|field| SchemaChange::Add(parent.id, field)));
+
+        self.note(parent, Some(name), NO_COLUMN);
+        if self.changes.len() < MAX_COLUMNS && self.columns.len() < MAX_COLUMNS {
+            self.ask_for(infer(name, &mut start)?.map(|field| SchemaChange::Add(parent.id, field)));
+        }
         Ok(())
     }
+}
+
+/// Appends one JSON value that is no null. Inference gives no column a time or a UUID, so those always take text.
+fn push_json(column: &mut Column, kind: Kind, text: &str, converts: bool) -> Option<Fit> {
+    let is_own_type = match text.as_bytes().first()? {
+        b'"' if converts || is_temporal(kind) || matches!(kind, Kind::String | Kind::Uuid) => {
+            return push_text(column, kind, &scanner(text).string().ok()?);
+        }
+        b't' | b'f' => kind == Kind::Boolean,
+        b'-' | b'0'..=b'9' => is_numeric(kind),
+        _ => false,
+    };
+    if is_own_type || (converts && kind == Kind::String) { push_text(column, kind, text) } else { None }
+}
+
+/// Whether a value consists of nulls, objects and lists only. It stops at anything else.
+fn is_empty(scanner: &mut Scanner<'_>, has_items: &mut bool) -> Result<bool> {
+    let close = match scanner.peek() {
+        Some(b'n') => return scanner.word("null").map(|()| true),
+        Some(b'[') => b']',
+        Some(b'{') => b'}',
+        _ => return Ok(false),
+    };
+    let mut has_more = scanner.open(close)?;
+    while has_more {
+        if close == b'}' {
+            scanner.name()?;
+        }
+        *has_items |= close == b']';
+        if !is_empty(scanner, has_items)? {
+            return Ok(false);
+        }
+        has_more = scanner.more(close)?;
+    }
+    Ok(true)
 }
 
 /// The field for a value. `None` if it has only nulls and empty containers. Of a list, the first element with a type

@@ -1,25 +1,41 @@
 //! Turns records into rows, and grows the table's schema as they need.
 //!
-//! A value arrives unchanged, or its row says why not: a field that does not fit is null, `_kafka.error` names it, and
-//! `_kafka.value` has the record's raw value.
+//! A value that is valid in its source reaches a column. If the source changes a type in a way that Iceberg cannot follow,
+//! the field gets a further column. Any other value is null, `_kafka.error` names it, and `_kafka.value` has the record's
+//! raw value.
 
+mod binding;
+mod chosen;
+mod convert;
+mod errors;
 mod evolve;
 mod json;
+mod names;
+mod rebuild;
 mod scalar;
+mod sources;
 mod typed;
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use iceberg::{Batch, Column, Field, Kind, Schema};
+use bytes::Bytes;
+use config::table_options::DeclaredColumn;
+use iceberg::metadata::PartitionSpec;
+use iceberg::{Batch, Column, Field, Kind, Partitioner, Schema, Table};
 use vltava_client::ConsumerRecord;
 
+use self::binding::{Binder, Binding, Terms};
+use self::chosen::Layout;
+pub(crate) use self::errors::{Errors, Problem, Report};
 pub(crate) use self::evolve::Full;
-use self::evolve::SchemaChange;
-use self::typed::Binding;
-use crate::values::{MAX_CACHED_SHAPES, Shape, Value};
+use self::evolve::{MAX_COLUMNS, SchemaChange};
+use self::json::{NO_COLUMN, OTHER_TYPE};
+pub(crate) use self::sources::first_of_field;
+use crate::options::ADOPTED_PROPERTY;
+use crate::values::{MAX_CACHED_SHAPES, Shape, Value, debezium};
 
 /// The struct with what Kafka knows about a record.
 pub(crate) const KAFKA: &str = "_kafka";
@@ -29,8 +45,10 @@ const TIMESTAMPS: RangeInclusive<i64> = -62_135_596_800_000_000..=253_402_300_79
 const MAX_ROW_ENTRIES: usize = 1 << 20;
 /// The memory of an entry's levels and word.
 const ENTRY_BYTES: usize = 12;
-/// Lists can need one round to add a column, and another to widen it.
-const MAX_SCHEMA_ROUNDS: usize = 4;
+/// Lists can need one round to add a column, and another to widen it. Each column that fails to hold a value needs one.
+const MAX_SCHEMA_ROUNDS: usize = 6;
+/// A rename comes first, and a union adds its first column before the others.
+const MAX_BINDING_ROUNDS: usize = 3;
 
 /// The columns of `_kafka`, in their order.
 #[derive(Clone, Copy)]
@@ -45,8 +63,8 @@ pub(crate) enum KafkaColumn {
     Error,
 }
 
-/// The schema of a new table.
-pub(crate) fn initial_schema() -> Schema {
+/// The column `_kafka`, without ids.
+pub(crate) fn kafka_struct() -> Field {
     let header =
         Field::nested("", Kind::Struct, vec![Field::new("key", Kind::String), Field::new("value", Kind::Binary)]);
     let fields = vec![
@@ -58,7 +76,12 @@ pub(crate) fn initial_schema() -> Schema {
         Field::new("value", Kind::Binary),
         Field::new("error", Kind::String),
     ];
-    let mut kafka = Field::nested(KAFKA, Kind::Struct, fields);
+    Field::nested(KAFKA, Kind::Struct, fields)
+}
+
+/// The schema of a new table.
+pub(crate) fn initial_schema() -> Schema {
+    let mut kafka = kafka_struct();
     kafka.assign_ids(&mut 0);
     Schema::new(vec![kafka])
 }
@@ -70,15 +93,30 @@ pub(crate) fn kafka_field(schema: &Schema, column: KafkaColumn) -> &Field {
 
 /// Another engine may have changed the schema so that records cannot be written to it.
 pub(crate) fn check_schema(schema: &Schema) -> Result<(), String> {
-    fn has_required(field: &Field) -> bool {
-        let is_key = |index| field.kind == Kind::Map && index == 0;
-        field.children.iter().enumerate().any(|(index, it)| (it.is_required && !is_key(index)) || has_required(it))
-    }
     let kafka = |schema: &Schema| schema.root().child(KAFKA).map(Field::type_name);
     if kafka(schema) != kafka(&initial_schema()) {
         return Err(format!("the table's column {KAFKA} is missing or has been changed"));
     }
-    if has_required(schema.root()) { Err("the table has a required column".to_owned()) } else { Ok(()) }
+    Ok(())
+}
+
+/// The same fields, none of which is required. Any record can lack a value, or have one that does not fit.
+pub(crate) fn all_optional(parent: &Field) -> Vec<Field> {
+    let optional = |(index, child): (usize, &Field)| {
+        let is_key = parent.kind == Kind::Map && index == 0;
+        Field { is_required: is_key, children: all_optional(child), ..child.clone() }
+    };
+    parent.children.iter().enumerate().map(optional).collect()
+}
+
+fn writable_schema(table: &Table) -> crate::error::Result<Schema> {
+    let schema = table.metadata.schema()?;
+    check_schema(&schema).map_err(iceberg::Error::Invalid)?;
+    Ok(Schema::new(all_optional(schema.root())))
+}
+
+fn last_adopted_id(table: &Table) -> i32 {
+    table.metadata.properties.get(ADOPTED_PROPERTY).and_then(|id| id.parse().ok()).unwrap_or(0)
 }
 
 /// A record's timestamp in microseconds, if it has one that a column can hold.
@@ -99,31 +137,56 @@ pub(crate) struct Rows {
     /// The position of `_kafka` among the root's children.
     kafka: usize,
     /// They are valid for the current schema.
-    bindings: VecDeque<(Arc<Shape>, Arc<Binding>)>,
+    bindings: VecDeque<(Arc<Shape>, Terms, Arc<Binding>)>,
     seen: Vec<bool>,
+    declared: Vec<DeclaredColumn>,
+    last_adopted_id: i32,
+    layout: Layout,
+    spec: PartitionSpec,
+    /// The names of the fields of all specs.
+    partition_fields: Vec<String>,
+    pub(crate) partitioner: Partitioner,
+    /// The hashes of the table partitions of the buffered rows.
+    pub(crate) partitions: BTreeSet<u64>,
+    pub(crate) errors: Errors,
+    /// The next record is older than the schema with which the table is being rebuilt.
+    pub(crate) is_replayed: bool,
+    /// The values are rows of a database, so one of another type is no stray value, even without a schema.
+    pub(crate) has_valid_types: bool,
+    /// The last header with renames that has been applied.
+    renames: Option<Bytes>,
 }
 
 /// What has become of a value.
 enum Outcome {
-    /// It is in the data columns, apart from the field that this error names.
-    Columns(Option<String>),
+    /// It is in the data columns, apart from the field that this error names. The flag says that the row needs the raw
+    /// value even without an error.
+    Columns(Option<(Problem, String)>, bool),
     /// Its row has no data columns, with the error if that is one.
     NoColumns(Option<String>),
 }
+
+/// The first field that does not fit: its id or that of its parent, its name in the latter case, and the cause.
+type Misfit = (i32, Option<String>, &'static str);
 
 /// One attempt to write a row.
 struct Row<'a> {
     columns: &'a mut [Column],
     /// For each struct that is being read, which children it has had.
     seen: &'a mut Vec<bool>,
+    layout: &'a Layout,
     kafka_id: i32,
-    last_written_id: i32,
+    is_replayed: bool,
+    has_valid_types: bool,
     /// The nulls and list items so far.
     entries: usize,
-    /// The first field that does not fit: its id or that of its parent, its name in the latter case, and the cause.
-    misfit: Option<(i32, Option<String>, &'static str)>,
+    misfit: Option<Misfit>,
+    /// The columns lack a detail that is no error, such as nanoseconds.
+    keeps_raw: bool,
     /// What would make more of the record fit.
     changes: Vec<SchemaChange>,
+    /// The leaves that could not hold a value of a declared type.
+    excluded: Vec<(i32, Kind)>,
 }
 
 impl Row<'_> {
@@ -168,17 +231,59 @@ impl Row<'_> {
 }
 
 impl Rows {
-    /// The schema must pass [`check_schema`].
-    pub(crate) fn new(schema: Schema, last_id: i32) -> Rows {
-        let (batch, kafka) = (Batch::of(&schema), kafka_position(&schema));
-        let bindings = VecDeque::new();
-        Rows { schema, last_id, last_written_id: last_id, batch, bytes: 0, kafka, bindings, seen: Vec::new() }
+    /// Rows for a table, with its schema.
+    pub(crate) fn of(table: &Table) -> crate::error::Result<Rows> {
+        Rows::with_schema(table, writable_schema(table)?)
+    }
+
+    fn with_schema(table: &Table, schema: Schema) -> crate::error::Result<Rows> {
+        let metadata = &table.metadata;
+        let mut rows = Rows::new(schema, metadata.last_column_id, metadata.spec()?.clone())?;
+        rows.partition_fields =
+            metadata.partition_specs.iter().flat_map(|it| &it.fields).map(|it| it.name.clone()).collect();
+        rows.last_adopted_id = last_adopted_id(table);
+        rows.follow_schema();
+        Ok(rows)
+    }
+
+    /// The schema must pass [`check_schema`], and have no required field.
+    pub(crate) fn new(schema: Schema, last_id: i32, spec: PartitionSpec) -> crate::error::Result<Rows> {
+        Ok(Rows {
+            batch: Batch::of(&schema),
+            kafka: kafka_position(&schema),
+            partitioner: Partitioner::new(&spec, &schema)?,
+            layout: Layout::new(schema.root(), &[], 0),
+            schema,
+            last_id,
+            last_written_id: last_id,
+            bytes: 0,
+            bindings: VecDeque::new(),
+            seen: Vec::new(),
+            declared: Vec::new(),
+            last_adopted_id: 0,
+            spec,
+            partition_fields: Vec::new(),
+            partitions: BTreeSet::new(),
+            errors: Errors::default(),
+            is_replayed: false,
+            has_valid_types: false,
+            renames: None,
+        })
+    }
+
+    /// Updates what is derived from the schema.
+    fn follow_schema(&mut self) {
+        self.kafka = kafka_position(&self.schema);
+        self.layout = Layout::new(self.schema.root(), &self.declared, self.last_adopted_id);
+        self.partitioner = Partitioner::new(&self.spec, &self.schema).expect("a promotion keeps each transform valid");
+        self.bindings.clear();
     }
 
     /// Takes the rows to write them to a file.
     pub(crate) fn take(&mut self) -> Batch {
         self.last_written_id = self.last_id;
         self.bytes = 0;
+        self.partitions.clear();
         std::mem::replace(&mut self.batch, Batch::of(&self.schema))
     }
 
@@ -199,19 +304,52 @@ impl Rows {
         value: &Value<'_>,
         other: Option<&str>,
     ) -> Result<bool, Full> {
+        let renames =
+            debezium::renames_header(record).filter(|it| self.has_valid_types && self.renames.as_ref() != Some(it));
+        if let Some(header) = renames {
+            self.rename(header)?;
+        }
+
+        let mut keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
         let error = match self.append_value(value)? {
-            Outcome::Columns(misfit) => misfit,
+            Outcome::Columns(misfit, is_partial) => {
+                keeps_raw |= is_partial;
+                misfit
+            }
             Outcome::NoColumns(cause) => {
                 self.batch.discard_incomplete_row();
                 let kafka = &self.schema.root().children[self.kafka].columns;
                 let columns = self.batch.columns.iter_mut().enumerate().filter(|(index, _)| !kafka.contains(index));
                 columns.for_each(|(_, column)| column.push_levels(0, 0));
                 self.bytes += ENTRY_BYTES * self.batch.columns.len();
-                cause
+                cause.map(|cause| (Problem::Record, cause))
             }
         };
-        let keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
-        Ok(self.append_kafka(record, other.map(str::to_owned).or(error), keeps_raw))
+
+        self.errors.count_row();
+        let error = other.map(|cause| (Problem::Record, cause.to_owned())).or(error).map(|(problem, cause)| {
+            self.errors.note(problem, &cause);
+            cause
+        });
+        let is_exact = self.append_kafka(record, error, keeps_raw);
+        self.partitions.insert(self.partitioner.hash_of_last(&self.batch));
+
+        // A column that this record has added must get its former names too.
+        if let Some(header) = renames {
+            self.rename(header).expect("a rename adds no column");
+            self.renames = Some(Bytes::copy_from_slice(header));
+        }
+        Ok(is_exact)
+    }
+
+    #[cold]
+    fn rename(&mut self, header: &[u8]) -> Result<(), Full> {
+        // The rebuilt table has newer names already.
+        let is_due =
+            |(from, _): &(String, String)| !self.is_replayed || sources::named(self.schema.root(), from).is_empty();
+        let renames = debezium::parse_renames(header).into_iter().filter(is_due).take(MAX_COLUMNS);
+        let changes = renames.map(|(from, to)| SchemaChange::Rename { parent: 0, from, to }).collect();
+        self.evolve(changes).map(drop)
     }
 
     fn append_value(&mut self, value: &Value<'_>) -> Result<Outcome, Full> {
@@ -226,19 +364,25 @@ impl Rows {
             Value::Json(_, shape) => shape.as_ref(),
             Value::Typed(_, shape) => Some(shape),
         };
+        let is_json = matches!(value, Value::Json(..));
+        let mut terms = Terms { is_replayed: self.is_replayed, is_json, excluded: Vec::new() };
         let mut rounds_left = MAX_SCHEMA_ROUNDS;
         loop {
-            let binding = shape.map(|shape| self.binding(shape)).transpose()?;
+            let binding = shape.map(|shape| self.binding(shape, &terms)).transpose()?;
             let root = self.schema.root();
             self.seen.clear();
             let mut row = Row {
                 columns: &mut self.batch.columns,
                 seen: &mut self.seen,
                 kafka_id: root.children[self.kafka].id,
-                last_written_id: self.last_written_id,
+                layout: &self.layout,
+                is_replayed: self.is_replayed,
+                has_valid_types: self.has_valid_types && shape.is_none(),
                 entries: 0,
                 misfit: None,
+                keeps_raw: false,
                 changes: Vec::new(),
+                excluded: Vec::new(),
             };
             let written = match (value, binding) {
                 (Value::Typed(datum, shape), Some(binding)) => row.typed_root(root, shape, &binding, datum),
@@ -248,45 +392,58 @@ impl Rows {
             if let Err(error) = written {
                 return Ok(Outcome::NoColumns(Some(error.to_string())));
             }
-            let Row { entries, misfit, changes, .. } = row;
-            if changes.is_empty() || rounds_left == 0 {
+            let Row { entries, misfit, keeps_raw, changes, excluded, .. } = row;
+            if (changes.is_empty() && excluded.is_empty()) || rounds_left == 0 {
                 self.bytes += ENTRY_BYTES * (entries + self.batch.columns.len());
-                return Ok(Outcome::Columns(misfit.map(|(id, member, cause)| self.describe_misfit(id, member, cause))));
+                return Ok(Outcome::Columns(misfit.map(|misfit| self.describe_misfit(misfit, is_json)), keeps_raw));
             }
             self.batch.discard_incomplete_row();
-            rounds_left = if self.evolve(changes)? { rounds_left - 1 } else { 0 };
+            rounds_left = if self.evolve(changes)? || !excluded.is_empty() { rounds_left - 1 } else { 0 };
+            terms.excluded.extend(excluded);
         }
     }
 
     #[cold]
-    fn describe_misfit(&self, id: i32, member: Option<String>, cause: &str) -> String {
-        fn path_to<'a>(field: &'a Field, id: i32, path: &mut Vec<&'a str>) {
-            if let Some(child) = field.children.iter().find(|child| child.id == id || child.find(id).is_some()) {
-                path.push(&child.name);
-                path_to(child, id, path);
-            }
-        }
-        let mut path = Vec::new();
-        path_to(self.schema.root(), id, &mut path);
-        path.extend(member.as_deref().map(|name| &name[..name.floor_char_boundary(evolve::MAX_NAME_BYTES)]));
-        match self.schema.root().find(id).filter(|_| member.is_none()) {
-            Some(field) => format!("{} ({}): {cause}", path.join("."), field.kind.name()),
-            None if path.is_empty() => format!("the value: {cause}"),
-            None => format!("{}: {cause}", path.join(".")),
-        }
+    fn describe_misfit(&self, (id, member, cause): Misfit, is_json: bool) -> (Problem, String) {
+        let root = self.schema.root();
+        let path = sources::path_to(root, id);
+        let member = member.as_deref().map(|name| &name[..name.floor_char_boundary(names::MAX_NAME_BYTES)]);
+        let names: Vec<&str> = path.iter().map(|field| field.name.as_str()).chain(member).collect();
+        let text = match path.last().filter(|_| member.is_none()) {
+            Some(field) => format!("{} ({}): {cause}", names.join("."), field.kind.name()),
+            None if names.is_empty() => format!("the value: {cause}"),
+            None => format!("{}: {cause}", names.join(".")),
+        };
+
+        let is_full = root.columns.len() >= MAX_COLUMNS;
+        let problem = match (cause, member) {
+            (NO_COLUMN, _) if is_full => Problem::full(root),
+            (NO_COLUMN, Some(name)) if is_json && path.is_empty() => Problem::Column(vec![name.to_owned()]),
+            (NO_COLUMN, _) if is_json => Problem::in_column(&path[..1]),
+            (OTHER_TYPE, _) if is_json => Problem::in_column(&path),
+            _ => Problem::Record,
+        };
+        (problem, text)
     }
 
     /// The columns of a shape. The first call adds those that are missing.
-    fn binding(&mut self, shape: &Arc<Shape>) -> Result<Arc<Binding>, Full> {
-        if let Some((_, binding)) = self.bindings.iter().find(|(known, _)| Arc::ptr_eq(known, shape)) {
+    fn binding(&mut self, shape: &Arc<Shape>, terms: &Terms) -> Result<Arc<Binding>, Full> {
+        if let Some((.., binding)) = self.bindings.iter().find(|it| Arc::ptr_eq(&it.0, shape) && it.1 == *terms) {
             return Ok(binding.clone());
         }
-        let mut changes = Vec::new();
-        typed::bind_root(self.schema.root(), shape, &mut changes);
-        self.evolve(changes)?;
-        let binding = Arc::new(typed::bind_root(self.schema.root(), shape, &mut Vec::new()));
+
+        let mut rounds_left = MAX_BINDING_ROUNDS;
+        let binding = loop {
+            let mut binder = Binder { layout: &self.layout, terms, changes: Vec::new() };
+            let binding = binder.bind_root(self.schema.root(), shape);
+            let changes = binder.changes;
+            if rounds_left == 0 || !self.evolve(changes)? {
+                break Arc::new(binding);
+            }
+            rounds_left -= 1;
+        };
         self.bindings.truncate(MAX_CACHED_SHAPES - 1);
-        self.bindings.push_front((shape.clone(), binding.clone()));
+        self.bindings.push_front((shape.clone(), terms.clone(), binding.clone()));
         Ok(binding)
     }
 

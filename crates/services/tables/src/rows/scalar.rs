@@ -1,7 +1,6 @@
 //! Puts one value into a column, if the column's type holds it exactly.
 
 use data::decimal::{keeps_digits, parts, write_plain};
-use data::time::{Temporal, TimeUnit};
 use iceberg::data_file::widen_decimal;
 use iceberg::{Column, Kind};
 
@@ -25,9 +24,6 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
             push_unscaled(column, kind, unscaled, scale)?;
         }
         (Datum::Number(text), Encoding::Unscaled(_), Kind::String) => column.push_bytes(text.as_bytes()),
-        (Datum::Text(text), Encoding::Iso, Kind::TimestampTz) => {
-            push_time(column, kind, data::time::parse(Temporal::Timestamp(TimeUnit::Micros), text)?)?;
-        }
         (Datum::Integer(_) | Datum::Number(_), _, Kind::Date | Kind::Time | Kind::Timestamp | Kind::TimestampTz) => {
             let count: i64 = match datum {
                 Datum::Integer(count) => (*count).try_into().ok()?,
@@ -126,7 +122,7 @@ fn push_scaled(column: &mut Column, kind: Kind, unscaled: i128, scale: i64) -> O
     Some(())
 }
 
-fn push_time(column: &mut Column, kind: Kind, count: i64) -> Option<()> {
+pub(super) fn push_time(column: &mut Column, kind: Kind, count: i64) -> Option<()> {
     let is_valid = match kind {
         Kind::Date => TIMESTAMPS.contains(&count.checked_mul(DAY_MICROS)?),
         Kind::Time => (0..DAY_MICROS).contains(&count),

@@ -8,6 +8,8 @@ use formats::client::{Client, ClientOptions};
 use formats::schema::{Schema, SchemaType};
 use formats::wire::SchemaId;
 use formats::{Codec, Decoder};
+use parquet::basic::ColumnOrder;
+use parquet::file::metadata::ParquetMetaDataReader;
 use serde_json::{Value, json};
 use vltava_http::json_response;
 
@@ -18,7 +20,7 @@ use crate::error::Error;
 const UNAVAILABLE: i32 = 99;
 
 /// A table whose registry has these schemas, with the ids from 1.
-async fn world(kind: SchemaType, schemas: &[String]) -> World {
+pub(super) async fn world(kind: SchemaType, schemas: &[String]) -> World {
     let schemas = schemas.to_vec();
     let schema = move |Path(id): Path<usize>| async move {
         match schemas.get(id - 1) {
@@ -41,7 +43,7 @@ fn framed(id: i32, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-fn encode(kind: SchemaType, schemas: &[String], id: usize, value: Value) -> Vec<u8> {
+pub(super) fn encode(kind: SchemaType, schemas: &[String], id: usize, value: Value) -> Vec<u8> {
     let codec = Codec::new(&Schema::parse(kind, &schemas[id - 1], &[]).unwrap(), None).unwrap();
     let mut out = framed(id as i32, if kind == SchemaType::Protobuf { &[0] } else { &[] });
     codec.encode_json(&value.to_string(), &mut out).unwrap();
@@ -80,13 +82,13 @@ async fn avro_keeps_its_types_and_promotes_columns() {
     assert_eq!(
         world.columns().await,
         "n: long, price: decimal(30, 2), at: timestamptz, either: struct<int: int, string: string>, \
-         sizes: map<string, float>, new: boolean"
+         sizes: map<string, float>, next: string, new: boolean, n_string: string"
     );
     let rows = world.rows().await;
     let expected = json!({"n": 7, "price": "-1.50", "at": 1_000_000, "either": {"string": "x"}, "sizes": [["a", 0.5]]});
     assert_eq!([&rows[0], &rows[5]], [&(expected, None); 2]);
     assert_eq!(rows[1], (json!({"n": 1_i64 << 33, "price": "0.05", "new": true}), None));
-    assert!(rows[2].0 == json!({"new": false}) && error_of(&rows[2]).starts_with("n: the value has another type"));
+    assert_eq!(rows[2], (json!({"n_string": "x", "new": false}), None));
     assert!(error_of(&rows[3]).starts_with("invalid Avro") && error_of(&rows[4]).contains("no schema with id 50"));
 }
 
@@ -123,7 +125,50 @@ async fn protobuf_fields_are_matched_by_number() {
     let rows = world.rows().await;
     assert_eq!(rows[0], (json!({"name": "a", "big": "18446744073709551615", "at": 1_000_002, "list": [-1]}), None));
     assert_eq!(rows[1], (json!({"name": "b"}), None));
-    assert!(error_of(&rows[2]).contains("nanoseconds") && error_of(&rows[3]).contains("fields that its schema lacks"));
+    assert_eq!((&rows[2].0["at"], &rows[2].1), (&json!(1), &None));
+    assert!(error_of(&rows[3]).contains("fields that its schema lacks"));
+    // Only the raw value has the nanoseconds.
+    let stored = world.rows_of(&world.table().await.unwrap()).await;
+    assert_eq!(
+        Vec::from_iter(stored.values().map(|row| row["_kafka"]["value"].is_string())),
+        [false, false, true, true]
+    );
+}
+
+#[tokio::test]
+async fn protobuf_markers_structs_and_recursive_messages_have_columns() {
+    let schemas = ["syntax = \"proto3\"; import \"google/protobuf/struct.proto\"; message M { \
+        oneof event { Paid paid = 1; Cancelled cancelled = 2; } google.protobuf.Struct more = 3; M parent = 4; \
+        message Paid {} message Cancelled {} }"
+        .to_owned()];
+    let world = world(SchemaType::Protobuf, &schemas).await;
+    let values = [json!({"paid": {}, "more": {"z": [true], "a": {"b": "c"}}}), json!({"parent": {"cancelled": {}}})];
+    world.commit_values(values.map(|value| encode(SchemaType::Protobuf, &schemas, 1, value))).await;
+
+    assert_eq!(world.columns().await, "paid: boolean, cancelled: boolean, more: string, parent: string");
+    let rows = world.rows().await;
+    assert_eq!(rows[0], (json!({"paid": true, "more": r#"{"a":{"b":"c"},"z":[true]}"#}), None));
+    assert_eq!(rows[1], (json!({"parent": r#"{"cancelled":{}}"#}), None));
+}
+
+#[tokio::test]
+async fn recursive_avro_record_becomes_json() {
+    let fields = json!([{"name": "n", "type": "int"}, {"name": "next", "type": ["null", "R"]}]);
+    let world = world(SchemaType::Avro, &[json!({"type": "record", "name": "R", "fields": fields}).to_string()]).await;
+    // 1, then 2, then null
+    world.commit_values([framed(1, b"\x02\x02\x04\x00")]).await;
+    assert_eq!(world.rows().await, [(json!({"n": 1, "next": r#"{"n":2,"next":null}"#}), None)]);
+}
+
+#[tokio::test]
+async fn json_schema_gives_each_type_of_a_union_a_column() {
+    let schema = |kind: Value| json!({"type": "object", "properties": {"v": kind}}).to_string();
+    let schemas =
+        [schema(json!({"type": "integer"})), schema(json!({"oneOf": [{"type": "integer"}, {"type": "string"}]}))];
+    let world = world(SchemaType::Json, &schemas).await;
+    world.commit_values([framed(1, br#"{"v":1}"#)]).await;
+    world.commit_values([framed(2, br#"{"v":"x"}"#), framed(2, br#"{"v":2}"#)]).await;
+    assert_eq!(world.rows().await, [json!({"v": 1}), json!({"v_string": "x"}), json!({"v": 2})].map(|row| (row, None)));
 }
 
 #[tokio::test]
@@ -172,14 +217,11 @@ async fn debezium_events_in_connect_json_get_the_source_tables_types() {
     }
     assert_eq!(
         world.columns().await,
-        "price: decimal(10, 2), amount: string, day: date, at: timestamptz, blob: binary"
+        "price: decimal(10, 2), amount: string, day: date, at: timestamptz, blob: binary, at_string: string"
     );
     let rows = world.rows().await;
     assert_eq!(rows[0], (json!({"price": "-1.50", "amount": "1.234", "day": 2, "at": 1_000_000, "blob": "ab"}), None));
-    assert!(
-        rows.len() == 2 && rows[1].0 == json!({"day": 3, "blob": "ab"}) && error_of(&rows[1]).starts_with("at ("),
-        "{rows:?}"
-    );
+    assert_eq!(rows[1..], [(json!({"day": 3, "at_string": "infinity", "blob": "ab"}), None)]);
 }
 
 #[tokio::test]
@@ -193,6 +235,13 @@ async fn column_with_a_nan_has_no_bounds() {
         let live = table.live_files(schema.root().child(name).unwrap().id).await.unwrap();
         assert_eq!(live.data[0].upper_bound, expected);
     }
+
+    // The same holds in the footer, whose column orders are the ones that all readers know.
+    let (_, file) = world.store.objects().into_iter().find(|(name, _)| name.ends_with(".parquet")).unwrap();
+    let footer = ParquetMetaDataReader::new().parse_and_finish(&file).unwrap();
+    let has_bounds = |column| footer.row_group(0).column(column).statistics().unwrap().max_bytes_opt().is_some();
+    assert_eq!([0, 1].map(has_bounds), [true, false]);
+    assert!(!footer.file_metadata().column_orders().unwrap().contains(&ColumnOrder::IEEE_754_TOTAL_ORDER));
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! A JSON value arrives unchanged, or its row says why not.
 
 use runtime::Random;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::{TOPIC, World, seeds, split};
 use crate::maintenance::merge_and_trim;
@@ -28,11 +28,23 @@ fn generate(random: &Random, name: u64, depth: u32) -> Value {
     }
 }
 
-/// A null member is an absent one, and a number has no type.
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Object(members) => members.values().all(is_empty),
+        Value::Array(items) => items.iter().all(is_empty),
+        other => other.is_null(),
+    }
+}
+
+/// A null member is an absent one, an empty value may have no column, and a number has no type.
 fn is_same(row: &Value, value: &Value) -> bool {
     match (row, value) {
+        (Value::Null, _) => is_empty(value),
         (Value::Object(own), Value::Object(other)) => {
-            own.keys().chain(other.keys()).all(|key| is_same(&row[key], &value[key]))
+            // Of the columns `k0` and `k0_double`, only one has a value.
+            let fields: Map<_, _> = own.iter().map(|(name, it)| (name[..2].to_owned(), it.clone())).collect();
+            let is_same_in = |key| is_same(fields.get(key).unwrap_or(&Value::Null), &value[key]);
+            fields.len() == own.len() && fields.keys().chain(other.keys()).all(is_same_in)
         }
         (Value::Array(own), Value::Array(other)) => {
             own.len() == other.len() && own.iter().zip(other).all(|(a, b)| is_same(a, b))
@@ -86,38 +98,65 @@ async fn numbers_keep_their_digits() {
             r#"{"p":1e-400}"#,
         ])
         .await;
-    assert_eq!(world.columns().await, "n: long, p: double, big: decimal(38, 0), fine: decimal(38, 22)");
+    assert_eq!(
+        world.columns().await,
+        "n: long, p: double, big: decimal(38, 0), fine: decimal(38, 22), n_double: double, p_long: long"
+    );
     let rows = world.rows().await;
     assert_eq!(
         rows[0],
         (json!({"n": 2, "p": 2.0, "big": "18446744073709551617", "fine": "0.1234567890123456789012"}), None)
     );
     assert_eq!(rows[1], (json!({"p": 2.75}), None));
-    let misfits = [
-        (json!({"p": 3.0}), "n (long)"),
-        (json!({"n": 20}), "p (double)"),
-        (json!({}), "p (double)"),
-        (json!({}), "p (double)"),
-    ];
-    for ((data, error), (expected, column)) in rows[2..].iter().zip(misfits) {
-        assert_eq!((data, error.as_deref().and_then(|it| it.split(':').next())), (&expected, Some(column)));
+    assert_eq!(rows[2], (json!({"n_double": 2.75, "p": 3.0}), None));
+    assert_eq!(rows[3], (json!({"n_double": 20.0, "p_long": 9_007_199_254_740_993_i64}), None));
+    for (data, error) in &rows[4..] {
+        assert_eq!((data, error.as_deref().and_then(|it| it.split(':').next())), (&json!({}), Some("p (double)")));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stray_and_empty_values_change_no_column() {
+    let world = World::new(1, &[], None);
+    world.commit_values([r#"{"n":1,"l":[1],"s":{"a":1},"metadata":{},"tags":[],"more":{"a":[null]}}"#]).await;
+    world.commit_values([r#"{"n":"n/a"}"#, r#"{"l":[true]}"#, r#"{"s":[]}"#, r#"{"l":[1,2.5]}"#]).await;
+
+    assert_eq!(world.columns().await, "n: long, l: list<long>, s: struct<a: long>, l_list_double: list<double>");
+    let rows = world.rows().await;
+    assert_eq!(Vec::from_iter(rows.iter().map(|(_, error)| error.is_some())), [false, true, true, false, false]);
+    assert_eq!(rows[4].0, json!({"l_list_double": [1.0, 2.5]}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_field_name_gets_a_column_of_its_own() {
+    let long = "x".repeat(300);
+    let value =
+        json!({"a": 1, "A": 2, "s": {"b": 3}, "s.b": 4, "_kafka": 5, "_pos": 6, "": 7, "\n": 8, &long: 9, "a_2": 10});
+    let world = World::new(1, &[], None);
+    // The second writer finds the columns again.
+    for _ in 0..2 {
+        world.commit_values([value.to_string()]).await;
+    }
+
+    let rows = world.rows().await;
+    assert_eq!(rows[0], rows[1]);
+    let (Value::Object(row), None) = &rows[0] else { panic!("{rows:?}") };
+    let mut numbers: Vec<i64> = row.values().map(|it| it.as_i64().or(it["b"].as_i64()).unwrap()).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(1..=10));
+    assert_eq!((&row["_kafka_2"], &row["_pos_2"], &row[&long[..200]]), (&json!(5), &json!(6), &json!(9)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn bad_records_become_rows_and_the_schema_stays_within_its_limits() {
     let world = World::new(1, &[("partition.by", "none")], None);
-    let wide: Value = (0..1200).map(|index| (format!("w{index}"), json!(1))).collect::<serde_json::Map<_, _>>().into();
+    let wide: Value = (0..1200).map(|index| (format!("w{index}"), json!(1))).collect::<Map<_, _>>().into();
     let cases = [
         (r#"{"a":1,"s":{"b":1},"l":[{"c":1}]}"#.to_owned(), ""),
         (r#"{"a":1,"l":[{"c":1},{"c":"#.to_owned(), "invalid JSON"),
         ("plain text".to_owned(), "no JSON object"),
         ("\0\0\0\0\u{1}x".to_owned(), "`schema.registry.url` is not set"),
         (r#"{"a":1,"a":2}"#.to_owned(), "this name twice"),
-        (r#"{"A":1}"#.to_owned(), "A: it has no column"),
-        (r#"{"s.b":1}"#.to_owned(), "s.b: it has no column"),
-        (r#"{"_kafka":{"offset":7}}"#.to_owned(), "_kafka: it has no column"),
-        (r#"{"new":[]}"#.to_owned(), "new: it has no column"),
         (format!("{}1{}", r#"{"d":"#.repeat(100), "}".repeat(100)), "d: it has no column"),
         (r#"{"d":"#.repeat(10_000), "nests deeper"),
         (format!(r#"{{"l":[{}{{}}]}}"#, "{},".repeat(600_000)), "over 2^20 values"),

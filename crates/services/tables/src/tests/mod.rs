@@ -2,11 +2,13 @@
 //!
 //! Tables are read back with the `parquet` crate's own row reader, which shares no code with the writer.
 
+mod choices;
 mod formats;
 mod histories;
 mod json;
 mod keys;
 mod limits;
+mod migrations;
 mod neighbors;
 mod service;
 mod signing;
@@ -18,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use iceberg::catalog::{BuiltIn, Catalog};
-use iceberg::{Expiry, Table, Warehouse};
+use iceberg::{Expiry, PartitionValue, Table, Warehouse};
 use parquet::file::serialized_reader::SerializedFileReader;
 use parquet::record::Field;
 use parquet::record::reader::RowIter;
@@ -28,9 +30,11 @@ use store::Simulated;
 use types::{TopicPartition, Uuid};
 use vltava_client::{ConsumerRecord, TimestampType};
 
+use crate::api::start_over;
 use crate::error::Result;
 use crate::lake::{Lake, Maintenance, TableState};
 use crate::options::Options;
+use crate::progress::Progress;
 use crate::topics::{Log, Topic};
 use crate::values::debezium::Placeholder;
 use crate::writer::Writer;
@@ -87,7 +91,8 @@ impl World {
             id: Uuid::from_bytes([7; 16]),
             former_ids: Vec::new(),
             is_enabled: true,
-            options: Options::new(&keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()),
+            is_matched: false,
+            options: options(keys),
             tombstone_retention_ms: None,
             watched_ms: START_MS,
             logs: vec![Some(Log { start: 0, end: 1 << 40, leader_epoch: None }); 3],
@@ -114,8 +119,23 @@ impl World {
         writer.commit().await.unwrap();
     }
 
+    /// Rebuilds the table from these values, which are the whole log of partition 0.
+    async fn rebuild(&self, values: &[Vec<u8>]) {
+        let mut topic = self.topic.clone();
+        topic.logs[0] = Some(Log { start: 0, end: values.len() as i64, leader_epoch: None });
+        let records = (0..).zip(values).map(|(offset, value)| record(0, offset, None, Some(value.clone())));
+        let mut newest: Vec<ConsumerRecord> = records.collect();
+        newest.reverse();
+
+        let table = self.table().await.unwrap();
+        let progress = Progress::of(&table).unwrap().unwrap().rebuilding(&topic, START_MS);
+        start_over(&self.lake, &table, &topic, progress, &newest).await.unwrap();
+        assert_eq!(self.rows().await, []);
+        self.commit_values(values.to_vec()).await;
+    }
+
     async fn table(&self) -> Option<Table> {
-        self.lake.catalog.load(TOPIC).await.unwrap()
+        self.lake.catalog.load(&self.topic.table_name()).await.unwrap()
     }
 
     /// The live rows of a table, by partition and offset. Nulls are left out.
@@ -130,8 +150,13 @@ impl World {
             for (position, row) in all.into_iter().enumerate() {
                 if !deletes.contains(&json!({"file_path": data.file.path, "pos": position})) {
                     let place = ["partition", "offset"].map(|name| row["_kafka"][name].as_i64().unwrap());
-                    let day = row["_kafka"]["timestamp"].as_i64().map(|micros| (micros / 86_400_000_000) as i32);
-                    assert!(data.file.partition.is_none() || data.file.partition == day, "{row}");
+                    if table.metadata.spec().unwrap().fields.first().is_some_and(|it| it.name == "_kafka_day") {
+                        let day = row["_kafka"]["timestamp"].as_i64().map(|micros| micros / 86_400_000_000);
+                        assert_eq!(
+                            data.file.partition.values[0],
+                            day.map_or(PartitionValue::Null, PartitionValue::Long)
+                        );
+                    }
                     assert!(rows.insert(place.into(), row).is_none(), "{place:?} has two rows");
                 }
             }
@@ -152,6 +177,10 @@ impl World {
         let schema = self.table().await.unwrap().metadata.schema().unwrap();
         schema.root().type_name()["struct<".len()..].split(", _kafka:").next().unwrap().to_owned()
     }
+}
+
+fn options(keys: &[(&str, &str)]) -> Options {
+    Options::new(&keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect())
 }
 
 /// The data columns and `_kafka`.

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use iceberg::metadata::{MAIN, Reference, Update};
 use iceberg::{Change, Field, Kind, Schema};
-use serde_json::Value;
+use serde_json::{Value, json};
 use types::Uuid;
 
 use super::{ORPHAN_RETENTION_MS, START_MS, TOPIC, World, append, record};
@@ -121,4 +121,78 @@ async fn rollback_to_a_snapshot_without_offsets_is_reported() {
     world.commit_values(["{}"]).await;
     let difference = world.open(&world.process()).await.unwrap().committed.difference;
     assert!(difference.is_some_and(|cause| cause.contains("rolled back")));
+}
+
+async fn update_from_json(world: &World, updates: Value) {
+    update(world, serde_json::from_value::<Vec<Update>>(updates).unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_of_the_table_and_of_its_references_replaces_the_services() {
+    let world = World::new(1, &[], None);
+    world.commit_values(["{}"]).await;
+    let first = world.table().await.unwrap().metadata.current_snapshot_id;
+    let tag = json!({"action": "set-snapshot-ref", "ref-name": "t", "type": "tag", "snapshot-id": first, "max-ref-age-ms": 5000});
+    update_from_json(&world, json!([tag])).await;
+    update(
+        &world,
+        [set("history.expire.max-snapshot-age-ms", "60000"), set("history.expire.min-snapshots-to-keep", "6")],
+    )
+    .await;
+
+    // The service alone would keep four.
+    for (seconds, commits, snapshots, has_tag) in [(1, 7, 8, true), (10, 1, 9, false), (100, 1, 6, false)] {
+        world.lake.clock.advance(Duration::from_secs(seconds));
+        for _ in 0..commits {
+            world.commit_values(["{}"]).await;
+        }
+        let metadata = world.table().await.unwrap().metadata;
+        assert_eq!((metadata.snapshots.len(), metadata.refs.contains_key("t")), (snapshots, has_tag));
+        // A query as of a snapshot's own time finds that snapshot.
+        for snapshot in &metadata.snapshots {
+            let entry = metadata.snapshot_log.iter().rfind(|entry| entry.timestamp_ms <= snapshot.timestamp_ms);
+            assert_eq!(entry.map(|entry| entry.snapshot_id), Some(snapshot.snapshot_id));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn table_continues_after_a_new_partition_spec_a_sort_order_and_a_required_column() {
+    let world = World::new(1, &[("mode", "upsert")], None);
+    let send = async |keys: &[&str], value: &str| {
+        let mut writer = world.open(&world.process()).await.unwrap();
+        for key in keys {
+            let record = record(0, writer.progress.positions[0].0, Some(key.to_string()), Some(value.into()));
+            append(&mut writer, &record).await.unwrap();
+        }
+        writer.commit().await.unwrap();
+    };
+    send(&["a", "b", "c"], r#"{"n":1}"#).await;
+
+    let metadata = world.table().await.unwrap().metadata;
+    let mut fields = metadata.schema().unwrap().root().children.clone();
+    fields[0].is_required = true;
+    let order =
+        json!({"source-id": fields[0].id, "transform": "identity", "direction": "asc", "null-order": "nulls-first"});
+    let updates = json!([
+        {"action": "add-spec", "spec": {"fields": [{"source-id": fields[0].id, "name": "n", "transform": "identity"}]}},
+        {"action": "set-default-spec", "spec-id": -1},
+        {"action": "add-sort-order", "sort-order": {"order-id": 1, "fields": [order]}},
+        {"action": "set-default-sort-order", "sort-order-id": -1},
+        {"action": "set-statistics", "statistics": {"snapshot-id": metadata.current_snapshot_id, "statistics-path": "s"}},
+        {"action": "add-schema", "schema": Schema::new(fields).to_json(0)},
+        {"action": "set-current-schema", "schema-id": -1},
+    ]);
+    update_from_json(&world, updates).await;
+    let others = world.table().await.unwrap().metadata.others;
+    assert_eq!(
+        (&others["default-sort-order-id"], &others["statistics"][0]["statistics-path"]),
+        (&json!(1), &json!("s"))
+    );
+
+    send(&["a"], r#"{"n":2}"#).await;
+    send(&["d"], "{}").await;
+    merge_and_trim(&world.lake, &world.process(), TOPIC, None).await.unwrap();
+    let expected = [json!({"n": 1}), json!({"n": 1}), json!({"n": 2}), json!({})];
+    assert_eq!(world.rows().await, expected.map(|row| (row, None)));
 }

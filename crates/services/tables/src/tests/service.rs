@@ -238,8 +238,14 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     let table = "/v1/namespaces/kafka/tables/orders";
     let body = json!({"name": "orders", "schema": {}, "requirements": [], "updates": []}).to_string();
     let reads = [format!("GET {table}"), format!("HEAD {table}"), "GET /tables/orders".to_owned()];
-    let changes =
-        ["POST /v1/namespaces/kafka/tables", "POST /tables/orders/resume", "DELETE /tables/orders", "GET /metrics"];
+    let changes = [
+        "POST /v1/namespaces/kafka/tables",
+        "POST /tables/orders/resume",
+        "POST /tables/orders/empty",
+        "POST /tables/orders/rebuild",
+        "DELETE /tables/orders",
+        "GET /metrics",
+    ];
     let changes =
         [Vec::from(changes.map(str::to_owned)), vec![format!("POST {table}"), format!("DELETE {table}")]].concat();
     let listings = ["GET /tables", "GET /v1/namespaces/kafka/tables"];
@@ -273,6 +279,77 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     }
     assert!(call(&catalog, Some("bob"), listings[1], "").await.1.to_string().contains("orders"));
     assert_eq!(call(&catalog, Some("admin"), "GET /tables/..%2Fx", "").await.0, 400);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_with_another_name_has_the_acls_of_its_topic_and_no_other_topic_reaches_it() {
+    let (broker, directory) = (TestBroker::secured_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let servers = broker.sasl_address().to_string();
+    let login = [
+        ("bootstrap.servers", servers.as_str()),
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "admin"),
+        ("sasl.password", "admin-secret"),
+    ];
+    let client = AdminConfig::from_properties(login).unwrap().0.client;
+    // The table of the first topic has the name of the second.
+    fill(client.clone(), &["a-b", "a_b"].map(str::to_owned), 5).await;
+    for operation in [Operation::Read, Operation::Delete] {
+        broker.allow("bob", operation, ResourceType::Topic, "a_b").await;
+    }
+    let own = [("topics", "a-b"), ("table.name", "{topic}"), ("http.authorization.refresh.ms", "10")];
+    let tables = start(&directory, &[login.as_slice(), &own].concat()).await;
+    wait_for_rows(&tables, Some("admin"), 1, 5).await;
+
+    let table = "/v1/namespaces/kafka/tables/a_b";
+    for (request, status) in [
+        (format!("GET {table}"), 403),
+        (format!("DELETE {table}"), 403),
+        ("GET /tables/a_b".to_owned(), 404),
+        ("POST /tables/a_b/empty".to_owned(), 409),
+        ("DELETE /tables/a_b?discard-rows=true".to_owned(), 409),
+    ] {
+        assert_eq!(call(&tables, Some("bob"), &request, "").await.0, status, "{request}");
+    }
+    broker.allow("bob", Operation::Read, ResourceType::Topic, "a-b").await;
+    eventually("the ACL takes effect", async || call(&tables, Some("bob"), &format!("GET {table}"), "").await.0 == 200)
+        .await;
+
+    // The table outlives its topic, and is still found by that name.
+    Admin::new(AdminConfig::new(client)).unwrap().delete_topics(["a-b"]).await.remove("a-b").unwrap().unwrap();
+    assert_eq!(call(&tables, Some("bob"), "GET /tables/a-b", "").await.1["table"], "kafka.a_b");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn emptied_table_continues_at_the_end_and_a_rebuild_starts_there() {
+    let (broker, directory) = (TestBroker::in_memory_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let servers = broker.address().to_string();
+    fill(servers.as_str().into(), &["orders".to_owned()], 5).await;
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    let compacted = NewTopic {
+        configs: pairs(&[("cleanup.policy", "compact")]).into_iter().collect(),
+        ..NewTopic::new("cfg", 1, 1)
+    };
+    admin.create_topics([compacted], Execution::Apply).await.remove("cfg").unwrap().unwrap();
+    let producer = Producer::new(ProducerConfig::new(servers.as_str())).unwrap();
+    let send = async |record: ProducerRecord<'_>| drop(producer.send(record).await.unwrap().await.unwrap());
+    send(ProducerRecord::to("cfg").key("connector-a").value(r#"{"properties":{"password":"x"}}"#)).await;
+    let tables = start(&directory, &[("bootstrap.servers", servers.as_str()), ("topics", ".*")]).await;
+    wait_for_rows(&tables, None, 1, 5).await;
+
+    assert_eq!(call(&tables, None, "POST /tables/orders/empty", "").await.0, 200);
+    send(ProducerRecord::to("orders").value(r#"{"n":"text"}"#)).await;
+    wait_for_rows(&tables, None, 1, 1).await;
+    assert_eq!(call(&tables, None, "POST /tables/orders/rebuild", "").await.0, 200);
+    wait_for_rows(&tables, None, 1, 1).await;
+    let (_, described) = call(&tables, None, "GET /tables/orders", "").await;
+    assert_eq!(described["columns"][0], json!({"name": "n", "type": "string"}));
+
+    // The pattern also matches a Connect cluster's topic, whose name does not show that.
+    eventually("the service's topic is left out", async || call(&tables, None, "GET /tables/cfg", "").await.0 == 404)
+        .await;
+    assert!(!directory.path().join("kafka/cfg/data").exists());
 }
 
 #[test]

@@ -102,6 +102,7 @@ async fn requests_to_a_catalog_have_valid_signatures() {
     let expected = [
         format!("GET /iceberg/v1/config?warehouse={}", encode(WAREHOUSE)),
         format!("GET {tables}/events"),
+        format!("GET {tables}/events"),
         format!("POST {tables}"),
         format!("DELETE {tables}/a.b?purgeRequested=true"),
     ];

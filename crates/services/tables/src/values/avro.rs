@@ -1,10 +1,13 @@
 //! Avro's schemas as shapes, and its payloads as data.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use formats::DataError;
 use formats::avro::binary::Reader;
 use formats::avro::{AvroSchema, Kind as Avro, Logical, Name, Node, NodeId, TimeUnit};
 use formats::wire::Guid;
 use iceberg::Kind;
+use serde_json::Value as Json;
 
 use super::{Budget, Datum, Encoding, Shape, connect};
 
@@ -21,10 +24,15 @@ fn is_null(schema: &AvroSchema, id: NodeId) -> bool {
 
 /// `path` has the enclosing types.
 fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mut Budget) -> Shape {
-    if path.contains(&id) || !budget.allows(path.len()) {
+    if !budget.allows(path.len()) {
         return Shape::default();
     }
     let node = schema.node(id);
+    // Columns cannot nest without end, so a record within itself becomes JSON text.
+    if matches!(node.kind, Avro::Record(_)) && path.contains(&id) {
+        return Shape::of(Kind::String);
+    }
+    let is_root = path.is_empty();
     if let Some(shape) = logical(node) {
         return shape;
     }
@@ -41,8 +49,12 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
         Avro::String | Avro::Enum(_) => Shape::of(Kind::String),
         Avro::Array(item) => Shape::nested(Kind::List, [inner(*item)]),
         Avro::Map(value) => Shape::nested(Kind::Map, [Shape::of(Kind::String), inner(*value)]),
+        // Only its presence says something, as in a union of markers.
+        Avro::Record(record) if record.fields.is_empty() && !is_root => Shape::of(Kind::Boolean),
         Avro::Record(record) => {
-            Shape::nested(Kind::Struct, record.fields.iter().map(|it| inner(it.node).named(&it.name)))
+            let fields =
+                record.fields.iter().map(|it| Shape { aliases: it.aliases.clone(), ..inner(it.node).named(&it.name) });
+            Shape::nested(Kind::Struct, fields)
         }
         Avro::Union(branches) => {
             let others: Vec<NodeId> = branches.iter().copied().filter(|id| !is_null(schema, *id)).collect();
@@ -87,7 +99,7 @@ pub(super) fn decode<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Result<Datum
     if matches!(schema.node(schema.root()), Node { kind: Avro::Bytes, .. }) {
         return Ok(Datum::Bytes(payload.into()));
     }
-    let mut input = Input { schema, reader: Reader::new(payload), values: 0 };
+    let mut input = Input { schema, reader: Reader::new(payload), values: 0, records: Vec::new() };
     let datum = input.read(schema.root())?;
     input.reader.finish().map(|()| datum)
 }
@@ -96,6 +108,8 @@ struct Input<'s, 'a> {
     schema: &'s AvroSchema,
     reader: Reader<'a>,
     values: usize,
+    /// The records that enclose the next value.
+    records: Vec<NodeId>,
 }
 
 impl<'a> Input<'_, 'a> {
@@ -139,12 +153,16 @@ impl<'a> Input<'_, 'a> {
                 self.reader.leave();
                 Datum::Items(items)
             }
+            Avro::Record(_) if self.records.contains(&id) => Datum::Text(self.read_json(id)?.to_string().into()),
+            Avro::Record(record) if record.fields.is_empty() && id != schema.root() => Datum::Boolean(true),
             Avro::Record(record) => {
                 self.reader.enter(record.fields.len())?;
+                self.records.push(id);
                 let mut fields = Vec::with_capacity(record.fields.len());
                 for field in &record.fields {
                     fields.push(self.read(field.node)?);
                 }
+                self.records.pop();
                 self.reader.leave();
                 Datum::Items(fields)
             }
@@ -160,6 +178,47 @@ impl<'a> Input<'_, 'a> {
                 fields.push(datum);
                 Datum::Items(fields)
             }
+        })
+    }
+
+    /// A union is its value, and bytes are base64.
+    fn read_json(&mut self, id: NodeId) -> Result<Json, DataError> {
+        let schema = self.schema;
+        self.count(1)?;
+        Ok(match &schema.node(id).kind {
+            Avro::Union(branches) => {
+                let branch = self.reader.branch(branches)?;
+                self.read_json(branch)?
+            }
+            Avro::Record(record) => {
+                self.reader.enter(record.fields.len())?;
+                let fields = record.fields.iter().map(|it| Ok((it.name.clone(), self.read_json(it.node)?)));
+                let object = fields.collect::<Result<_, DataError>>()?;
+                self.reader.leave();
+                Json::Object(object)
+            }
+            kind @ (Avro::Array(item) | Avro::Map(item)) => {
+                self.reader.enter(0)?;
+                let is_map = matches!(kind, Avro::Map(_));
+                let mut entries = Vec::new();
+                while let count @ 1.. = self.reader.block()? {
+                    for _ in 0..count {
+                        let key = if is_map { self.reader.string()?.to_owned() } else { String::new() };
+                        entries.push((key, self.read_json(*item)?));
+                    }
+                }
+                self.reader.leave();
+                if is_map { Json::from_iter(entries) } else { entries.into_iter().map(|(_, value)| value).collect() }
+            }
+            _ => match self.read(id)? {
+                Datum::Boolean(flag) => flag.into(),
+                Datum::Integer(number) => (number as i64).into(),
+                Datum::Float(number) if number.is_finite() => number.into(),
+                Datum::Float(number) => number.to_string().into(),
+                Datum::Text(text) => text.into(),
+                Datum::Bytes(bytes) => STANDARD.encode(bytes).into(),
+                _ => Json::Null,
+            },
         })
     }
 }

@@ -14,8 +14,7 @@ pub(super) fn shape(schema: &Schema) -> Shape {
 
 fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
     let name = schema.name.as_deref().unwrap_or_default();
-    // The members of a union have no names in JSON.
-    if !budget.allows(depth) || name == UNION {
+    if !budget.allows(depth) {
         return Shape::default();
     }
     let mut inner = |schema: &Schema| shape_of(schema, depth + 1, budget);
@@ -35,6 +34,10 @@ fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
         (None, Type::Bytes) => Shape::of(Kind::Binary),
         (None, Type::Array(item)) => Shape::nested(Kind::List, [inner(item)]),
         (None, Type::Map(key, value)) => Shape::nested(Kind::Map, [inner(key), inner(value)]),
+        // The members of a union have no names in JSON.
+        (None, Type::Struct(fields)) if name == UNION => {
+            Shape { alternatives: fields.iter().map(|it| inner(&it.schema).into()).collect(), ..Shape::default() }
+        }
         (None, Type::Struct(fields)) => {
             Shape::nested(Kind::Struct, fields.iter().map(|it| inner(&it.schema).named(&it.name)))
         }

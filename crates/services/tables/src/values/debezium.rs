@@ -1,18 +1,28 @@
 //! Debezium's change events, in any format.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use formats::wire::Guid;
 use iceberg::{Column, Field, Kind};
 use md5::{Digest, Md5};
+use vltava_client::ConsumerRecord;
 
 use super::{Datum, Value, payload_of, scanner, split_envelope};
+use crate::options::Mode;
+
+/// Vltava's connectors add this header after a column has been renamed. It has the former names of each such column.
+const RENAMES_HEADER: &str = "__vltava.former.names";
 
 /// What a value asks an upsert table to do.
 pub(crate) enum Event<'a> {
     /// The value is no envelope.
     Plain(Value<'a>),
-    /// The row after an insert, an update or a snapshot's read.
+    /// The row of an insert or of a snapshot's read.
+    Insert(Value<'a>),
+    /// The row after an update.
     Row(Value<'a>),
     Delete,
     Truncate,
@@ -43,6 +53,14 @@ pub(crate) fn unwrap(value: Value<'_>) -> Event<'_> {
     }
 }
 
+/// The part of a value that becomes a row in a table of this mode.
+pub(crate) fn row_of(value: Value<'_>, mode: Mode) -> Option<Value<'_>> {
+    match if mode.has_change_events() { unwrap(value) } else { Event::Plain(value) } {
+        Event::Plain(row) | Event::Insert(row) | Event::Row(row) => Some(row),
+        Event::Delete | Event::Truncate => None,
+    }
+}
+
 /// Whether a table that starts with this value is one of changes. The test is stricter than that of [`unwrap`], because
 /// other records can have such field names too.
 pub(crate) fn is_envelope(value: Value<'_>) -> bool {
@@ -51,7 +69,8 @@ pub(crate) fn is_envelope(value: Value<'_>) -> bool {
 
 fn event<'a>(operation: &str, after: Option<Value<'a>>) -> Event<'a> {
     match (operation, after) {
-        ("c" | "r" | "u", Some(row)) => Event::Row(row),
+        ("c" | "r", Some(row)) => Event::Insert(row),
+        ("u", Some(row)) => Event::Row(row),
         ("d", _) => Event::Delete,
         ("t", _) => Event::Truncate,
         _ => Event::Row(Value::Invalid("the change event has an unknown operation, or no row".to_owned())),
@@ -75,6 +94,19 @@ fn members(text: &str) -> Option<(&str, &str)> {
     }
     scanner.finish().ok()?;
     Some((operation.filter(|_| has_source)?, after))
+}
+
+#[inline]
+pub(crate) fn renames_header(record: &ConsumerRecord) -> Option<&Bytes> {
+    record.headers.iter().rfind(|header| header.key == RENAMES_HEADER)?.value.as_ref()
+}
+
+/// Pairs of a former and a present name. The header is JSON text, which a header converter may have quoted.
+pub(crate) fn parse_renames(header: &[u8]) -> Vec<(String, String)> {
+    let unquoted = serde_json::from_slice::<String>(header).ok();
+    let text = unquoted.as_ref().map_or(header, String::as_bytes);
+    let names: BTreeMap<String, Vec<String>> = serde_json::from_slice(text).unwrap_or_default();
+    names.into_iter().flat_map(|(to, former)| former.into_iter().rev().map(move |from| (from, to.clone()))).collect()
 }
 
 /// A key without its schema, so that a row keeps its identity when the key's schema changes.

@@ -34,12 +34,16 @@ pub(crate) const VALUE_COLUMN: &str = "value";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shape {
     pub(crate) name: String,
-    /// `None` if no column can hold it, as for a recursive type.
+    /// `None` if no column can hold it, as for a type that is nested too deeply.
     pub(crate) kind: Option<Kind>,
     pub(crate) encoding: Encoding,
     /// Identifies a Protobuf field whatever its name. It is stored as the column's description.
     pub(crate) number: Option<String>,
+    /// The earlier names of an Avro field.
+    pub(crate) aliases: Vec<String>,
     pub(crate) children: Vec<Arc<Shape>>,
+    /// The types of a union in JSON, whose values do not name their branch.
+    pub(crate) alternatives: Vec<Arc<Shape>>,
 }
 
 /// How a datum differs from the column's values.
@@ -69,11 +73,21 @@ pub(crate) enum Datum<'a> {
     Bytes(Cow<'a, [u8]>),
     /// The fields of a struct in the order of its shape, the elements of a list, or a map's keys and values in turn.
     Items(Vec<Datum<'a>>),
+    /// The microseconds of a time that also has nanoseconds.
+    Rounded(i128),
     /// As much as could be decoded, and what is missing.
     Incomplete(Box<Datum<'a>>, &'static str),
 }
 
 impl Datum<'_> {
+    /// Whether it has no value that would need a column.
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Datum::Items(items) => items.iter().all(Datum::is_empty),
+            other => matches!(other, Datum::Null),
+        }
+    }
+
     fn unfit(cause: &'static str) -> Self {
         Datum::Incomplete(Box::new(Datum::Null), cause)
     }

@@ -16,6 +16,8 @@ enum WellKnown {
     Date,
     TimeOfDay,
     Decimal,
+    /// `Struct`, `Value` and `ListValue`, which are JSON.
+    Json,
 }
 
 fn well_known(message: &MessageDescriptor) -> Option<WellKnown> {
@@ -23,6 +25,7 @@ fn well_known(message: &MessageDescriptor) -> Option<WellKnown> {
     let is_scalar = |field: FieldDescriptor| !field.is_list() && field.kind().as_message().is_none();
     match message.full_name() {
         "google.protobuf.Timestamp" => Some(WellKnown::Timestamp),
+        "google.protobuf.Struct" | "google.protobuf.Value" | "google.protobuf.ListValue" => Some(WellKnown::Json),
         "google.type.Date" => Some(WellKnown::Date),
         "google.type.TimeOfDay" => Some(WellKnown::TimeOfDay),
         "confluent.type.Decimal" => Some(WellKnown::Decimal),
@@ -54,7 +57,11 @@ fn message_shape(
             Shape { encoding: Encoding::VariableScale, ..shape.unwrap_or(Shape::of(Kind::String)) }
         }
         Some(WellKnown::Wrapper) => message.fields().map(|it| item_shape(&it, path, budget)).next().unwrap_or_default(),
-        None if path.contains(message) => Shape::default(),
+        Some(WellKnown::Json) => Shape::of(Kind::String),
+        // Columns cannot nest without end.
+        None if path.contains(message) => Shape::of(Kind::String),
+        // Only its presence says something, as in the arms of a `oneof`.
+        None if message.fields().len() == 0 && !path.is_empty() => Shape::of(Kind::Boolean),
         None => {
             path.push(message.clone());
             let fields: Vec<Shape> = message.fields().map(|field| field_shape(&field, path, budget)).collect();
@@ -105,19 +112,37 @@ fn parameter(field: &FieldDescriptor, key: &str) -> Option<String> {
 
 pub(super) fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'static>, String> {
     let message = DynamicMessage::decode(message.clone(), payload).map_err(|it| format!("invalid Protobuf: {it}"))?;
-    Ok(message_datum(message))
+    Ok(message_datum(message, &mut Vec::new()))
 }
 
-fn message_datum(mut message: DynamicMessage) -> Datum<'static> {
+/// The message in Protobuf's JSON mapping.
+fn json_datum(message: &DynamicMessage) -> Datum<'static> {
+    let Ok(mut json) = serde_json::to_value(message) else { return Datum::unfit("it has no form in JSON") };
+    // The same payload must give the same row.
+    json.sort_all_objects();
+    Datum::Text(json.to_string().into())
+}
+
+/// `path` has the enclosing messages.
+fn message_datum(mut message: DynamicMessage, path: &mut Vec<MessageDescriptor>) -> Datum<'static> {
     let descriptor = message.descriptor();
     let is_complete = message.unknown_fields().next().is_none() && message.extensions().next().is_none();
-    let mut fields: Vec<Datum<'static>> = descriptor.fields().map(|field| field_datum(&mut message, &field)).collect();
+    let well_known = well_known(&descriptor);
+    let json =
+        (matches!(well_known, Some(WellKnown::Json)) || path.contains(&descriptor)).then(|| json_datum(&message));
+
+    path.push(descriptor.clone());
+    let fields = descriptor.fields().filter(|_| json.is_none());
+    let mut fields: Vec<Datum<'static>> = fields.map(|field| field_datum(&mut message, &field, path)).collect();
+    path.pop();
+
     let number = |index: usize| if let Some(Datum::Integer(number)) = fields.get(index) { *number } else { 0 };
     let micros = |seconds: i128, nanos: i128| {
-        let datum = Datum::Integer(seconds * 1_000_000 + nanos.div_euclid(1000));
-        if nanos % 1000 == 0 { datum } else { Datum::Incomplete(Box::new(datum), "its nanoseconds are cut off") }
+        let micros = seconds * 1_000_000 + nanos.div_euclid(1000);
+        if nanos % 1000 == 0 { Datum::Integer(micros) } else { Datum::Rounded(micros) }
     };
-    let datum = match well_known(&descriptor) {
+    let datum = match well_known {
+        _ if let Some(json) = json => json,
         Some(WellKnown::Timestamp) => micros(number(0), number(1)),
         Some(WellKnown::TimeOfDay) => micros(number(0) * 3600 + number(1) * 60 + number(2), number(3)),
         Some(WellKnown::Date) => {
@@ -128,24 +153,29 @@ fn message_datum(mut message: DynamicMessage) -> Datum<'static> {
             Datum::Items(vec![Datum::Integer(number(2)), fields.into_iter().next().unwrap_or(Datum::Null)])
         }
         Some(WellKnown::Wrapper) => fields.pop().unwrap_or(Datum::Null),
-        None => Datum::Items(fields),
+        _ if fields.is_empty() && !path.is_empty() => Datum::Boolean(true),
+        _ => Datum::Items(fields),
     };
     if is_complete { datum } else { Datum::Incomplete(Box::new(datum), "it has fields that its schema lacks") }
 }
 
-fn field_datum(message: &mut DynamicMessage, field: &FieldDescriptor) -> Datum<'static> {
+fn field_datum(
+    message: &mut DynamicMessage,
+    field: &FieldDescriptor,
+    path: &mut Vec<MessageDescriptor>,
+) -> Datum<'static> {
     // `take_field` drops -0.0, which equals the default.
     if matches!(field.kind(), Proto::Float | Proto::Double) && !field.is_list() && !has_presence(field) {
-        return value_datum(message.get_field(field).into_owned(), field);
+        return value_datum(message.get_field(field).into_owned(), field, path);
     }
     match message.take_field(field) {
-        Some(value) => value_datum(value, field),
+        Some(value) => value_datum(value, field, path),
         None if has_presence(field) => Datum::Null,
-        None => value_datum(Value::default_value_for_field(field), field),
+        None => value_datum(Value::default_value_for_field(field), field, path),
     }
 }
 
-fn value_datum(value: Value, field: &FieldDescriptor) -> Datum<'static> {
+fn value_datum(value: Value, field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>) -> Datum<'static> {
     match value {
         Value::Bool(flag) => Datum::Boolean(flag),
         Value::I32(number) => Datum::Integer(number.into()),
@@ -160,8 +190,8 @@ fn value_datum(value: Value, field: &FieldDescriptor) -> Datum<'static> {
             let known = field.kind().as_enum().and_then(|symbols| symbols.get_value(number));
             Datum::Text(known.map_or_else(|| number.to_string(), |symbol| symbol.name().to_owned()).into())
         }
-        Value::Message(message) => message_datum(message),
-        Value::List(items) => Datum::Items(items.into_iter().map(|item| value_datum(item, field)).collect()),
+        Value::Message(message) => message_datum(message, path),
+        Value::List(items) => Datum::Items(items.into_iter().map(|item| value_datum(item, field, path)).collect()),
         Value::Map(entries) => {
             let Proto::Message(entry) = field.kind() else { return Datum::unfit("it is no map") };
             let (key_field, value_field) = (entry.map_entry_key_field(), entry.map_entry_value_field());
@@ -171,7 +201,9 @@ fn value_datum(value: Value, field: &FieldDescriptor) -> Datum<'static> {
             let pairs = entries.into_iter();
             Datum::Items(
                 pairs
-                    .flat_map(|(key, it)| [value_datum(key.into(), &key_field), value_datum(it, &value_field)])
+                    .flat_map(|(key, it)| {
+                        [value_datum(key.into(), &key_field, path), value_datum(it, &value_field, path)]
+                    })
                     .collect(),
             )
         }

@@ -7,7 +7,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use iceberg::{Change, LiveFiles, Table};
+use types::canary::planted;
 
+use super::create::check_vacant;
 use super::upserts::Findings;
 use super::{Target, Writer};
 use crate::error::{Error, Result};
@@ -25,13 +27,20 @@ impl Writer {
     /// Without changes, it only checks that the table is as this writer knows it.
     pub(crate) async fn commit(&mut self) -> Result<()> {
         if !self.has_changes() {
-            return self.check(self.lake.catalog.load(&self.topic.name).await?.as_ref());
+            return self.check(self.lake.catalog.load(&self.table_name).await?.as_ref());
         }
         if self.target.is_none() {
             self.create(self.plain_mode()).await?;
         }
         self.flush().await?;
         self.progress.commit = self.lake.new_commit_id();
+        if let Some(target) = &mut self.target {
+            self.progress.errors = target.rows.errors.reports();
+        }
+        let positions = &self.progress.positions;
+        self.progress
+            .rebuilt_below
+            .retain(|partition, below| positions.get(*partition as usize).is_some_and(|it| it.0 < *below));
         let reconciles = self.due_log_keys().is_some();
         if reconciles {
             self.progress.doubts = self.new_doubts.clone();
@@ -74,21 +83,24 @@ impl Writer {
             (Some(table), Some(target)) => {
                 let (commit, difference) =
                     Progress::of(table)?.map(|it| (it.commit, it.difference)).unwrap_or_default();
-                commit == self.committed.commit
+                (commit == self.committed.commit || planted("table-ignores-other-writer"))
                     && difference == self.committed.difference
                     && table.metadata.table_uuid == target.uuid
                     && table.metadata.current_schema_id == target.schema_id
                     && table.metadata.last_column_id == target.last_column_id
-                    && table.metadata.spec()?.fields.first().map(|field| &field.transform) == target.transform.as_ref()
+                    && table.metadata.default_spec_id == target.spec_id
+                    && Mode::for_topic(table, &self.topic.name) == Some(target.mode)
             }
-            (table, target) => table.is_none() && target.is_none(),
+            // A table that was created in advance waits for the first record.
+            (Some(table), None) => check_vacant(table, &self.topic.name).is_ok(),
+            (None, target) => target.is_none(),
         };
         if is_same { Ok(()) } else { Err(Error::Superseded) }
     }
 
     async fn attempt(&self) -> Result<Table> {
         let mut index = self.state.index.lock().await;
-        let table = self.lake.catalog.load(&self.topic.name).await?.ok_or(Error::Superseded)?;
+        let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
         if Progress::of(&table)?.is_some_and(|progress| progress.commit == self.progress.commit) {
             return Ok(table);
         }

@@ -8,7 +8,9 @@
 //! the table's progress. Safety rests only on the conditional commit, so two writers of one table do no harm.
 
 mod commit;
+mod create;
 mod key_index;
+mod new_files;
 mod order;
 mod reconcile;
 mod unchanged;
@@ -18,34 +20,37 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use formats::wire::SchemaId;
-use iceberg::data_file::DataWriter;
-use iceberg::metadata::{NewTable, PartitionField, PartitionSpec};
-use iceberg::{Batch, DataFile, Files, Table};
+use iceberg::{DataFile, Files, Table};
 use vltava_client::ConsumerRecord;
 
+use self::key_index::KeyHasher;
 pub(crate) use self::key_index::KeyIndex;
 #[cfg(test)]
 pub(crate) use self::key_index::MAX_RUN_ENTRIES;
+use self::new_files::NewFiles;
 pub(crate) use self::reconcile::{LogKeys, LogScan};
 use self::upserts::Upserts;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
-use crate::options::{Mode, TOPIC_PROPERTY};
+use crate::options::Mode;
 use crate::progress::{Doubts, Position, Progress};
-use crate::rows::{Full, KAFKA, KafkaColumn, Rows, check_schema, initial_schema, kafka_field, timestamp_of};
+use crate::rows::{Errors, Full, Rows};
+use crate::service_topics;
 use crate::topics::Topic;
 use crate::values::debezium::{self, Event};
 use crate::values::{Decoder, Value};
 
 /// The buffered rows become a file at this size.
 const MAX_BUFFER_BYTES: usize = 16 << 20;
-/// Each table partition in the buffer becomes a file.
-const MAX_BUFFERED_PARTITIONS: usize = 32;
+/// The memory that a flush needs for each column of each table partition in the buffer.
+const PARTITION_COLUMN_BYTES: usize = 300;
 /// With this many pending files, the writer commits before the interval ends.
 const MAX_PENDING_FILES: usize = 256;
 /// The memory of a pending file's statistics, for each column.
 const PENDING_COLUMN_BYTES: usize = 200;
 const MAX_UNDECIDED_BYTES: usize = 64 << 10;
+const KEYLESS_DELETE: &str = "a delete has no key, so its row stays; give the source table a primary key, or set the \
+    connector's `message.key.columns`";
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
 const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
 
@@ -56,12 +61,15 @@ pub(crate) enum Need {
     Schema(SchemaId),
     Flush,
     Commit,
+    /// The topic belongs to a service, and must get no table.
+    Exclusion,
 }
 
 pub(crate) struct Writer {
     lake: Arc<Lake>,
     state: Arc<TableState>,
     pub(crate) topic: Arc<Topic>,
+    table_name: String,
     decoder: Decoder,
     /// `None` until the table exists.
     target: Option<Target>,
@@ -69,6 +77,8 @@ pub(crate) struct Writer {
     /// and those that cannot be decoded, with the cause.
     undecided: Vec<(ConsumerRecord, Option<String>)>,
     undecided_bytes: usize,
+    /// The record that has decided. It shows the types of the columns by which a new table is partitioned.
+    first_record: Option<ConsumerRecord>,
     /// Includes the buffered rows and the pending files.
     pub(crate) progress: Progress,
     /// The progress in the table. Its commit id is empty before the first commit.
@@ -90,12 +100,9 @@ struct Target {
     /// Another engine that adds a column and drops it again returns to the same schema, but has used up a field id.
     last_column_id: i32,
     mode: Mode,
-    /// The name of the partition transform.
-    transform: Option<String>,
+    spec_id: i32,
     files: Files,
     rows: Rows,
-    /// The table partitions of the buffered rows.
-    partitions: BTreeSet<Option<i32>>,
     pending: Vec<DataFile>,
     /// When the first pending file was begun.
     pending_since_ms: Option<i64>,
@@ -105,9 +112,13 @@ struct Target {
 impl Writer {
     /// Loads the table. `topic` must know all its logs.
     pub(crate) async fn open(lake: Arc<Lake>, state: Arc<TableState>, topic: Arc<Topic>) -> Result<Writer> {
-        let table = lake.catalog.load(&topic.name).await?;
+        let table_name = topic.table_name();
+        *state.table_name.lock() = Some(table_name.clone());
+        let mut table = lake.catalog.load(&table_name).await?;
         // This comes first, because `resume` is no remedy for another topic's table.
-        table.as_ref().map(mode_of).transpose()?;
+        if let Some(other) = table.take_if(|table| Mode::for_topic(table, &topic.name).is_none()) {
+            create::check_vacant(&other, &topic.name)?;
+        }
         let stored = table.as_ref().map(Progress::of).transpose()?.flatten();
         let committed = stored.unwrap_or_else(|| Progress::initial(&topic, lake.clock.now_ms()));
         let snapshot = table.as_ref().and_then(|table| table.metadata.snapshot());
@@ -116,7 +127,7 @@ impl Writer {
             return Err(Error::Stopped(obstacle));
         }
         let hasher = state.index.lock().await.hasher();
-        let target = table.as_ref().map(|table| Target::new(table, Upserts::new(hasher))).transpose()?;
+        let target = table.as_ref().map(|table| Target::new(table, &topic, &committed, hasher)).transpose()?;
         let progress =
             Progress { topic_id: topic.id.to_string(), former_ids: topic.former_ids.clone(), ..committed.clone() };
         let decoder = Decoder::new(lake.registry.clone());
@@ -124,10 +135,12 @@ impl Writer {
             lake,
             state,
             topic: topic.clone(),
+            table_name,
             decoder,
             target,
             undecided: Vec::new(),
             undecided_bytes: 0,
+            first_record: None,
             progress,
             committed,
             milestone: None,
@@ -158,7 +171,7 @@ impl Writer {
     pub(crate) fn memory(&self) -> usize {
         self.target.as_ref().map_or(self.undecided_bytes, |target| {
             let pending = target.pending.len() * target.rows.batch.columns.len().min(100) * PENDING_COLUMN_BYTES;
-            2 * (target.rows.bytes + target.upserts.memory()) + pending
+            2 * (target.rows.bytes + target.upserts.memory()) + target.partition_bytes() + pending
         })
     }
 
@@ -183,6 +196,7 @@ impl Writer {
             || now.doubts != before.doubts
             || now.topic_id != before.topic_id
             || target.has_rows()
+            || target.rows.last_id != target.last_column_id
             || self.due_log_keys().is_some()
             || (target.mode != Mode::Append && self.topic.tombstone_retention_ms.is_some_and(is_outdated))
     }
@@ -203,6 +217,8 @@ impl Writer {
         let mut has_placeholder = false;
         match &mut self.target {
             Some(target) => {
+                let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
+                target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
                 let rows_before = target.rows.batch.rows;
                 let placeholders_before = target.upserts.unchanged.len();
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
@@ -212,15 +228,25 @@ impl Writer {
                 has_placeholder = target.upserts.unchanged.len() > placeholders_before;
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
+                let is_keyless_delete = target.upserts.take_keyless_delete_mark();
                 if target.upserts.take_truncate_mark() && is_local() {
                     let (partition, offset) = (record.partition.partition, record.offset);
                     self.differ(format!(
                         "the truncate at offset {offset} has removed only the rows of partition {partition}"
                     ));
                 }
+                if is_keyless_delete {
+                    self.differ(KEYLESS_DELETE.to_owned());
+                }
                 if may_move {
                     self.doubt_order(record, is_row);
                 }
+            }
+            None if self.topic.is_matched
+                && self.topic.tombstone_retention_ms.is_some()
+                && service_topics::has_state(record) =>
+            {
+                return Err(Need::Exclusion);
             }
             None => {
                 let may_be_changes = self.topic.options.mode != Some(Mode::Append);
@@ -234,6 +260,7 @@ impl Writer {
                     Value::Tombstone if may_wait => self.undecided.push((record.clone(), None)),
                     Value::Invalid(cause) if may_wait => self.undecided.push((record.clone(), Some(cause))),
                     value => {
+                        self.first_record = Some(record.clone());
                         let is_number = record.key.as_deref().is_some_and(|key| debezium::is_number(key, &value));
                         return Err(Need::Table(match may_be_changes && debezium::is_envelope(value) {
                             true if is_number => Mode::ChangesByNumber,
@@ -295,86 +322,29 @@ impl Writer {
             Need::Flush => self.flush().await,
             Need::Commit => self.commit().await,
             Need::Schema(id) => fetch_schema(&self.lake, id).await,
+            Need::Exclusion => Err(Error::OfService),
         }
-    }
-
-    async fn create(&mut self, mode: Mode) -> Result<()> {
-        let schema = initial_schema();
-        // An upsert can hit a row of any age, so time would only spread its deletes.
-        let transform = self.topic.options.partition_by.clone().filter(|_| mode == Mode::Append);
-        let field = transform.map(|transform| PartitionField {
-            source_id: kafka_field(&schema, KafkaColumn::Timestamp).id,
-            field_id: 1000,
-            name: format!("{KAFKA}_{transform}"),
-            transform,
-        });
-        let new = NewTable {
-            name: self.topic.name.clone(),
-            location: None,
-            schema: schema.to_json(0),
-            partition_spec: Some(PartitionSpec { spec_id: 0, fields: field.into_iter().collect() }),
-            properties: [
-                ("format-version", "2"),
-                (Mode::PROPERTY, mode.name()),
-                (TOPIC_PROPERTY, self.topic.name.as_str()),
-            ]
-            .map(|(a, b)| (a.into(), b.into()))
-            .into(),
-            stage_create: false,
-        };
-        let table = match self.lake.catalog.create(new).await {
-            // The name may also be taken by a view, or by a table that this principal cannot see.
-            Err(iceberg::Error::Conflict(cause)) if !self.lake.catalog.exists(&self.topic.name).await? => {
-                return Err(Error::Unavailable(format!("the catalog neither creates nor returns it: {cause}")));
-            }
-            Err(iceberg::Error::Conflict(_)) => return Err(Error::Superseded),
-            created => created?,
-        };
-        tracing::info!(
-            topic = self.topic.name,
-            mode = mode.name(),
-            location = table.files.location(),
-            "created a table"
-        );
-        let hasher = self.state.index.lock().await.hasher();
-        let target = self.target.insert(Target::new(&table, Upserts::new(hasher))?);
-        for (record, cause) in std::mem::take(&mut self.undecided) {
-            let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
-            self.state.count_record(is_exact.expect("these values add no columns"));
-            if record.value.is_none() && mode != Mode::Append {
-                self.progress.newest_delete_ms = self.progress.newest_delete_ms.max(Some(order::time_of(&record)));
-            }
-        }
-        Ok(())
     }
 
     /// Uploads the buffered rows.
     async fn flush(&mut self) -> Result<()> {
         let Some(target) = &mut self.target else { return Ok(()) };
         let batch = target.rows.take();
-        let partitions = std::mem::take(&mut target.partitions);
         if batch.rows > 0 {
             target.pending_since_ms.get_or_insert(self.lake.clock.now_ms());
         }
         if target.mode != Mode::Append {
             return self.flush_upserts(batch).await;
         }
-        if let [partition] = Vec::from_iter(partitions.iter().copied())[..] {
-            return target.upload(batch, partition).await;
-        }
-        let timestamps = &batch.columns[kafka_field(&target.rows.schema, KafkaColumn::Timestamp).columns.start];
-        let micros = timestamps.spans().map(|span| timestamps.words()[span.values].first().copied());
-        let of_rows: Vec<Option<i32>> = micros.map(|micros| target.partition_of(micros)).collect();
-        for partition in partitions {
-            let mut part = Batch::of(&target.rows.schema);
-            part.extend(&batch, |row| of_rows[row] == partition);
-            target.upload(part, partition).await?;
-        }
+        let mut new_files = NewFiles::new(target);
+        new_files.write(batch).await?;
+        let files = new_files.finish().await?;
+        target.pending.extend(files);
         Ok(())
     }
 }
 
-async fn fetch_schema(lake: &Lake, id: SchemaId) -> Result<()> {
+pub(crate) async fn fetch_schema(lake: &Lake, id: SchemaId) -> Result<()> {
     let Some(registry) = &lake.registry else { return Ok(()) };
     match registry.fetch(id).await {
         // The decoder remembers these errors for a while, and the record's row gets them.
@@ -383,35 +353,25 @@ async fn fetch_schema(lake: &Lake, id: SchemaId) -> Result<()> {
     }
 }
 
-fn mode_of(table: &Table) -> Result<Mode> {
-    let cause = "a table with this name exists, and was not created from this topic; choose another `namespace`";
-    Ok(Mode::of(table).ok_or_else(|| iceberg::Error::Invalid(cause.to_owned()))?)
-}
-
 impl Target {
-    fn new(table: &Table, upserts: Upserts) -> Result<Target> {
-        let unusable = |cause: String| Error::Table(iceberg::Error::Invalid(cause));
-        let mode = mode_of(table)?;
-        let schema = table.metadata.schema()?;
-        check_schema(&schema).map_err(unusable)?;
-        let field = table.metadata.spec()?.fields.first();
-        if field
-            .is_some_and(|it| mode != Mode::Append || it.source_id != kafka_field(&schema, KafkaColumn::Timestamp).id)
-        {
-            return Err(unusable("the table's partitioning has been changed, which is not supported".to_owned()));
-        }
+    /// The service must write the table from this topic.
+    fn new(table: &Table, topic: &Topic, committed: &Progress, hasher: KeyHasher) -> Result<Target> {
+        let mode = Mode::for_topic(table, &topic.name).ok_or(Error::Superseded)?;
+        let mut rows = Rows::of(table)?;
+        rows.declare(&topic.options.columns);
+        rows.errors = Errors::new(&committed.errors, rows.schema.root());
+        rows.has_valid_types = mode.has_change_events();
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),
             schema_id: table.metadata.current_schema_id,
             last_column_id: table.metadata.last_column_id,
             mode,
-            transform: field.map(|field| field.transform.clone()),
+            spec_id: table.metadata.default_spec_id,
             files: table.files.clone(),
-            rows: Rows::new(schema, table.metadata.last_column_id),
-            partitions: BTreeSet::new(),
+            rows,
             pending: Vec::new(),
             pending_since_ms: None,
-            upserts,
+            upserts: Upserts::new(hasher),
         })
     }
 
@@ -420,8 +380,14 @@ impl Target {
         if self.pending.len() >= MAX_PENDING_FILES || self.upserts.needs_commit() {
             return Some(Need::Commit);
         }
-        let is_full = self.rows.bytes >= MAX_BUFFER_BYTES || self.partitions.len() >= MAX_BUFFERED_PARTITIONS;
+        let is_full = self.rows.bytes + self.partition_bytes() >= MAX_BUFFER_BYTES;
         (is_full || self.upserts.needs_flush()).then_some(Need::Flush)
+    }
+
+    /// Each table partition in the buffer becomes a file. The first takes no further memory.
+    #[inline]
+    fn partition_bytes(&self) -> usize {
+        self.rows.partitions.len().saturating_sub(1) * self.rows.batch.columns.len() * PARTITION_COLUMN_BYTES
     }
 
     fn has_rows(&self) -> bool {
@@ -432,34 +398,10 @@ impl Target {
     #[inline]
     fn append(&mut self, record: &ConsumerRecord, value: Value<'_>, lake: &Lake) -> std::result::Result<bool, Full> {
         let event = match self.mode {
-            Mode::Append => {
-                let is_exact = self.rows.append(record, &value)?;
-                self.partitions.insert(self.partition_of(timestamp_of(record)));
-                return Ok(is_exact);
-            }
+            Mode::Append => return self.rows.append(record, &value),
             Mode::Upsert | Mode::UpsertByPartition => Event::Plain(value),
             Mode::Changes | Mode::ChangesByNumber => debezium::unwrap(value),
         };
         self.upserts.append(&mut self.rows, self.mode, record, event, &lake.placeholder)
-    }
-
-    #[inline]
-    fn partition_of(&self, micros: Option<i64>) -> Option<i32> {
-        let hours = micros? / 3_600_000_000;
-        let date = || data::time::date_of(hours / 24);
-        Some(match self.transform.as_deref()? {
-            "hour" => hours,
-            "day" => hours / 24,
-            "month" => date().map(|[year, month, _]| (year - 1970) * 12 + month - 1)?,
-            _ => date()?[0] - 1970,
-        } as i32)
-    }
-
-    async fn upload(&mut self, batch: Batch, partition: Option<i32>) -> Result<()> {
-        let mut file = DataWriter::new(&self.files, &self.rows.schema, partition)?;
-        file.write(batch).await?;
-        let file = file.finish().await?;
-        self.pending.push(file);
-        Ok(())
     }
 }

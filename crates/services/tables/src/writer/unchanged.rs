@@ -5,19 +5,21 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use iceberg::data_file::{DataReader, DataWriter};
+use iceberg::data_file::DataReader;
 use iceberg::{Batch, DataFile, Field, Schema, Span};
+use types::canary::planted;
 
 use super::key_index::{Entry, hash_of, number_of};
+use super::new_files::NewFiles;
 use super::order::{KeyEvent, by_key, events_of};
 use super::upserts::row_of;
 use super::{MAX_BUFFER_BYTES, Target, Writer};
 use crate::error::{Error, Result};
-use crate::rows::{KAFKA, KafkaColumn, kafka_field};
+use crate::rows::{KAFKA, KafkaColumn, first_of_field, kafka_field};
 
 /// A buffered row with placeholders.
 pub(super) struct Unchanged {
-    /// The ids of the top-level fields.
+    /// For each such top-level field, the id of its first column. The value may be in any of its columns.
     pub(super) fields: Vec<i32>,
     /// The record's value, in case that the previous row is not found.
     pub(super) raw: Vec<u8>,
@@ -59,20 +61,32 @@ impl<'a> Picked<'a> {
     }
 }
 
+#[derive(Default)]
+pub(super) struct Completed {
+    /// The buffer's rows in the order of the files.
+    pub(super) order: Vec<usize>,
+    /// The errors of those whose previous row lacks a value.
+    pub(super) errors: Vec<String>,
+}
+
 /// The completed rows.
 struct Output<'a> {
     schema: &'a Schema,
+    /// For each top-level column, the id of the first column of its field.
+    field_ids: Vec<i32>,
     buffer: Picked<'a>,
     batch: Batch,
-    /// The buffer's rows in the order in which they were completed.
-    order: Vec<usize>,
+    /// The positions of the batch's rows in the buffer.
+    rows: Vec<usize>,
+    completed: Completed,
 }
 
 impl Output<'_> {
     fn complete(&mut self, patch: &Patch<'_>, stored: Option<(&Picked<'_>, usize)>) {
         let [value, error] =
             [KafkaColumn::Value, KafkaColumn::Error].map(|it| kafka_field(self.schema, it).columns.start);
-        let source_of = |field: &Field| match patch.origins.iter().find(|(id, _)| *id == field.id) {
+        let columns = || self.schema.root().children.iter().zip(&self.field_ids);
+        let source_of = |field_id: i32| match patch.origins.iter().find(|(id, _)| *id == field_id) {
             None => Some((&self.buffer, patch.row)),
             Some((_, origin)) => {
                 let source = match origin {
@@ -80,17 +94,16 @@ impl Output<'_> {
                     Origin::Stored => stored,
                     Origin::Unknown => None,
                 };
-                // In a row with an error, a null may stand for a value that did not fit.
+                // A placeholder never stands for a null. The value did not fit, or came under another name.
                 source.filter(|(picked, row)| {
-                    let spans = &picked.spans[row];
-                    spans[error].values.is_empty()
-                        || spans[field.columns.clone()].iter().any(|it| !it.values.is_empty())
+                    let mut own = columns().filter(|(_, id)| **id == field_id).flat_map(|(it, _)| it.columns.clone());
+                    own.any(|index| !picked.spans[row][index].values.is_empty())
                 })
             }
         };
         let mut unknown = None;
-        for field in &self.schema.root().children {
-            let source = source_of(field);
+        for (field, field_id) in columns() {
+            let source = source_of(*field_id);
             for index in field.columns.clone() {
                 match source {
                     Some((from, row)) => {
@@ -110,21 +123,24 @@ impl Output<'_> {
                 column.push_levels(self.schema.root().child(KAFKA).map_or(0, |kafka| kafka.definition) + 1, 0);
                 column.push_bytes(bytes);
             }
+            self.completed.errors.push(cause);
         }
         self.batch.rows += 1;
-        self.order.push(patch.row);
+        self.rows.push(patch.row);
     }
 
-    async fn write_if_full(&mut self, file: &mut DataWriter<'_>, limit: usize) -> Result<()> {
+    async fn write_if_full(&mut self, file: &mut NewFiles<'_>, limit: usize) -> Result<()> {
         if self.batch.bytes() >= limit {
-            file.write(std::mem::replace(&mut self.batch, Batch::of(self.schema))).await?;
+            let order = file.write(std::mem::replace(&mut self.batch, Batch::of(self.schema))).await?;
+            self.completed.order.extend(order.into_iter().map(|index| self.rows[index]));
+            self.rows.clear();
         }
         Ok(())
     }
 }
 
 impl Writer {
-    /// Writes the kept rows that have placeholders, and returns them in the order of the file. `events` are the sorted
+    /// Writes the kept rows that have placeholders. `events` are the sorted
     /// events of the buffer, and `truncates` has the number of its rows before each partition's last truncate.
     pub(super) async fn write_unchanged(
         &self,
@@ -132,25 +148,31 @@ impl Writer {
         events: &[KeyEvent],
         truncates: &BTreeMap<i32, usize>,
         is_kept: &[bool],
-        file: &mut DataWriter<'_>,
-    ) -> Result<Vec<usize>> {
+        file: &mut NewFiles<'_>,
+    ) -> Result<Completed> {
         let Some(target) = self.target.as_ref().filter(|it| !it.upserts.unchanged.is_empty()) else {
-            return Ok(Vec::new());
+            return Ok(Completed::default());
         };
         let mut patches = target.patches(events, truncates, is_kept);
         let origins = patches.values().flat_map(|patch| &patch.origins);
         let mut rows: BTreeSet<usize> = patches.values().map(|patch| patch.row).collect();
         rows.extend(origins.filter_map(|(_, origin)| if let Origin::Buffer(row) = origin { Some(*row) } else { None }));
         let schema = &target.rows.schema;
-        let mut output =
-            Output { schema, buffer: Picked::new(buffer, &rows), batch: Batch::of(schema), order: Vec::new() };
+        let root = schema.root();
+        let mut output = Output {
+            schema,
+            field_ids: root.children.iter().map(|column| first_of_field(root, column)).collect(),
+            buffer: Picked::new(buffer, &rows),
+            batch: Batch::of(schema),
+            rows: Vec::new(),
+            completed: Completed::default(),
+        };
         let stored = patches.iter().filter(|(_, patch)| patch.origins.iter().any(|(_, it)| *it == Origin::Stored));
         let keys: Vec<Entry> = stored.map(|(key, _)| *key).collect();
         // The other columns are not read, because a list in them can need much memory in the current schema.
         let ids: BTreeSet<i32> = patches.values().flat_map(|patch| &patch.origins).map(|(id, _)| *id).collect();
-        let fields = schema.root().children.iter().filter(|field| ids.contains(&field.id));
-        let mut leaves: BTreeSet<i32> = fields.flat_map(Field::leaves).map(|leaf| leaf.id).collect();
-        leaves.insert(kafka_field(schema, KafkaColumn::Error).id);
+        let fields = root.children.iter().filter(|column| ids.contains(&first_of_field(root, column)));
+        let leaves: BTreeSet<i32> = fields.flat_map(Field::leaves).map(|leaf| leaf.id).collect();
         let needed = schema.project(|leaf| leaves.contains(&leaf.id));
         for (source, wanted) in self.stored_rows(target, keys).await? {
             let mut reader = DataReader::open(&target.files, &source, &needed).await?;
@@ -179,7 +201,7 @@ impl Writer {
         }
         patches.values().for_each(|patch| output.complete(patch, None));
         output.write_if_full(file, 0).await?;
-        Ok(output.order)
+        Ok(output.completed)
     }
 
     /// The files that have the live rows of these sorted keys, each with the key of each position.
@@ -199,7 +221,7 @@ impl Writer {
         }
         if !committed.is_empty() {
             let mut index = self.state.index.lock().await;
-            let table = self.lake.catalog.load(&self.topic.name).await?.ok_or(Error::Superseded)?;
+            let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
             self.check(Some(&table))?;
             let live = table.live_files(0).await?;
             index.follow(&live, &target.files, &target.rows.schema, target.mode).await?;
@@ -208,7 +230,8 @@ impl Writer {
                 rows.retain(|row| !target.upserts.is_truncated(*row, None));
                 if !rows.is_empty() {
                     let deleted = live.deleted_positions(&target.files, data).await?;
-                    rows.retain(|entry| deleted.binary_search(&number_of(*entry)).is_err());
+                    let is_live = |entry: &Entry| deleted.binary_search(&number_of(*entry)).is_err();
+                    rows.retain(|entry| is_live(entry) || planted("table-copies-deleted-value"));
                     found.push((data.file.clone(), rows.into_iter().map(|it| (number_of(it), hash_of(it))).collect()));
                 }
             }

@@ -4,18 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use iceberg::data_file::{DataReader, DataWriter, write_deleted_positions};
+use iceberg::data_file::{DataReader, write_deleted_positions};
 use iceberg::{Batch, Change, DataFile, LiveFile, LiveFiles};
+use types::canary::planted;
 use vltava_client::ConsumerRecord;
 
 use super::key_index::{Entry, KeyHasher, KeyIndex, hash_of, number_of, partition_of, with_number};
+use super::new_files::NewFiles;
 use super::order::{KeyEvent, NO_TIME_MS, by_key, earliest, events_of, put_in_order, time_of};
 use super::reconcile::LogKeys;
 use super::unchanged::Unchanged;
 use super::{Target, Writer};
 use crate::error::Result;
 use crate::options::Mode;
-use crate::rows::{Full, KafkaColumn, Rows, kafka_field};
+use crate::rows::{Full, KafkaColumn, Problem, Rows, first_of_field, kafka_field};
 use crate::values::Value;
 use crate::values::debezium::{Event, Placeholder};
 
@@ -66,6 +68,7 @@ pub(super) struct Upserts {
     /// The same with the number of pending files.
     flushed_truncates: BTreeMap<i32, usize>,
     has_truncate_mark: bool,
+    has_keyless_delete_mark: bool,
     /// See [`Findings::late_ms`].
     late_ms: Option<i64>,
 }
@@ -80,6 +83,7 @@ impl Upserts {
             buffered_truncates: BTreeMap::new(),
             flushed_truncates: BTreeMap::new(),
             has_truncate_mark: false,
+            has_keyless_delete_mark: false,
             late_ms: None,
         }
     }
@@ -112,6 +116,11 @@ impl Upserts {
         take(&mut self.has_truncate_mark)
     }
 
+    /// Whether the last event was a delete without a key.
+    pub(super) fn take_keyless_delete_mark(&mut self) -> bool {
+        take(&mut self.has_keyless_delete_mark)
+    }
+
     /// Returns false if the record's row has an error.
     pub(super) fn append(
         &mut self,
@@ -139,11 +148,11 @@ impl Upserts {
                 self.buffered.push(KeyEvent { entry: row_entry(key, row), time_ms });
                 Ok(is_exact)
             }
-            (Event::Row(value), Some(key)) => {
+            (Event::Insert(value) | Event::Row(value), Some(key)) => {
                 let is_exact = rows.append(record, &value)?;
                 self.buffered.push(KeyEvent { entry: row_entry(key, row), time_ms });
                 let fields = rows.data_fields().filter(|field| placeholder.is_last_of(field, &rows.batch.columns));
-                let fields: Vec<i32> = fields.map(|field| field.id).collect();
+                let fields: Vec<i32> = fields.map(|field| first_of_field(rows.schema.root(), field)).collect();
                 if !fields.is_empty() {
                     let raw = record.value.as_deref().unwrap_or_default().to_vec();
                     rows.bytes += raw.len();
@@ -151,14 +160,21 @@ impl Upserts {
                 }
                 Ok(is_exact)
             }
+            // The source table has no primary key. Its inserts need none.
+            (Event::Insert(value), None) => rows.append(record, &value),
+            (Event::Delete, None) => {
+                self.has_keyless_delete_mark = true;
+                Ok(true)
+            }
+            // It follows such a delete.
+            (Event::Plain(Value::Tombstone), None) if mode.has_change_events() => Ok(true),
             (Event::Plain(value) | Event::Row(value), None) => rows.append_with(record, &value, Some(NO_KEY)),
-            (Event::Delete, None) => rows.append_with(record, &Value::Tombstone, Some(NO_KEY)),
         }
     }
 }
 
 impl Writer {
-    /// Uploads the buffered rows that are still the last of their keys, as one file.
+    /// Uploads the buffered rows that are still the last of their keys.
     pub(super) async fn flush_upserts(&mut self, mut batch: Batch) -> Result<()> {
         let Some(target) = &mut self.target else { return Ok(()) };
         let (mut events, truncates) =
@@ -174,24 +190,28 @@ impl Writer {
         target.upserts.flushed_truncates.extend(truncates.keys().map(|partition| (*partition, target.pending.len())));
 
         let target = self.target.as_ref().expect("it was there before");
-        let mut file = DataWriter::new(&target.files, &target.rows.schema, None)?;
-        // The buffer's rows in the order of the file. Those with placeholders come first.
-        let mut order = self.write_unchanged(&batch, &events, &truncates, &is_kept, &mut file).await?;
+        let mut new_files = NewFiles::new(target);
+        // The buffer's rows in the order of the files. Those with placeholders come first.
+        let completed = self.write_unchanged(&batch, &events, &truncates, &is_kept, &mut new_files).await?;
+        let mut order = completed.order;
         order.iter().for_each(|row| is_kept[*row] = false);
-        order.extend((0..batch.rows).filter(|row| is_kept[*row]));
-        let mut positions = vec![None; batch.rows];
-        order.iter().enumerate().for_each(|(position, row)| positions[*row] = Some(position));
+        let others: Vec<usize> = (0..batch.rows).filter(|row| is_kept[*row]).collect();
         if is_kept.contains(&false) {
             let mut kept = Batch::of(&target.rows.schema);
             kept.extend(&batch, |row| is_kept[row]);
             batch = kept;
         }
-        file.write(batch).await?;
-        let file = if order.is_empty() { None } else { Some(file.finish().await?) };
+        order.extend(new_files.write(batch).await?.into_iter().map(|index| others[index]));
+        let files = new_files.finish().await?;
+        let mut positions = vec![None; is_kept.len()];
+        order.iter().enumerate().for_each(|(position, row)| positions[*row] = Some(position));
 
         let target = self.target.as_mut().expect("it was there before");
         let first = target.pending.iter().map(|file| file.rows as usize).sum();
-        target.pending.extend(file);
+        target.pending.extend(files);
+        for cause in completed.errors {
+            target.rows.errors.note(Problem::Record, &cause);
+        }
         target.upserts.unchanged.clear();
         for events in by_key(&events) {
             for (index, event) in events.iter().enumerate() {
@@ -251,7 +271,9 @@ impl Target {
             if let Some(log) = log {
                 positions.extend(log.stale_rows(self, &data.file, &deleted, &mut findings).await?);
             }
-            positions.extend(&deleted);
+            if !planted("table-forgets-earlier-deletes") {
+                positions.extend(&deleted);
+            }
             positions.sort_unstable();
             found.retain(|row| positions.binary_search(&number_of(*row)).is_err());
             outdated.extend(self.newer_rows(data, &found, &mut findings).await?);

@@ -1,0 +1,152 @@
+//! Empties and rebuilds tables. Each is one commit of a snapshot without rows, with new columns and new offsets. So the
+//! table keeps its identity and its properties, and earlier snapshots stay readable until they expire.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use iceberg::{Change, Table};
+use types::TopicPartition;
+use vltava_client::ConsumerRecord;
+
+use super::manage::{check_loss, check_not_standby, not_own, retried};
+use crate::Shared;
+use crate::engine::RangeReader;
+use crate::error::{Error, Result};
+use crate::lake::Lake;
+use crate::options::Mode;
+use crate::progress::Progress;
+use crate::rows::Rows;
+use crate::topics::Topic;
+use crate::values::{Decoder, Value, debezium};
+use crate::writer::fetch_schema;
+
+/// The newest schema is that of the last records: this many offsets of each partition, within this much memory.
+const TAIL_OFFSETS: i64 = 200;
+const MAX_TAIL_BYTES: usize = 4 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reset {
+    /// The table continues at the log's end.
+    Empty,
+    /// It reads the log again. Without the flag, the log must have the records of all rows.
+    Rebuild { discards_rows: bool },
+}
+
+/// Returns whether there was a table.
+pub(super) async fn reset(shared: &Shared, name: &str, reset: Reset) -> Result<bool> {
+    check_not_standby(shared, name).await?;
+    let existed = retried(&shared.lake, || attempt(shared, name, reset)).await?;
+    if existed {
+        tracing::info!(topic = name, ?reset, "removed the rows of a table");
+        shared.changed.lock().insert(name.to_owned());
+    }
+    Ok(existed)
+}
+
+async fn attempt(shared: &Shared, name: &str, reset: Reset) -> Result<bool> {
+    let lake = &shared.lake;
+    let describe = async || {
+        let gone =
+            || Error::Stopped(format!("the topic {name} does not exist; `vltava tables drop` removes its table"));
+        shared.describe_whole(name).await?.ok_or_else(gone)
+    };
+    // The records are read before the load, so that a busy writer has little time to commit in between.
+    let topic = describe().await?;
+    let newest = if reset == Reset::Empty { Vec::new() } else { newest_records(shared, &topic).await? };
+    let Some(table) = lake.catalog.load(&topic.table_name()).await? else { return Ok(false) };
+    let mode = Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
+
+    // The logs are described after the load, so that they are not behind the table.
+    let topic = describe().await?;
+    let now_ms = lake.clock.now_ms();
+    let stored = Progress::of(&table)?.unwrap_or_else(|| Progress::initial(&topic, now_ms));
+    stored.check_not_moved(&topic)?;
+    let progress = match reset {
+        Reset::Empty => Progress::emptied(&topic, now_ms),
+        Reset::Rebuild { discards_rows } => {
+            check_loss(stored.loss(&topic, mode).filter(|_| !discards_rows), "rebuild", name)?;
+            stored.rebuilding(&topic, now_ms)
+        }
+    };
+
+    start_over(lake, &table, &topic, progress, &newest).await?;
+    Ok(true)
+}
+
+/// Commits a snapshot without rows. The columns get the types of the records, the newest of which is first.
+pub(crate) async fn start_over(
+    lake: &Lake,
+    table: &Table,
+    topic: &Topic,
+    progress: Progress,
+    newest: &[ConsumerRecord],
+) -> Result<()> {
+    let mode = Mode::of(table).ok_or_else(|| not_own(table))?;
+    let mut rows = Rows::starting_over(table)?;
+    rows.declare(&topic.options.columns);
+    rows.has_valid_types = mode.has_change_events();
+
+    let mut decoder = Decoder::new(lake.registry.clone());
+    let mut is_json = true;
+    let is_kept =
+        |it: &&ConsumerRecord| progress.emptied_below.get(&it.partition.partition).is_none_or(|end| it.offset >= *end);
+    for record in newest.iter().filter(is_kept) {
+        if let Err(id) = decoder.decode(record, topic.options.format) {
+            fetch_schema(lake, id).await?;
+        }
+        let value = decoder.decode(record, topic.options.format).ok().and_then(|it| debezium::row_of(it, mode));
+        let Some(value @ (Value::Json(..) | Value::Typed(..))) = value else { continue };
+        // A schema shows all types at once. JSON shows only those of its values.
+        is_json = matches!(value, Value::Json(_, None));
+        if rows.append(record, &value).is_err() || !is_json {
+            break;
+        }
+        rows.is_replayed = true;
+    }
+    rows.learn_from(&table.metadata.schema()?, is_json);
+
+    let progress = Progress { commit: lake.new_commit_id(), ..progress };
+    let schema = (rows.schema != table.metadata.schema()?).then_some((&rows.schema, rows.last_id));
+    lake.commit(table, Change { schema, removes_all: true, ..Change::default() }, Some(&progress)).await.map(drop)
+}
+
+/// The last records that have a value, the newest first.
+async fn newest_records(shared: &Shared, topic: &Topic) -> Result<Vec<ConsumerRecord>> {
+    let logs = (0..).zip(&topic.logs).filter_map(|(index, log)| Some((index, (*log)?)));
+    let ranges = logs.map(|(index, log)| {
+        (TopicPartition::new(topic.name.as_str(), index), log.start.max(log.end - TAIL_OFFSETS)..log.end)
+    });
+    let mut reader = RangeReader::new(shared, ranges.collect())?;
+
+    let size = |record: &ConsumerRecord| {
+        let parts = record.headers.iter().filter_map(|header| header.value.as_ref()).chain(&record.value);
+        size_of::<ConsumerRecord>() + parts.map(Bytes::len).sum::<usize>()
+    };
+    let mut newest = BTreeMap::new();
+    let mut newest_ms: BTreeMap<i32, i64> = BTreeMap::new();
+    let mut bytes = 0;
+    while let Some(records) = reader.next().await? {
+        for record in records.iter().filter(|record| record.value.is_some()) {
+            // Within a partition, the offsets decide.
+            let time_ms = newest_ms.entry(record.partition.partition).or_default();
+            *time_ms = record.timestamp_ms.max(*time_ms);
+            let copy = detached(record);
+            bytes += size(&copy);
+            newest.insert((*time_ms, record.partition.partition, record.offset), copy);
+            while bytes > MAX_TAIL_BYTES && newest.len() > 1 {
+                bytes -= newest.pop_first().map_or(0, |(_, oldest)| size(&oldest));
+            }
+        }
+    }
+    Ok(newest.into_values().rev().collect())
+}
+
+/// A copy that does not keep the whole fetch response in memory.
+fn detached(record: &ConsumerRecord) -> ConsumerRecord {
+    let mut copy = ConsumerRecord { key: None, ..record.clone() };
+    let headers = copy.headers.iter_mut().flat_map(|header| header.value.iter_mut().chain([&mut header.key]));
+    for bytes in headers.chain(&mut copy.value) {
+        *bytes = Bytes::copy_from_slice(bytes);
+    }
+    copy
+}

@@ -1,0 +1,214 @@
+//! Matches a declared type with the table's columns, and finds the changes of the schema that it needs.
+
+use std::sync::Arc;
+
+use iceberg::{Field, Kind};
+
+use super::chosen::Layout;
+use super::evolve::SchemaChange;
+use super::sources;
+use crate::values::{Shape, VALUE_COLUMN};
+
+/// Which parts of a shape fill which parts of a field.
+#[derive(Default)]
+pub(super) struct Binding {
+    /// For each child of the field, the position of the shape's child.
+    pub(super) sources: Vec<Option<(usize, Binding)>>,
+    /// The children of the shape that have no column.
+    pub(super) unbound: Vec<usize>,
+    /// The struct around a top-level shape that is none.
+    pub(super) wrapper: Option<Shape>,
+}
+
+/// What a binding depends on, besides the shape and the schema.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Terms {
+    /// The record is older than the schema of a rebuilt table, so its values are converted to that schema's types.
+    pub(super) is_replayed: bool,
+    /// The value is JSON text, for which the shape only declares columns.
+    pub(super) is_json: bool,
+    /// The leaves that cannot hold one of this record's values, for as long as they have these types.
+    pub(super) excluded: Vec<(i32, Kind)>,
+}
+
+/// How a column can take the values of a type, from the best way to the worst.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Same,
+    /// After one of Iceberg's promotions.
+    Promoted,
+    /// It has another type, which has all these values.
+    Contained,
+    /// Each value is checked.
+    Converted,
+}
+
+pub(super) struct Binder<'a> {
+    pub(super) layout: &'a Layout,
+    pub(super) terms: &'a Terms,
+    /// The changes of the schema with which more of the shape would have columns.
+    pub(super) changes: Vec<SchemaChange>,
+}
+
+impl Binder<'_> {
+    pub(super) fn bind_root(&mut self, root: &Field, shape: &Shape) -> Binding {
+        if shape.kind == Some(Kind::Struct) {
+            return self.bind_struct(root, shape);
+        }
+        let value = Shape { name: VALUE_COLUMN.to_owned(), ..shape.clone() };
+        let wrapper = Shape { kind: Some(Kind::Struct), children: vec![Arc::new(value)], ..Shape::default() };
+        let binding = self.bind_struct(root, &wrapper);
+        Binding { wrapper: Some(wrapper), ..binding }
+    }
+
+    fn bind_struct(&mut self, parent: &Field, shape: &Shape) -> Binding {
+        let by_number =
+            |member: &Shape| member.number.as_ref().map(|it| sources::numbered(parent, it)).unwrap_or_default();
+        let mut members: Vec<(usize, Vec<usize>)> = shape.children.iter().map(|it| by_number(it)).enumerate().collect();
+        // A renamed field keeps its columns, even if another field has taken its name.
+        let has_own_name = |index: usize| !sources::named(parent, &shape.children[index].name).is_empty();
+        members.sort_by_cached_key(|(index, numbered)| (numbered.is_empty(), !has_own_name(*index)));
+
+        let mut binding = Binding { sources: parent.children.iter().map(|_| None).collect(), ..Binding::default() };
+        let mut is_taken = vec![false; parent.children.len()];
+        for (index, mut columns) in members {
+            let member = &shape.children[index];
+            if columns.is_empty() {
+                columns = sources::columns_of(parent, &member.name);
+            }
+            columns.retain(|column| !std::mem::replace(&mut is_taken[*column], true));
+            self.follow_aliases(parent, member);
+
+            let chosen = self.choose(parent, member, columns);
+            if let Some((column, way)) = chosen {
+                binding.sources[column] = Some((index, self.bind(&parent.children[column], member, way)));
+            } else {
+                binding.unbound.push(index);
+            }
+        }
+        binding
+    }
+
+    fn follow_aliases(&mut self, parent: &Field, member: &Shape) {
+        for alias in member.aliases.iter().filter(|_| !self.terms.is_replayed) {
+            self.changes.push(SchemaChange::Rename { parent: parent.id, from: alias.clone(), to: member.name.clone() });
+        }
+    }
+
+    /// The column for a member among those of its field. If there is none, it asks for one.
+    fn choose(&mut self, parent: &Field, member: &Shape, columns: Vec<usize>) -> Option<(usize, Way)> {
+        let column = |position: &usize| &parent.children[*position];
+        let first = columns.first().copied();
+        let columns = self.layout.in_order(parent, columns);
+        let is_chosen = |position: &usize| self.layout.is_chosen(column(position).id);
+        if self.terms.is_json && columns.iter().any(|it| is_chosen(it) && !self.fits(column(it), member, Way::Same)) {
+            return None;
+        }
+
+        let is_preferred =
+            |it: &&usize| is_chosen(it) || (self.terms.is_replayed && !self.terms.is_json && first == Some(**it));
+        let preferred = columns.iter().filter(is_preferred).map(|it| (*it, Way::Converted));
+        let ways = [Way::Same, Way::Promoted, Way::Contained].into_iter();
+        let others = ways.flat_map(|way| columns.iter().map(move |it| (*it, way)));
+        let found = preferred.chain(others).find(|(it, way)| self.fits(column(it), member, *way));
+        if found.is_some() {
+            return found;
+        }
+
+        // A value that not even a column of its own type can hold, such as an infinite timestamp, becomes text.
+        let is_beyond = columns.iter().any(|it| has_types(column(it), member, &|own, kind| own.kind.includes(kind)));
+        let wanted = if is_beyond { as_text(member) } else { member.clone() };
+        if let Some(text) = columns.iter().find(|it| is_beyond && self.fits(column(it), &wanted, Way::Same)) {
+            return Some((*text, Way::Converted));
+        }
+        let alternatives = wanted.alternatives.iter().filter(|_| self.terms.is_json).map(|it| &**it);
+        for shape in alternatives.chain([&wanted]) {
+            let Some(field) = field_for(shape) else { continue };
+            let field = Field { name: member.name.clone(), ..field };
+            self.changes.push(match first {
+                Some(first) => SchemaChange::Split(column(&first).id, field),
+                None => SchemaChange::Add(parent.id, field),
+            });
+        }
+        None
+    }
+
+    fn fits(&self, column: &Field, shape: &Shape, way: Way) -> bool {
+        has_types(column, shape, &|leaf, kind| match way {
+            // A promotion makes room for the value that the leaf could not hold.
+            Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => true,
+            _ if self.terms.excluded.contains(&(leaf.id, leaf.kind)) => false,
+            _ if leaf.kind.includes(kind) => true,
+            Way::Contained => contains(leaf.kind, kind),
+            // A map's key cannot be null, so it must not fail.
+            Way::Converted => !leaf.is_required,
+            Way::Same | Way::Promoted => false,
+        })
+    }
+
+    fn bind(&mut self, column: &Field, shape: &Shape, way: Way) -> Binding {
+        match (column.kind, shape.kind) {
+            (Kind::Struct, _) => self.bind_struct(column, shape),
+            (Kind::List | Kind::Map, _) => {
+                let parts = column.children.iter().zip(&shape.children).enumerate();
+                let sources = parts.map(|(index, (column, shape))| Some((index, self.bind(column, shape, way))));
+                Binding { sources: sources.collect(), ..Binding::default() }
+            }
+            (_, kind) => {
+                let wider = kind.filter(|_| way == Way::Promoted);
+                self.changes.extend(wider.map(|kind| SchemaChange::Widen(column.id, kind)));
+                Binding::default()
+            }
+        }
+    }
+}
+
+/// Whether a column is nested like a shape, and each of its leaves passes the test. A struct's members have own columns.
+fn has_types(column: &Field, shape: &Shape, test: &dyn Fn(&Field, Kind) -> bool) -> bool {
+    let mut parts = column.children.iter().zip(&shape.children);
+    match (column.kind, shape.kind) {
+        (Kind::Struct, Some(Kind::Struct)) => true,
+        (Kind::List, Some(Kind::List)) | (Kind::Map, Some(Kind::Map)) => {
+            parts.all(|(own, part)| has_types(own, part, test))
+        }
+        (own, Some(kind)) => !own.is_nested() && !kind.is_nested() && test(column, kind),
+        (_, None) => false,
+    }
+}
+
+/// Whether each number of one type is also one of the other.
+fn contains(column: Kind, declared: Kind) -> bool {
+    let (whole_digits, fraction_digits) = match declared {
+        Kind::Int => (10, 0),
+        Kind::Long => (19, 0),
+        Kind::Decimal { precision, scale } => (precision - scale, scale),
+        _ => return false,
+    };
+    match column {
+        Kind::Decimal { precision, scale } => whole_digits <= precision - scale && fraction_digits <= scale,
+        Kind::Long => fraction_digits == 0 && whole_digits <= 18,
+        Kind::Double => fraction_digits == 0 && whole_digits <= 15,
+        _ => false,
+    }
+}
+
+/// The shape with strings in place of its values' types.
+fn as_text(shape: &Shape) -> Shape {
+    let mut text = shape.clone();
+    match (shape.kind, text.children.last_mut()) {
+        (Some(Kind::List | Kind::Map), Some(item)) => *item = Arc::new(as_text(item)),
+        _ => text.kind = Some(Kind::String),
+    }
+    text
+}
+
+fn field_for(shape: &Shape) -> Option<Field> {
+    let kind = shape.kind?;
+    let children = shape.children.iter().map(|child| field_for(child));
+    let children = match kind {
+        Kind::Struct => Some(children.flatten().collect::<Vec<_>>()).filter(|fields| !fields.is_empty())?,
+        Kind::List | Kind::Map => children.collect::<Option<_>>()?,
+        _ => Vec::new(),
+    };
+    Some(Field { doc: shape.number.clone(), ..Field::nested(&shape.name, kind, children) })
+}

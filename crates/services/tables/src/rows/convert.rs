@@ -1,0 +1,113 @@
+//! Puts a value into a column of another type, by way of its text, if that keeps the value.
+
+use std::borrow::Cow;
+
+use data::time::{Temporal, TimeUnit};
+use iceberg::{Column, Kind};
+
+use super::scalar::{push_datum, push_number, push_time};
+use crate::values::{Datum, Encoding, Shape, scanner};
+
+/// How a value has arrived in its column.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fit {
+    Exact,
+    /// A time has lost its nanoseconds, which no type of format version 2 has.
+    Rounded,
+}
+
+pub(super) fn is_temporal(kind: Kind) -> bool {
+    matches!(kind, Kind::Date | Kind::Time | Kind::Timestamp | Kind::TimestampTz)
+}
+
+pub(super) fn is_numeric(kind: Kind) -> bool {
+    matches!(kind, Kind::Int | Kind::Long | Kind::Float | Kind::Double | Kind::Decimal { .. })
+}
+
+/// Appends a value of a declared type. Like the functions of `scalar`, it appends nothing if it returns `None`.
+#[inline]
+pub(super) fn push_typed(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<'_>) -> Option<Fit> {
+    match datum {
+        Datum::Text(text) if shape.encoding == Encoding::Iso => push_text(column, kind, text),
+        _ if kind.includes(shape.kind?) => push_datum(column, kind, shape.encoding, datum).map(|()| Fit::Exact),
+        _ => push_converted(column, kind, shape, datum),
+    }
+}
+
+fn push_converted(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<'_>) -> Option<Fit> {
+    match (datum, shape.kind?, kind) {
+        (Datum::Text(text), _, Kind::Binary) => column.push_bytes(text.as_bytes()),
+        (Datum::Bytes(bytes), Kind::Binary, Kind::Uuid) if bytes.len() == 16 => column.push_bytes(bytes),
+        (Datum::Bytes(bytes), Kind::Binary, Kind::Fixed(size)) if bytes.len() == usize::from(size) => {
+            column.push_bytes(bytes)
+        }
+        _ => return push_text(column, kind, &text_of(shape, datum)?),
+    }
+    Some(Fit::Exact)
+}
+
+fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a, str>> {
+    let source = shape.kind?;
+    Some(match datum {
+        Datum::Bytes(_) | Datum::Items(_) if shape.encoding != Encoding::Plain => {
+            let mut decimal = Column::default();
+            push_datum(&mut decimal, Kind::String, shape.encoding, datum)?;
+            String::from_utf8_lossy(decimal.bytes_at(0)).into_owned().into()
+        }
+        Datum::Bytes(bytes) => std::str::from_utf8(bytes).ok()?.into(),
+        Datum::Text(text) => Cow::Borrowed(&**text),
+        Datum::Boolean(flag) => flag.to_string().into(),
+        Datum::Float(number) if source == Kind::Float => format!("{:?}", *number as f32).into(),
+        Datum::Float(number) => format!("{number:?}").into(),
+        // A time beyond the calendar stays its number.
+        Datum::Integer(number) => time_text(shape, datum).unwrap_or_else(|| number.to_string()).into(),
+        Datum::Number(text) => time_text(shape, datum).map_or(Cow::Borrowed(*text), Cow::Owned),
+        _ => return None,
+    })
+}
+
+fn time_text(shape: &Shape, datum: &Datum<'_>) -> Option<String> {
+    let source = shape.kind.filter(|kind| is_temporal(*kind))?;
+    let mut count = Column::default();
+    push_datum(&mut count, source, shape.encoding, datum)?;
+    let mut text = Vec::new();
+    data::time::write(temporal(source), count.words()[0], &mut text)?;
+    String::from_utf8(text).ok()
+}
+
+fn temporal(kind: Kind) -> Temporal {
+    match kind {
+        Kind::Date => Temporal::Date,
+        Kind::Time => Temporal::Time(TimeUnit::Micros),
+        Kind::Timestamp => Temporal::LocalTimestamp(TimeUnit::Micros),
+        _ => Temporal::Timestamp(TimeUnit::Micros),
+    }
+}
+
+/// Appends the value that a text stands for.
+pub(super) fn push_text(column: &mut Column, kind: Kind, text: &str) -> Option<Fit> {
+    match kind {
+        Kind::String => column.push_bytes(text.as_bytes()),
+        Kind::Boolean => column.push_word(text.parse::<bool>().ok()?.into()),
+        Kind::Uuid => {
+            let has_form = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.contains('+');
+            let number = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| has_form)?;
+            column.push_bytes(&number.to_be_bytes());
+        }
+        Kind::Date => push_time(column, kind, data::time::parse(Temporal::Date, text)?)?,
+        Kind::Time | Kind::Timestamp | Kind::TimestampTz => {
+            // Between the two kinds of timestamp, the zone is UTC.
+            let other = if kind == Kind::Timestamp { Kind::TimestampTz } else { Kind::Timestamp };
+            let in_utc = || data::time::parse_nanos(temporal(other), text).filter(|_| kind != Kind::Time);
+            let nanos = data::time::parse_nanos(temporal(kind), text).or_else(in_utc)?;
+            push_time(column, kind, nanos.div_euclid(1000).try_into().ok()?)?;
+            return Some(if nanos % 1000 == 0 { Fit::Exact } else { Fit::Rounded });
+        }
+        // JSON's syntax has no leading zeros, which a number would lose.
+        _ if is_numeric(kind) && scanner(text).number().is_ok_and(|(number, _)| number == text) => {
+            push_number(column, kind, text)?;
+        }
+        _ => return None,
+    }
+    Some(Fit::Exact)
+}

@@ -1,0 +1,145 @@
+//! Notices that rows keep having errors, and finds the declaration that would end them.
+
+use conditions::Condition;
+use conditions::table::tables::{TABLE_COLUMN_ERRORS, TABLE_FULL, TABLE_RECORD_ERRORS};
+use config::table_options::{ColumnType, DeclaredColumn};
+use iceberg::{Field, Kind};
+use serde::{Deserialize, Serialize};
+
+use super::evolve::MAX_COLUMNS;
+use super::sources;
+use crate::topics::Topic;
+
+/// This many errors are reported, unless [`MAX_GAP_ROWS`] rows without one come between them.
+const MIN_ERRORS: u32 = 10;
+const MAX_GAP_ROWS: u64 = 100;
+const MAX_STREAKS: usize = 8;
+const MAX_CAUSE_BYTES: usize = 400;
+
+/// What an error is about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Problem {
+    /// The path of a field in JSON. A string column can hold any of its values.
+    Column(Vec<String>),
+    /// The path of the field with the most columns, and the type of its members as a map's values.
+    Full(Vec<String>, String),
+    Record,
+}
+
+impl Problem {
+    /// `path` leads to a column whose value does not fit. A declaration replaces a list or a map as a whole.
+    pub(super) fn in_column(path: &[&Field]) -> Problem {
+        let length = path.iter().position(|field| field.kind != Kind::Struct).map_or(path.len(), |index| index + 1);
+        Problem::Column(source_names(&path[..length]))
+    }
+
+    pub(super) fn full(root: &Field) -> Problem {
+        let mut path = Vec::new();
+        let mut parent = root;
+        while let Some(child) = parent.children.iter().find(|child| 2 * child.columns.len() > parent.columns.len()) {
+            path.extend((parent.kind == Kind::Struct).then_some(child));
+            parent = child;
+        }
+        // Members with one type keep it. The others become JSON text.
+        let first = parent.children.first().map(|child| child.kind).filter(|kind| !kind.is_nested());
+        let common = first.filter(|kind| parent.children.iter().all(|child| child.kind == *kind));
+        Problem::Full(source_names(&path), common.unwrap_or(Kind::String).name())
+    }
+}
+
+fn source_names(path: &[&Field]) -> Vec<String> {
+    path.iter().map(|field| sources::source_name(field).into_owned()).collect()
+}
+
+/// A problem that is reported. It is committed with the offsets, so it outlives the writer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    problem: Problem,
+    /// The first error.
+    pub(crate) cause: String,
+}
+
+impl Report {
+    pub(crate) fn condition(&self, topic: &Topic) -> Condition {
+        let setting = |path: &[String], kind: ColumnType| {
+            let is_apart = |it: &&DeclaredColumn| !it.path.starts_with(path) && !path.starts_with(&it.path);
+            let mut columns: Vec<String> =
+                topic.options.columns.iter().filter(is_apart).map(ToString::to_string).collect();
+            columns.push(DeclaredColumn { path: path.to_vec(), kind }.to_string());
+            format!("vltava.table.columns={}", columns.join(", "))
+        };
+        let condition = match &self.problem {
+            Problem::Record => TABLE_RECORD_ERRORS.because(&self.cause),
+            Problem::Column(path) => {
+                let setting = setting(path, ColumnType::Primitive(Kind::String.name()));
+                TABLE_COLUMN_ERRORS.because(&self.cause).key(path.join(".")).with("setting", setting)
+            }
+            Problem::Full(path, _) if path.is_empty() => {
+                TABLE_FULL.because(&self.cause).key("the top level").with("setting", "vltava.table.format=bytes")
+            }
+            Problem::Full(path, value) => {
+                let setting = setting(path, ColumnType::Map(Box::new(ColumnType::Primitive(value.clone()))));
+                TABLE_FULL.because(&self.cause).key(path.join(".")).with("setting", setting)
+            }
+        };
+        condition.topic(&topic.name)
+    }
+}
+
+struct Streak {
+    report: Report,
+    errors: u32,
+    last_row: u64,
+}
+
+impl Streak {
+    /// A table stays full, however rare new fields are.
+    fn is_lasting(&self) -> bool {
+        matches!(self.report.problem, Problem::Full(..))
+    }
+}
+
+/// The recent errors of one table.
+#[derive(Default)]
+pub(crate) struct Errors {
+    rows: u64,
+    streaks: Vec<Streak>,
+}
+
+impl Errors {
+    /// Continues the reports of the last commit.
+    pub(crate) fn new(reports: &[Report], root: &Field) -> Errors {
+        let streaks = reports.iter().map(|report| Streak { report: report.clone(), errors: MIN_ERRORS, last_row: 0 });
+        // Another engine may have dropped columns.
+        let streaks = streaks.filter(|streak| !streak.is_lasting() || root.columns.len() >= MAX_COLUMNS);
+        Errors { rows: 0, streaks: streaks.collect() }
+    }
+
+    #[inline]
+    pub(super) fn count_row(&mut self) {
+        self.rows += 1;
+    }
+
+    #[cold]
+    pub(crate) fn note(&mut self, problem: Problem, cause: &str) {
+        self.forget_old();
+        if let Some(streak) = self.streaks.iter_mut().find(|streak| streak.report.problem == problem) {
+            streak.errors = streak.errors.saturating_add(1);
+            streak.last_row = self.rows;
+        } else if self.streaks.len() < MAX_STREAKS || matches!(problem, Problem::Full(..)) {
+            let cause = cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].to_owned();
+            self.streaks.push(Streak { report: Report { problem, cause }, errors: 1, last_row: self.rows });
+        }
+    }
+
+    fn forget_old(&mut self) {
+        self.streaks.retain(|streak| streak.is_lasting() || self.rows - streak.last_row < MAX_GAP_ROWS);
+    }
+
+    pub(crate) fn reports(&mut self) -> Vec<Report> {
+        self.forget_old();
+        let due = self.streaks.iter().filter(|streak| streak.is_lasting() || streak.errors >= MIN_ERRORS);
+        due.map(|streak| streak.report.clone()).collect()
+    }
+}

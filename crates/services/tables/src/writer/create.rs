@@ -1,0 +1,167 @@
+//! Creates a topic's table at its first record, or takes over one that a user has created in advance.
+
+use std::collections::BTreeMap;
+
+use config::table_options::PartitionBy;
+use iceberg::metadata::{NewTable, PartitionField, PartitionSpec, Requirement, Update};
+use iceberg::{Field, Partitioner, Schema, Table};
+
+use super::{Target, Writer, order};
+use crate::error::{Error, Result};
+use crate::options::{ADOPTED_PROPERTY, Mode, TOPIC_PROPERTY};
+use crate::progress;
+use crate::rows::{KAFKA, KafkaColumn, Rows, all_optional, check_schema, initial_schema, kafka_field};
+use crate::values::{Value, debezium};
+
+const FIRST_PARTITION_FIELD_ID: i32 = 1000;
+
+/// Fails unless a table that the service does not write from this topic is waiting for it. One with rows must say so,
+/// because another writer may own it.
+pub(super) fn check_vacant(table: &Table, topic: &str) -> Result<()> {
+    let properties = &table.metadata.properties;
+    let is_written = properties.contains_key(Mode::PROPERTY) || properties.contains_key(progress::KEY);
+    let remedy = match properties.get(TOPIC_PROPERTY) {
+        Some(owner) if owner == topic && !is_written => return Ok(()),
+        None if !is_written && table.metadata.snapshots.is_empty() => return Ok(()),
+        None if !is_written => format!(", or add to its rows by setting its property `{TOPIC_PROPERTY}` to `{topic}`"),
+        _ => String::new(),
+    };
+    let cause = format!(
+        "the table {} exists, and was not created from this topic; choose another `vltava.table.name`{remedy}",
+        table.name
+    );
+    Err(iceberg::Error::Invalid(cause).into())
+}
+
+impl Writer {
+    pub(super) async fn create(&mut self, mode: Mode) -> Result<()> {
+        let table = match self.lake.catalog.load(&self.table_name).await? {
+            Some(table) if Mode::for_topic(&table, &self.topic.name).is_some() => return Err(Error::Superseded),
+            Some(table) => self.adopt(&table, mode).await?,
+            None => self.create_new(mode).await?,
+        };
+        let location = table.files.location();
+        tracing::info!(topic = self.topic.name, mode = mode.name(), location, "started a table");
+
+        let hasher = self.state.index.lock().await.hasher();
+        let target = self.target.insert(Target::new(&table, &self.topic, &self.committed, hasher)?);
+        self.first_record = None;
+        for (record, cause) in std::mem::take(&mut self.undecided) {
+            let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
+            self.state.count_record(is_exact.expect("these values add no columns"));
+            if record.value.is_none() && mode != Mode::Append {
+                self.progress.newest_delete_ms = self.progress.newest_delete_ms.max(Some(order::time_of(&record)));
+            }
+        }
+        Ok(())
+    }
+
+    fn properties(&self, mode: Mode) -> BTreeMap<String, String> {
+        let properties = [(Mode::PROPERTY, mode.name()), (TOPIC_PROPERTY, &self.topic.name)];
+        properties.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+    }
+
+    async fn create_new(&mut self, mode: Mode) -> Result<Table> {
+        let (schema, spec) = self.define(mode)?;
+        let mut properties = self.properties(mode);
+        properties.insert("format-version".to_owned(), "2".to_owned());
+        let new = NewTable {
+            name: self.table_name.clone(),
+            location: None,
+            schema: schema.to_json(0),
+            partition_spec: Some(spec),
+            write_order: None,
+            properties,
+            stage_create: false,
+        };
+
+        match self.lake.catalog.create(new).await {
+            // The name may also be taken by a view, or by a table that this principal cannot see.
+            Err(iceberg::Error::Conflict(cause)) if !self.lake.catalog.exists(&self.table_name).await? => {
+                Err(Error::Unavailable(format!("the catalog neither creates nor returns it: {cause}")))
+            }
+            Err(iceberg::Error::Conflict(_)) => Err(Error::Superseded),
+            created => Ok(created?),
+        }
+    }
+
+    /// The partitioning of a new table, and the columns that it needs. Their types are declared or in the first record.
+    fn define(&mut self, mode: Mode) -> Result<(Schema, PartitionSpec)> {
+        let options = &self.topic.options;
+        let initial = initial_schema();
+        let kafka_ids = initial.root().last_id();
+        let timestamp_id = kafka_field(&initial, KafkaColumn::Timestamp).id;
+        let mut rows = Rows::new(initial, kafka_ids, PartitionSpec::default())?;
+        rows.declare(&options.columns);
+        if let Some(record) = &self.first_record
+            && let Ok(value) = self.decoder.decode(record, options.format)
+            && let Some(value) = debezium::row_of(value, mode)
+        {
+            rows.append(record, &value).expect("there are no rows to fill");
+        }
+
+        let mut spec = PartitionSpec::default();
+        for (field_id, item) in (FIRST_PARTITION_FIELD_ID..).zip(options.partition_by(mode)) {
+            let column = rows.column_at(&item.path).ok_or_else(|| {
+                let cause = format!("the first record has no value for the partition column {}", item.path.join("."));
+                needs_declaration(&cause)
+            })?;
+            let source_id = if item.path.is_empty() { timestamp_id } else { column.id };
+            let name = partition_field_name(item, column);
+            spec.fields.push(PartitionField { source_id, field_id, name, transform: item.transform.clone() });
+        }
+        Partitioner::new(&spec, &rows.schema).map_err(|error| needs_declaration(&error.to_string()))?;
+
+        // The other columns come with the first commit, so that all its records decide their types.
+        let is_needed = |leaf: &Field| leaf.id <= kafka_ids || spec.fields.iter().any(|it| it.source_id == leaf.id);
+        Ok((rows.schema.project(is_needed), spec))
+    }
+
+    /// Adds `_kafka` and the service's properties. The table keeps its columns and its partitioning.
+    async fn adopt(&self, table: &Table, mode: Mode) -> Result<Table> {
+        check_vacant(table, &self.topic.name)?;
+        let last_assigned_field_id = table.metadata.last_column_id;
+        let mut last_id = last_assigned_field_id;
+        let mut fields = all_optional(table.metadata.schema()?.root());
+        if fields.iter().all(|field| !field.name.eq_ignore_ascii_case(KAFKA)) {
+            let mut kafka = crate::rows::kafka_struct();
+            kafka.assign_ids(&mut last_id);
+            fields.push(kafka);
+        }
+        let schema = Schema::new(fields);
+        check_schema(&schema).map_err(iceberg::Error::Invalid)?;
+        Partitioner::new(table.metadata.spec()?, &schema)?;
+
+        let mut properties = self.properties(mode);
+        properties.insert(ADOPTED_PROPERTY.to_owned(), last_assigned_field_id.to_string());
+        let mut commit = table.conditional_commit();
+        commit.requirements.push(Requirement::AssertLastAssignedFieldId { last_assigned_field_id });
+        commit.updates = vec![
+            Update::AddSchema {
+                schema: schema.to_json(table.metadata.next_schema_id()),
+                last_column_id: Some(last_id),
+            },
+            Update::SetCurrentSchema { schema_id: -1 },
+            Update::SetProperties { updates: properties },
+        ];
+        match self.lake.catalog.commit(table, &commit).await {
+            Err(iceberg::Error::Conflict(_)) => Err(Error::Superseded),
+            adopted => Ok(adopted?),
+        }
+    }
+}
+
+fn needs_declaration(cause: &str) -> Error {
+    let remedy = "declare the column's type in `vltava.table.columns`, or change `vltava.table.partition.by`";
+    iceberg::Error::Invalid(format!("{cause}; {remedy}")).into()
+}
+
+/// Only the identity of a column may have a column's name.
+fn partition_field_name(item: &PartitionBy, column: &Field) -> String {
+    let transform = item.transform.replace('[', "_").replace(']', "");
+    match &item.path[..] {
+        [] => format!("{KAFKA}_{transform}"),
+        [_] if transform == "identity" => column.name.clone(),
+        path => format!("{}_{transform}", path.join("_")),
+    }
+}
