@@ -647,8 +647,8 @@ groups:
         for: 0s
         labels: {condition: copy-differs, severity: warning}
         annotations:
-          summary: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal.'
-          description: 'Empty the copies, and run `vltava connect snapshot CONNECTOR TABLE --wait --url URL`; or accept the difference with `vltava connect dismiss CONNECTOR KEY --url URL`.'
+          summary: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal. `vltava tables empty TOPIC` empties an Iceberg table.'
+          description: 'Empty COPIES, and run `vltava connect snapshot CONNECTOR TABLE --wait --url URL`; or accept the difference with `vltava connect dismiss CONNECTOR KEY --url URL`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCopyUnverified
         expr: 'vltava_condition{job!="",name="copy-unverified"} > 0'
@@ -698,6 +698,14 @@ groups:
           summary: 'A REST proxy has just rejected requests with status 429.'
           description: 'Raise KEY or add a proxy; `vltava groups list` shows the consumers and queues.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaServiceOpen
+        expr: 'vltava_condition{job!="",name="service-open"} > 0'
+        for: 0s
+        labels: {condition: service-open, severity: error}
+        annotations:
+          summary: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions.'
+          description: 'Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaServiceStopped
         expr: 'vltava_condition{job!="",name="service-stopped"} > 0'
         for: 0s
@@ -729,6 +737,30 @@ groups:
         annotations:
           summary: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.'
           description: 'Accept the difference with `vltava tables resume TOPIC --url URL`, or discard the rows and rebuild the table from the topic with `vltava tables drop TOPIC --discard-rows --url URL`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableColumnErrors
+        expr: 'vltava_condition{job!="",name="table-column-errors"} > 0'
+        for: 0s
+        labels: {condition: table-column-errors, severity: warning}
+        annotations:
+          summary: 'The values of one field keep failing to fit their column.'
+          description: 'Declare a type that fits with `vltava configs alter --topic TOPIC --set SETTING`, and write the rows again with `vltava tables rebuild TOPIC --url URL`; or correct the producer.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableRecordErrors
+        expr: 'vltava_condition{job!="",name="table-record-errors"} > 0'
+        for: 0s
+        labels: {condition: table-record-errors, severity: warning}
+        annotations:
+          summary: 'Records keep having errors that concern no single column, as when they cannot be decoded or have no key.'
+          description: 'Correct the producer or the key vltava.table.format, and accept the rows that have errors with `vltava tables resume TOPIC --url URL`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaTableFull
+        expr: 'vltava_condition{job!="",name="table-full"} > 0'
+        for: 0s
+        labels: {condition: table-full, severity: warning}
+        annotations:
+          summary: 'A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map.'
+          description: 'Store that as one column with `vltava configs alter --topic TOPIC --set SETTING`, and write the rows again with `vltava tables rebuild TOPIC --url URL`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableUnmaintained
         expr: 'vltava_condition{job!="",name="table-unmaintained"} > 0'

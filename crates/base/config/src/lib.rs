@@ -13,6 +13,7 @@
 //! | warnings about values that are valid but doubtful | `advice.rs` |
 //! | which share of the node's memory a limit has | `memory.rs` |
 //! | the object store, and tiered and diskless topics | `store/`, `remote_options.rs` |
+//! | Java's regular expressions and `$1` | `java_pattern.rs` |
 //! | which keys and values are secrets | `secrets.rs` |
 //! | changes at run time | `dynamic.rs`, and which value wins in `resolve.rs` |
 //! | a topic's or a group's values, typed | `topic_options.rs`, `group_options.rs` |
@@ -25,6 +26,7 @@ mod dynamic;
 mod error;
 mod group;
 mod group_options;
+pub mod java_pattern;
 mod key;
 mod layered;
 mod listener_value;
@@ -43,6 +45,7 @@ pub mod service;
 mod settings;
 mod store;
 mod table;
+pub mod table_options;
 pub mod text;
 mod topic;
 mod topic_options;

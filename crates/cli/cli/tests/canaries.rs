@@ -35,6 +35,7 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
         | ("storage", "lib", "log::tests::journal")
         | ("coordinators", "lib", COORDINATORS)
         | ("testkit", "testkit", "power_cuts::") => Some("power cuts"),
+        ("tables", "lib", _) if tests.starts_with("tests::histories::") => Some("simulation"),
         ("quorum", "quorum", "simulation::") => Some("simulation"),
         ("simulation", "simulation", _) => Some("simulation"),
         // This bug needs a thread switch inside the publisher's step, which the simulation does not make.
@@ -42,6 +43,7 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
         // In the simulation, the comparison of logs also prevents this election.
         ("metadata", "metadata", "brokers::hint_delays") => Some("a directed test"),
         ("vltava", "cli", "histories::") => Some("histories"),
+        ("proxy", "proxy", _) => Some("a service's own runs"),
         _ => None,
     }
 }
@@ -125,6 +127,10 @@ const CANARIES: &[Canary] = &[
     ("deposed-coordinator-uses-new-epoch", "coordinators", "lib", "coordinator::tests::deposed_coordinator"),
     ("old-image-published", "simulation", "simulation", CLUSTER),
     ("follower-skips-fsync", "simulation", "simulation", CLUSTER),
+    // Iceberg tables, with two writers and a store that fails.
+    ("table-ignores-other-writer", "tables", "lib", "tests::histories::append_table"),
+    ("table-forgets-earlier-deletes", "tables", "lib", "tests::histories::upsert_table"),
+    ("table-copies-deleted-value", "tables", "lib", "tests::histories::table_of_change_events"),
     // The node: power cuts in the test's process, and what clients see of a real one.
     ("acknowledged-before-sync", "testkit", "testkit", "power_cuts::"),
     ("commit-answered-before-its-record", "testkit", "testkit", "power_cuts::"),
@@ -132,6 +138,10 @@ const CANARIES: &[Canary] = &[
     ("marker-lost", "testkit", "testkit", "transactions::versions"),
     ("aborted-entry-skipped", "vltava", "cli", "histories::"),
     ("last-stable-offset-one-ahead", "vltava", "cli", "histories::"),
+    // The REST proxy.
+    ("proxy-commits-unconfirmed", "proxy", "proxy", "consume::no_sequence_of_requests"),
+    ("proxy-repeats-after-reset", "proxy", "proxy", "consume::load_balancer_that_resets"),
+    ("proxy-keeps-first-token", "proxy", "proxy", "security::instance_and_jobs_outlive"),
 ];
 
 /// A check that takes longer hangs.

@@ -42,11 +42,12 @@ kinds! {
 
     /// Rows of a captured table changed without records, as in a skipped TRUNCATE. This is
     /// [stored](connect-tasks.md#copies-that-differ) until a snapshot of the table or a dismissal.
+    /// `vltava tables empty TOPIC` empties an Iceberg table.
     COPY_DIFFERS = Kind::warning("copy-differs")
         .source(Service)
         .problem("copies of {table} from connector {connector} differ from it")
         .remedy(
-            "empty the copies, and run `vltava connect snapshot {connector} {table} --wait --url {url}`; or accept the \
+            "empty {copies}, and run `vltava connect snapshot {connector} {table} --wait --url {url}`; or accept the \
              difference with `vltava connect dismiss {connector} {key} --url {url}`",
         );
 
@@ -96,6 +97,17 @@ kinds! {
         .source(Service)
         .problem("{reporter} has reached its limit {key}")
         .remedy("raise {key} or add a proxy; `vltava groups list` shows the consumers and queues");
+
+    /// The cluster has authentication or ACLs, but a service [lets anyone on the network](http-services.md#open-services) use its
+    /// own permissions.
+    SERVICE_OPEN = Kind::error("service-open")
+        .source(Service)
+        .problem("the {key} service of {reporter} is open to the network")
+        .remedy(
+            "make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; \
+             restart it, and run `vltava cluster conditions --name service-open`",
+        )
+        .private_cause();
 
     /// A service is configured in a node, but could not start or has ended.
     SERVICE_STOPPED = Kind::error("service-stopped")

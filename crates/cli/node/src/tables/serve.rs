@@ -4,13 +4,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ::tables::{Tables, TablesConfig};
+use access::{HttpSettings, Service};
 use clap::Args;
+use store::StoreConfig;
 use terminal::exit::Failure;
 
 use crate::service::{Configured, HttpService, OwnProcess, Setup, read_properties};
 
 /// One thread reads records, and the others encode files.
 const MAX_THREADS: usize = 4;
+/// The ends of the node's keys that name a topic of Connect or of the registry.
+const TOPIC_KEY_ENDS: [&str; 2] = [".storage.topic", ".kafkastore.topic"];
 
 /// Start the table writer and its catalog as their own process, for a Vltava or Apache Kafka cluster.
 #[derive(Debug, Args)]
@@ -26,13 +30,17 @@ pub(super) struct Serve {
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,tables=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
+    /// Check the configuration, try its login to the cluster and its store, and exit. Nothing is changed.
+    #[arg(long)]
+    check: bool,
 }
 
 impl Serve {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let pairs = read_properties(self.file.as_deref(), Vec::new(), &self.set)?;
+        let pairs = read_properties(Service::Tables, self.file.as_deref(), Vec::new(), &self.set)?;
         let (config, warnings) = TablesConfig::from_properties(pairs, Vec::new()).map_err(Failure::new)?;
-        let process = OwnProcess { thread_name: "tables", max_threads: MAX_THREADS, log: &self.log };
+        let process =
+            OwnProcess { thread_name: "tables", max_threads: MAX_THREADS, log: &self.log, only_checks: self.check };
         process.run::<Tables>(config.in_own_process(), &warnings)
     }
 }
@@ -41,6 +49,14 @@ impl HttpService for Tables {
     type Config = TablesConfig;
     const TITLE: &str = "Iceberg tables";
     const LABEL: &str = "tables";
+
+    fn store(config: &TablesConfig) -> Option<StoreConfig> {
+        config.store()
+    }
+
+    fn http(config: &TablesConfig) -> &HttpSettings {
+        config.http()
+    }
 
     async fn start(config: TablesConfig) -> Result<Self, Failure> {
         Tables::start(config).await.map_err(Failure::new)
@@ -64,6 +80,8 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let pairs = setup.registry_url().into_iter().chain(setup.properties).collect();
     let (config, warnings) =
         TablesConfig::from_properties(pairs, setup.node.with_prefix("vltava.store.")).map_err(Failure::new)?;
-    let requires_authentication = config.requires_authentication();
-    Ok(Configured::of::<Tables>(config, &warnings, requires_authentication))
+    let keys = setup.node.with_prefix("vltava.").into_iter();
+    let topics = keys.filter(|(key, _)| TOPIC_KEY_ENDS.iter().any(|end| key.ends_with(end)));
+    let config = config.beside_services(topics.map(|(_, topic)| topic.trim().to_owned()).collect());
+    Ok(Configured::of::<Tables>(config, &warnings))
 }
