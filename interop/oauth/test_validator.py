@@ -15,6 +15,9 @@ OPTIONS = {
     "PATH": {"username.claim": "client.id", "force.jsonpath.username.extraction": "true"},
     "MEMBER": {"custom.claim.check": "'kafka' in @.aud || @.client.id in ['x', 'app'] && @.verified == true"},
     "EQUAL": {"custom.claim.check": "@.client && (@.['client'].id == 7 || @.sub == 'alice')"},
+    "ORDER": {"custom.claim.check": "@.level > 8 || @.level == '7' || @.level <= 2.5"},
+    "PATTERN": {"custom.claim.check": "@.sub =~ /A.*E/i && !(@.verified == true) && !@.level"},
+    "SETS": {"custom.claim.check": "@.sub != 'bob' && @.level nin [7, 9] && @.client != null || @.aud size 2"},
 }
 
 
@@ -48,6 +51,7 @@ def tokens(provider):
         "numeric name": token(sub="bob", client={"id": 7}, verified=True),
         "verified": token(aud=["other"], client={"id": "app"}, verified=True),
         "unverified": token(sub="bob", client={"id": "app"}, verified=False),
+        **{f"level {it!r}": token(level=it) for it in (7, 7.0, "7", 9, 9.0, "9", 2, 8, True)},
     }
 
 
@@ -71,8 +75,8 @@ def test_same_tokens_give_the_same_users(folder, provider, checks):
 def test_unsupported_restrictions_stop_the_start(folder, provider):
     node = Node("unsupported", folder)
     for options, environment, named in [
-        ({"custom.claim.check": "@.a != 'b'"}, {}, "oauth.custom.claim.check"),
-        ({}, {"OAUTH_CUSTOM_CLAIM_CHECK": "!@.a"}, "oauth.custom.claim.check"),
+        ({"custom.claim.check": "@.a[0] == 'b'"}, {}, "oauth.custom.claim.check"),
+        ({}, {"OAUTH_CUSTOM_CLAIM_CHECK": "!@.a == 1"}, "oauth.custom.claim.check"),
         ({}, {"KAFKA_OPTS": "-Doauth.newer.check=true"}, "oauth.newer.check"),
         ({"introspection.endpoint.uri": provider.url}, {}, "oauth.introspection.endpoint.uri"),
         ({"valid.issuer.uri": None}, {}, "oauth.valid.issuer.uri"),

@@ -92,7 +92,9 @@ macro_rules! functions {
 functions! {
     gss_import_name(*mut u32, *const Buffer, *const Oid, *mut Handle) -> u32;
     gss_display_name(*mut u32, Handle, *mut Buffer, *mut Handle) -> u32;
+    gss_compare_name(*mut u32, Handle, Handle, *mut c_int) -> u32;
     gss_release_name(*mut u32, *mut Handle) -> u32;
+    gss_inquire_context(*mut u32, Handle, *mut Handle, *mut Handle, *mut u32, *mut Handle, *mut u32, *mut c_int, *mut c_int) -> u32;
     gss_acquire_cred_from(*mut u32, Handle, u32, *const OidSet, c_int, *const Store, *mut Handle, *mut Handle, *mut u32) -> u32;
     gss_release_cred(*mut u32, *mut Handle) -> u32;
     gss_init_sec_context(*mut u32, Handle, *mut Handle, Handle, *const Oid, u32, u32, Handle, *const Buffer, *mut Handle, *mut Buffer, *mut u32, *mut u32) -> u32;
@@ -343,6 +345,12 @@ impl Credential {
         Credential::acquire(Some(principal), USAGE_ACCEPT, &[(c"keytab", Some(keytab))])
     }
 
+    /// For all services in a keytab. The library then tries every key, whatever version a ticket names.
+    /// [`Context::is_for`] shows whose key has fitted.
+    pub fn to_accept_any(keytab: &str) -> Result<Credential, GssError> {
+        Credential::acquire(None, USAGE_ACCEPT, &[(c"keytab", Some(keytab))])
+    }
+
     /// For a client. With a keytab, the library fills the cache, and renews it after half of a ticket's lifetime.
     pub fn to_initiate(
         principal: Option<&Name>,
@@ -458,6 +466,33 @@ impl Context {
             (library.gss_display_name)(minor, client.1, output, null_mut())
         })?;
         Ok(Accepted { context, principal, response })
+    }
+
+    /// Whether the ticket was decrypted with a key of this service.
+    pub fn is_for(&mut self, service: &Name) -> Result<bool, GssError> {
+        let library = self.0;
+        let mut target = Name(library, null_mut());
+        // SAFETY: all pointers are valid during the call, and the optional outputs are NULL.
+        library.expect(COMPLETE, |minor, _| unsafe {
+            (library.gss_inquire_context)(
+                minor,
+                self.1,
+                null_mut(),
+                &mut target.1,
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+            )
+        })?;
+
+        let mut is_equal = 0;
+        // SAFETY: all pointers are valid during the call, and the library rejects a name that is NULL.
+        library.expect(COMPLETE, |minor, _| unsafe {
+            (library.gss_compare_name)(minor, target.1, service.1, &mut is_equal)
+        })?;
+        Ok(is_equal != 0)
     }
 
     /// Protects the integrity of a message.

@@ -55,17 +55,29 @@ pub fn fail_when_half_open(stream: &TcpStream, limit: Duration) -> io::Result<()
 
 /// The number of written bytes that the peer's kernel has not acknowledged (`SIOCOUTQ`). A FIN counts as one byte.
 /// `None` where the system does not report it.
-#[allow(unsafe_code, reason = "neither the standard library nor rustix has SIOCOUTQ")]
 pub fn unacknowledged_bytes(stream: &std::net::TcpStream) -> Option<usize> {
+    queued_bytes(stream, false)
+}
+
+/// Whether the peer's kernel may have all written bytes, and only delays its acknowledgement. It does that for at most
+/// two segments (RFC 5681 §4.2).
+pub fn may_await_delayed_ack(stream: &std::net::TcpStream) -> bool {
+    let segment_bytes = socket2::SockRef::from(stream).tcp_mss().unwrap_or(0) as usize;
+    queued_bytes(stream, true) == Some(0) && unacknowledged_bytes(stream).is_some_and(|it| it <= 2 * segment_bytes)
+}
+
+#[allow(unsafe_code, reason = "neither the standard library nor rustix has SIOCOUTQ")]
+fn queued_bytes(stream: &std::net::TcpStream, only_unsent: bool) -> Option<usize> {
     #[cfg(target_os = "linux")]
     {
+        let request = if only_unsent { libc::SIOCOUTQNSD as libc::Ioctl } else { libc::TIOCOUTQ };
         let mut bytes: libc::c_int = 0;
         // SAFETY: the descriptor is open, and this request writes one `c_int`, which outlives the call.
-        if unsafe { libc::ioctl(std::os::fd::AsRawFd::as_raw_fd(stream), libc::TIOCOUTQ, &raw mut bytes) } == 0 {
+        if unsafe { libc::ioctl(std::os::fd::AsRawFd::as_raw_fd(stream), request, &raw mut bytes) } == 0 {
             return usize::try_from(bytes).ok();
         }
     }
-    let _ = stream;
+    let _ = (stream, only_unsent);
     None
 }
 

@@ -3,16 +3,14 @@
 //! `RULE:pattern/replacement/L` applies where the pattern fits the whole name; `$1` in the replacement is what the first group holds, `L` and `U`
 //! change the case. `DEFAULT` takes the name as it is. The first rule that applies counts.
 
-use regex::{Captures, Regex, RegexBuilder};
-
-/// The memory that a pattern may take, in bytes.
-const PATTERN_BYTES: usize = 1024 * 1024;
+use config::java_pattern::{self, JavaPattern, Replacement, UnknownGroup};
+use regex::Regex;
 
 /// A rule cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the rule `{0}` is invalid: use DEFAULT or RULE:pattern/replacement/ with an optional L or U at the end; patterns \
-     do not support look-around, back-references or \\Q"
+     do not support look-around or back-references"
 )]
 pub struct MappingRulesError(pub String);
 
@@ -23,7 +21,7 @@ pub struct MappingRules(Vec<Rule>);
 #[derive(Clone, Debug)]
 enum Rule {
     Default,
-    Pattern { pattern: Regex, replacement: String, case: Case },
+    Pattern { matcher: Regex, finder: Regex, replacement: String, case: Case },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +56,10 @@ impl MappingRules {
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(name.to_owned()),
-            Rule::Pattern { pattern, replacement, case } => {
-                let mapped = expand(replacement, &pattern.captures(name)?);
+            Rule::Pattern { matcher, .. } if !matcher.is_match(name) => None,
+            Rule::Pattern { finder, replacement, case, .. } => {
+                // Kafka searches the name again, so a rule can replace less than the whole name, or replace twice.
+                let mapped = java_pattern::replace(finder, name, replacement, UnknownGroup::Literal, true)?;
                 Some(match case {
                     Case::Kept => mapped,
                     Case::Lower => mapped.to_lowercase(),
@@ -82,16 +82,11 @@ fn rule(text: &str) -> Option<(Rule, &str)> {
         Some(b'U') => (Case::Upper, &rest[1..]),
         _ => (Case::Kept, rest),
     };
-    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build().ok();
-    // Checked alone first: `a)|(b` would fit within what is put around it, and apply to names that only begin or end so.
-    build(pattern)?;
-    let pattern = build(&format!("^(?:{pattern})$"))?;
+    let pattern = JavaPattern::new(pattern);
+    let finder = pattern.finder()?;
     // A misspelt name would give everybody the same principal.
-    for named in replacement.split("${").skip(1) {
-        let (name, _) = named.split_once('}')?;
-        pattern.capture_names().flatten().find(|known| *known == name)?;
-    }
-    Some((Rule::Pattern { pattern, replacement: replacement.to_owned(), case }, rest))
+    Replacement::parse(replacement, &Vec::from_iter(finder.capture_names()), UnknownGroup::Literal)?;
+    Some((Rule::Pattern { matcher: pattern.matcher()?, finder, replacement: replacement.to_owned(), case }, rest))
 }
 
 /// What stands before the next slash that no backslash protects, and what stands behind it.
@@ -105,38 +100,6 @@ fn up_to_slash(text: &str) -> Option<(&str, &str)> {
         }
     }
     None
-}
-
-/// The replacement with its groups filled in: `$` and the longest number that is a group, `${name}`, and a backslash before what is meant as it is.
-fn expand(replacement: &str, groups: &Captures<'_>) -> String {
-    let mut result = String::new();
-    let mut characters = replacement.chars().peekable();
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => result.extend(characters.next()),
-            '$' if characters.next_if_eq(&'{').is_some() => {
-                let name: String = characters.by_ref().take_while(|next| *next != '}').collect();
-                result.push_str(groups.name(&name).map_or("", |group| group.as_str()));
-            }
-            '$' => {
-                let mut number: Option<usize> = None;
-                while let Some(digit) = characters.peek().and_then(|next| next.to_digit(10)) {
-                    let longer = number.unwrap_or(0) * 10 + digit as usize;
-                    if longer >= groups.len() {
-                        break;
-                    }
-                    number = Some(longer);
-                    characters.next();
-                }
-                match number {
-                    Some(number) => result.push_str(groups.get(number).map_or("", |group| group.as_str())),
-                    None => result.push('$'),
-                }
-            }
-            _ => result.push(character),
-        }
-    }
-    result
 }
 
 #[cfg(test)]
@@ -162,6 +125,13 @@ mod tests {
         assert_eq!(map(rules, "cn=duke").as_deref(), Some("DUKE"));
         assert_eq!(map(rules, "OU=JavaSoft").as_deref(), Some("OU=JavaSoft"));
         assert_eq!(map("RULE:CN=x/y/", "CN=xx"), None);
+    }
+
+    #[test]
+    fn patterns_and_replacements_are_those_of_java() {
+        assert_eq!(map(r"RULE:CN=(\w+)/$1/", "CN=jiří"), None);
+        assert_eq!(map(r"RULE:CN=\Qa.b\E,(.*)/$1/", "CN=a.b,O=c").as_deref(), Some("O=c"));
+        assert_eq!(map("RULE:.*/user/", "CN=a").as_deref(), Some("useruser"));
     }
 
     #[test]

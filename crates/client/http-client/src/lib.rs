@@ -3,7 +3,7 @@
 //! A client follows no redirect and ignores the proxy variables of the environment, so credentials go only where the
 //! configuration sends them. An [`Error`] never shows the URL, which may contain a secret.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use reqwest::{Client, Proxy, Response, redirect};
@@ -74,9 +74,20 @@ impl Builder {
     }
 }
 
-/// Reads the CA certificates of the system trust store. Returns `None` if there are none.
+/// Reads a trust store. `None` means that the operating system's applies.
+pub type ReadRoots = fn() -> Option<Vec<CertificateDer<'static>>>;
+
+static OWN_ROOTS: OnceLock<ReadRoots> = OnceLock::new();
+
+/// Gives this process another default trust store, as Java's `javax.net.ssl.trustStore` does. The first call counts.
+pub fn replace_system_roots(read: ReadRoots) {
+    OWN_ROOTS.get_or_init(|| read);
+}
+
+/// Reads the CA certificates of the system trust store, or of its replacement. Returns `None` if there are none.
 pub fn system_roots() -> Option<Vec<CertificateDer<'static>>> {
-    Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty())
+    let roots = OWN_ROOTS.get().and_then(|read| read());
+    Some(roots.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs)).filter(|roots| !roots.is_empty())
 }
 
 /// Reads a body, and fails as soon as it exceeds `max_bytes`.

@@ -30,7 +30,7 @@ impl ClientError {
         ClientError { message, is_retriable: false }
     }
 
-    fn stopping() -> ClientError {
+    pub(crate) fn stopping() -> ClientError {
         ClientError { message: "the runtime is shutting down".to_owned(), is_retriable: true }
     }
 }
@@ -64,35 +64,16 @@ impl Initiator {
         if host.contains(['/', '@', '\\']) {
             return Err(ClientError::permanent(format!("{host} is not a valid host name")));
         }
-        let work = move || initiator.initiate(&host).map_err(|error| initiator.explain(&error, &host));
+        let service = format!("{}/{host}", self.service);
+        let work = move || initiator.initiate(&host).map_err(|error| explain(&initiator.login, &error, &service));
         let (context, service, token) = blocking(&self.threads, work).await.ok_or_else(ClientError::stopping)??;
         Ok((ClientExchange { threads: self.threads.clone(), state: State::Proof(context, service) }, token))
-    }
-
-    fn credential(&self) -> Result<Credential, GssError> {
-        match &self.login {
-            Login::Keytab { principal, path } => {
-                let name = Name::principal(principal)?;
-                let keytab = keytab_name(path.as_deref())?;
-                // The library never frees a memory cache, so only a principal with a key gets one.
-                Credential::to_accept(&name, &keytab)?;
-                // All clients of the process share it, so a new client works while the KDC is down.
-                let cache = format!("MEMORY:{principal:?} {keytab:?}");
-                Credential::to_initiate(Some(&name), Some(&keytab), Some(&cache))
-            }
-            Login::TicketCache { principal, path } => {
-                let name = principal.as_deref().map(Name::principal).transpose()?;
-                // Otherwise the library would fill the named file with tickets from the process's default client keytab.
-                let keytab = path.as_ref().map(|_| EMPTY_KEYTAB);
-                Credential::to_initiate(name.as_ref(), keytab, path.as_deref().map(store_name).as_deref())
-            }
-        }
     }
 
     /// Java uses a host name as it is and looks up the name of an address, whatever krb5.conf says. librdkafka lets the
     /// library canonicalize the host. Both kinds of principal work.
     fn initiate(&self, host: &str) -> Result<(Context, Name, Vec<u8>), GssError> {
-        let credential = self.credential()?;
+        let credential = credential(&self.login)?;
         let attempt = |canonicalizes: bool| {
             let service = if canonicalizes {
                 Name::service(&self.service, host)?
@@ -108,32 +89,67 @@ impl Initiator {
         let first = self.canonicalizes.load(Ordering::Relaxed);
         attempt(first).or_else(|error| attempt(!first).map_err(|_| error))
     }
+}
 
-    fn explain(&self, error: &GssError, host: &str) -> ClientError {
-        let has_keytab = matches!(self.login, Login::Keytab { .. });
-        let (remedy, is_retriable) = match error.code {
-            Some(code::KDC_UNREACHABLE | code::KDC_NOT_RESOLVED | code::KDC_UNAVAILABLE) => {
-                ("check that the KDC in krb5.conf is running", true)
-            }
-            // The library does not report why a renewal has failed.
-            Some(code::TICKET_EXPIRED) if has_keytab => {
-                ("it cannot be renewed: check that the KDC is running and that the keytab is current", true)
-            }
-            Some(code::CLIENT_NOT_YET_VALID | code::TICKET_NOT_YET_VALID) => ("synchronize the clocks", true),
-            Some(code::CLOCK_SKEW) => ("synchronize the clocks of this machine and the KDC", false),
-            Some(code::SERVICE_UNKNOWN) => {
-                ("check sasl.kerberos.service.name, and connect with the host name in the broker's principal", false)
-            }
-            Some(code::CLIENT_UNKNOWN) => ("check the principal in sasl.jaas.config", false),
-            Some(code::PREAUTHENTICATION_FAILED | code::BAD_INTEGRITY) if has_keytab => {
-                ("the keytab lacks the principal's current key version: export it again", false)
-            }
-            _ if has_keytab => ("check keyTab and principal in sasl.jaas.config, and krb5.conf", false),
-            _ => ("run kinit, or set useKeyTab=true with keyTab and principal in sasl.jaas.config", false),
-        };
-        let message = format!("cannot get a Kerberos ticket for {}/{host} ({error}): {remedy}", self.service);
-        ClientError { message, is_retriable }
+/// The first token of a service that authenticates to itself. This contacts the KDC.
+pub(crate) fn token_for_own_principal(principal: &str, keytab: Option<&str>) -> Result<Vec<u8>, ClientError> {
+    let login = Login::Keytab { principal: principal.to_owned(), path: keytab.map(str::to_owned) };
+    let initiate = || Context::initiate(&credential(&login)?, &Name::principal(principal)?);
+    match initiate() {
+        Ok((_, token)) => Ok(token),
+        Err(error) => {
+            let mut explained = explain(&login, &error, principal);
+            // Active Directory issues tickets for a service principal name, but not to it.
+            explained.is_retriable |= error.code == Some(code::CLIENT_UNKNOWN);
+            Err(explained)
+        }
     }
+}
+
+fn credential(login: &Login) -> Result<Credential, GssError> {
+    match login {
+        Login::Keytab { principal, path } => {
+            let name = Name::principal(principal)?;
+            let keytab = keytab_name(path.as_deref())?;
+            // The library never frees a memory cache, so only a principal with a key gets one.
+            Credential::to_accept(&name, &keytab)?;
+            // All clients of the process share it, so a new client works while the KDC is down.
+            let cache = format!("MEMORY:{principal:?} {keytab:?}");
+            Credential::to_initiate(Some(&name), Some(&keytab), Some(&cache))
+        }
+        Login::TicketCache { principal, path } => {
+            let name = principal.as_deref().map(Name::principal).transpose()?;
+            // Otherwise the library would fill the named file with tickets from the process's default client keytab.
+            let keytab = path.as_ref().map(|_| EMPTY_KEYTAB);
+            Credential::to_initiate(name.as_ref(), keytab, path.as_deref().map(store_name).as_deref())
+        }
+    }
+}
+
+fn explain(login: &Login, error: &GssError, service: &str) -> ClientError {
+    let has_keytab = matches!(login, Login::Keytab { .. });
+    let (remedy, is_retriable) = match error.code {
+        Some(code::KDC_UNREACHABLE | code::KDC_NOT_RESOLVED | code::KDC_UNAVAILABLE) => {
+            ("check that the KDC in krb5.conf is running", true)
+        }
+        // The library does not report why a renewal has failed.
+        Some(code::TICKET_EXPIRED) if has_keytab => {
+            ("it cannot be renewed: check that the KDC is running and that the keytab is current", true)
+        }
+        Some(code::CLIENT_NOT_YET_VALID | code::TICKET_NOT_YET_VALID) => ("synchronize the clocks", true),
+        Some(code::CLOCK_SKEW) => ("synchronize the clocks of this machine and the KDC", false),
+        Some(code::SERVICE_UNKNOWN) => {
+            ("check sasl.kerberos.service.name, and connect with the host name in the broker's principal", false)
+        }
+        Some(code::CLIENT_UNKNOWN) => ("check the principal in sasl.jaas.config", false),
+        Some(code::PREAUTHENTICATION_FAILED | code::BAD_INTEGRITY) if has_keytab => {
+            ("the keytab lacks the principal's current key version: export it again", false)
+        }
+        _ if has_keytab => ("check keyTab and principal in sasl.jaas.config, and krb5.conf", false),
+        _ => ("run kinit, or set useKeyTab=true with keyTab and principal in sasl.jaas.config", false),
+    };
+    let message = format!("cannot get a Kerberos ticket for {service} ({error}): {remedy}");
+    ClientError { message, is_retriable }
 }
 
 /// The limit is shared by all clients with one login, including those that are dropped while their threads still wait.

@@ -13,7 +13,6 @@
 //! library does the cryptography (`runtime::gss`). Its calls run on a limited number of blocking threads.
 
 mod client;
-mod java_pattern;
 mod login;
 mod names;
 mod server;

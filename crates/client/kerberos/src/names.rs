@@ -5,9 +5,8 @@
 
 use std::sync::LazyLock;
 
+use config::java_pattern::{self, JavaPattern, UnknownGroup};
 use regex::Regex;
-
-use crate::java_pattern;
 
 /// Kafka's pattern for a rule.
 static SYNTAX: LazyLock<Regex> = LazyLock::new(|| {
@@ -84,11 +83,11 @@ impl PatternRule {
             components: group(1)?.parse().ok()?,
             format: group(2)?.to_owned(),
             filter: match group(3) {
-                Some(pattern) => Some(java_pattern::compile(pattern, true)?),
+                Some(pattern) => Some(JavaPattern::new(pattern).exact()?.matcher()?),
                 None => None,
             },
             substitution: match group(4) {
-                Some(pattern) => Some((java_pattern::compile(pattern, false)?, group(5)?.to_owned())),
+                Some(pattern) => Some((JavaPattern::new(pattern).exact()?.finder()?, group(5)?.to_owned())),
                 None => None,
             },
             replaces_all: group(6).is_some(),
@@ -110,7 +109,8 @@ impl PatternRule {
             return Ok(None);
         }
         if let Some((from, to)) = &self.substitution {
-            name = java_pattern::replace(from, &name, to, self.replaces_all).ok_or("its replacement is malformed")?;
+            let replaced = java_pattern::replace(from, &name, to, UnknownGroup::Malformed, self.replaces_all);
+            name = replaced.ok_or("its replacement is malformed")?;
         }
         if name.contains(['/', '@']) {
             return Err("the result contains / or @");

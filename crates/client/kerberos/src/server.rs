@@ -6,8 +6,9 @@ use std::sync::Arc;
 use runtime::gss::{self, Context, Credential, GssError, Name};
 use tokio::sync::Semaphore;
 
+use crate::client::token_for_own_principal;
 use crate::login::keytab_name;
-use crate::{Login, MAX_TOKEN_BYTES, NO_SECURITY_LAYER, NameRules, blocking, code};
+use crate::{ClientError, Login, MAX_TOKEN_BYTES, NO_SECURITY_LAYER, NameRules, blocking, code};
 
 /// For each listener. The library locks the credential while it verifies a ticket, so more threads would only wait.
 const MAX_THREADS: usize = 2;
@@ -63,6 +64,9 @@ fn check_size(token: &[u8]) -> Result<(), Rejection> {
 /// Verifies the tickets for one service principal.
 pub struct Acceptor {
     credential: Credential,
+    principal: String,
+    /// `None` is the system's keytab.
+    keytab: Option<String>,
     rules: NameRules,
     default_realm: String,
     threads: Arc<Semaphore>,
@@ -80,7 +84,27 @@ impl Acceptor {
             let keytab = path.as_deref().unwrap_or("the system's keytab");
             format!("cannot use the key of {principal} in {keytab} ({error}): compare it with the output of klist -k")
         })?;
-        Ok(Acceptor { credential, rules, default_realm, threads: Arc::new(Semaphore::new(MAX_THREADS)) })
+        Ok(Acceptor {
+            credential,
+            principal: principal.clone(),
+            keytab: path.clone(),
+            rules,
+            default_realm,
+            threads: Arc::new(Semaphore::new(MAX_THREADS)),
+        })
+    }
+
+    /// Gets a ticket for the service's own principal from the KDC, and verifies it as it would a client's.
+    pub async fn verify_own_ticket(self: Arc<Self>) -> Result<(), ClientError> {
+        let threads = self.threads.clone();
+        let work = move || {
+            let token = token_for_own_principal(&self.principal, self.keytab.as_deref())?;
+            self.decrypt(&token).map(drop).map_err(|error| {
+                let Rejection { cause, details, is_retriable } = Rejection::of(error);
+                ClientError { message: format!("{cause} ({details})"), is_retriable }
+            })
+        };
+        blocking(&threads, work).await.ok_or_else(ClientError::stopping)?
     }
 
     /// Verifies a client's first token. Returns the rest of the exchange, and the token to respond with.
@@ -92,9 +116,22 @@ impl Acceptor {
         verified.unwrap_or_else(|| Err(Rejection::new("the broker is shutting down", "")))
     }
 
+    /// A keytab that was made from a password often has the right key under a wrong version. Java uses such a key, but
+    /// the library demands the ticket's version if the credential names a principal.
+    fn decrypt(&self, token: &[u8]) -> Result<gss::Accepted, GssError> {
+        let wrong_version = match Context::accept(&self.credential, token) {
+            Err(error) if matches!(error.code, Some(code::BAD_KEY_VERSION | code::NO_KEY)) => error,
+            outcome => return outcome,
+        };
+
+        let any_key = Credential::to_accept_any(&keytab_name(self.keytab.as_deref())?)?;
+        let mut accepted = Context::accept(&any_key, token)?;
+        // The keytab may have the keys of other services, whose tickets must not be accepted here.
+        if accepted.context.is_for(&Name::principal(&self.principal)?)? { Ok(accepted) } else { Err(wrong_version) }
+    }
+
     fn verify(&self, token: &[u8]) -> Result<(ServerExchange, Vec<u8>), Rejection> {
-        let gss::Accepted { mut context, principal, response } =
-            Context::accept(&self.credential, token).map_err(Rejection::of)?;
+        let gss::Accepted { mut context, principal, response } = self.decrypt(token).map_err(Rejection::of)?;
         let unmapped =
             |details| Rejection::new("sasl.kerberos.principal.to.local.rules rejects the principal", details);
         // A lossy conversion would give two principals the same name.

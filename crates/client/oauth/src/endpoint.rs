@@ -18,8 +18,8 @@ use tls::rustls::ClientConfig;
 use tls::{Choice, ClientKeys};
 use tokio::time::timeout;
 
-use crate::Field;
 use crate::proxy::Proxies;
+use crate::{Field, ReadError};
 
 /// A longer response is rejected.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -27,6 +27,11 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const MAX_REDIRECTS: usize = 5;
 /// Characters of a provider's error code, or of its description, that are shown.
 const MAX_ERROR_CHARS: usize = 200;
+
+/// The start of the text of rustls's errors about a server's certificate.
+const INVALID_CERTIFICATE: &str = "invalid peer certificate";
+const TRUST_REMEDY: &str = "if the provider has a private CA, set the login module's option ssl.truststore.location \
+    (oauth.ssl.truststore.location with Strimzi's classes), or -Djavax.net.ssl.trustStore in KAFKA_OPTS";
 
 /// How long a provider may take.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +85,7 @@ impl fmt::Display for Endpoint {
 /// There is no good answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointError {
-    /// It cannot be reached, or is not believed.
+    /// It cannot be reached, or its certificate is not trusted.
     #[error("it cannot be reached: {0}")]
     Unreachable(String),
     /// It took too long.
@@ -115,6 +120,14 @@ impl EndpointError {
     }
 }
 
+impl From<EndpointError> for ReadError {
+    fn from(error: EndpointError) -> ReadError {
+        let is_distrusted =
+            matches!(&error, EndpointError::Unreachable(cause) if cause.starts_with(INVALID_CERTIFICATE));
+        ReadError { is_retriable: !error.is_final() && !is_distrusted, message: error.to_string() }
+    }
+}
+
 impl Endpoint {
     /// Takes the trust store (`ssl.*`) and the proxy (`https.proxyHost` and others) from the options of a login module.
     /// The default is the system trust store and no proxy. The error names the invalid option.
@@ -138,17 +151,18 @@ impl Endpoint {
     }
 
     /// Returns the body of a GET request.
-    pub(crate) async fn get(&self) -> Result<Bytes, String> {
+    pub(crate) async fn get(&self) -> Result<Bytes, ReadError> {
         let Some((scheme, field)) = &self.login else {
-            return self.request(Content { authorization: None, form: None }).await.map_err(|error| error.to_string());
+            return Ok(self.request(Content { authorization: None, form: None }).await?);
         };
-        let header = format!("{scheme} {}", field.value(Clock::system().now_ms()).await.map_err(|error| error.reason)?);
+        let secret = field.value(Clock::system().now_ms()).await.map_err(|error| ReadError::rejected(error.reason))?;
+        let header = format!("{scheme} {secret}");
         match self.request(Content { authorization: Some(&header), form: None }).await {
             // The provider's description could quote the credentials.
             Err(EndpointError::Refused { status, .. }) => Err(EndpointError::Refused { status, reason: String::new() }),
             outcome => outcome,
         }
-        .map_err(|error| error.to_string())
+        .map_err(ReadError::from)
     }
 
     /// Posts a form with this Authorization header, and returns the body of the response.
@@ -204,6 +218,9 @@ impl Endpoint {
     fn unreachable(&self, url: &Url, error: &http_client::Error) -> EndpointError {
         match error {
             http_client::Error::Request(cause) if cause.is_timeout() => EndpointError::Silent(self.times.connect),
+            _ if error.to_string().starts_with(INVALID_CERTIFICATE) => {
+                EndpointError::Unreachable(format!("{error}; {TRUST_REMEDY}"))
+            }
             _ if self.proxies.for_url(url).is_some() => {
                 EndpointError::Unreachable(format!("{error} (through the proxy)"))
             }

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use types::Backoff;
 
-use crate::Source;
+use crate::{ReadError, Source};
 
 /// The shortest time from one reading to the next that a token brings about.
 const LEAST_BETWEEN: Duration = Duration::from_secs(10);
@@ -84,6 +84,11 @@ impl Keys {
         Keys { least_between, ..self }
     }
 
+    /// Where the keys are read from.
+    pub fn source(&self) -> &Source {
+        &self.source
+    }
+
     /// The keys as they were read last.
     pub fn now(&self) -> Arc<KeySet> {
         self.current.load_full()
@@ -111,12 +116,17 @@ impl Keys {
     /// Reads the keys now. A set without a usable key is an error, but still replaces the old keys: the provider has
     /// withdrawn them.
     pub async fn read(&self) -> Result<(), String> {
+        self.try_read().await.map_err(|error| error.message)
+    }
+
+    /// Like [`read`](Keys::read), with an error that says whether a retry may help.
+    pub async fn try_read(&self) -> Result<(), ReadError> {
         let bytes = self.source.read().await?;
-        let keys = KeySet::parse_for(&bytes, self.key_use).map_err(|error| error.to_string())?;
+        let keys = KeySet::parse_for(&bytes, self.key_use).map_err(ReadError::rejected)?;
         self.loaded_at.store(Arc::new(Some(Instant::now())));
         if keys.is_empty() {
             self.current.store(Arc::new(keys));
-            return Err("the key set has no signing key, so all tokens are rejected".to_owned());
+            return Err(ReadError::rejected("the key set has no signing key, so all tokens are rejected"));
         }
         if keys != **self.current.load() {
             tracing::info!(from = %self.source, keys = keys.len(), "loaded the token signing keys (JWKS)");

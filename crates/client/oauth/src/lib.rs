@@ -27,6 +27,6 @@ pub use assertion::{Assertion, AssertionAlgorithm};
 pub use endpoint::{Endpoint, EndpointError, EndpointTimes};
 pub use field::Field;
 pub use keys::{KeyTimes, Keys};
-pub use location::{Location, MalformedLocation, Source, shown};
+pub use location::{Location, MalformedLocation, ReadError, Source, shown};
 pub use request::TokenRequest;
 pub use tokens::{ClientCredentials, Grant, NoToken, RenewalTimes, Tokens};

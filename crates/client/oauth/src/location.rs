@@ -64,6 +64,23 @@ impl fmt::Display for Location {
     }
 }
 
+/// Why a [`Source`] has no usable content.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct ReadError {
+    /// The cause.
+    pub message: String,
+    /// The provider is unavailable, so the configuration may be right.
+    pub is_retriable: bool,
+}
+
+impl ReadError {
+    pub(crate) fn rejected(cause: impl fmt::Display) -> ReadError {
+        ReadError { message: cause.to_string(), is_retriable: false }
+    }
+}
+
 /// What can be read again and again.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a listener or a client has only one")]
@@ -89,14 +106,14 @@ impl Source {
     }
 
     /// What is there now.
-    pub(crate) async fn read(&self) -> Result<Bytes, String> {
+    pub(crate) async fn read(&self) -> Result<Bytes, ReadError> {
         match self {
             Source::Endpoint(endpoint) => endpoint.get().await,
             Source::File(disk, path) => {
                 let (disk, path) = (disk.clone(), path.clone());
                 let read = tokio::task::spawn_blocking(move || disk.read_bounded(&path, config::MAX_FILE_BYTES)).await;
-                let bytes = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-                let text = config::text::decode(&bytes).map_err(|error| error.to_string())?;
+                let bytes = read.map_err(ReadError::rejected)?.map_err(ReadError::rejected)?;
+                let text = config::text::decode(&bytes).map_err(ReadError::rejected)?;
                 Ok(Bytes::from(text.into_owned()))
             }
         }

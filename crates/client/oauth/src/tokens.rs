@@ -168,7 +168,7 @@ impl Tokens {
             Grant::Request(endpoint, request) => self.ask(endpoint, request).await?,
             Grant::Given(field) => (field.value(self.clock.now_ms()).await.map_err(|it| self.unavailable(it))?, None),
             Grant::File(source) => {
-                let bytes = source.read().await.map_err(|reason| self.none(reason, false))?;
+                let bytes = source.read().await.map_err(|error| self.none(error.message, false))?;
                 (String::from_utf8_lossy(&bytes).trim().to_owned(), None)
             }
             Grant::Unsecured(options) => {

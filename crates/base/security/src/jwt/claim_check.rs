@@ -1,50 +1,82 @@
-//! `ClaimCheck`: Strimzi's `oauth.custom.claim.check`, a JSONPath filter.
-//!
-//! Supported are `@.claim`, `==`, `in`, `&&`, `||` and parentheses. Values compare without conversion. Without a negation,
-//! a stricter comparison than that of Strimzi's library can only reject more tokens, never accept more.
+//! `ClaimCheck`: Strimzi's `oauth.custom.claim.check`, a JSONPath filter. `comparison.rs` has its operators.
 
+use config::java_pattern::JavaPattern;
+use regex::Regex;
 use serde_json::Value;
 
 use super::Claims;
+use super::comparison::{self, Operator};
 use super::path::{ClaimPath, quoted};
 
-/// The deepest nesting of parentheses, which limits the recursion.
+/// The deepest nesting of parentheses and negations, which limits the recursion.
 const MAX_DEPTH: usize = 16;
+const OPERATOR_SIGNS: [char; 5] = ['=', '!', '<', '>', '~'];
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ClaimCheck {
-    Any(Vec<ClaimCheck>),
-    All(Vec<ClaimCheck>),
+#[derive(Clone, Debug)]
+pub(super) struct ClaimCheck {
+    text: String,
+    filter: Filter,
+}
+
+impl PartialEq for ClaimCheck {
+    fn eq(&self, other: &ClaimCheck) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for ClaimCheck {}
+
+#[derive(Clone, Debug)]
+enum Filter {
+    Any(Vec<Filter>),
+    All(Vec<Filter>),
+    Not(Box<Filter>),
     Exists(ClaimPath),
-    /// The claim equals one of these values.
-    OneOf(ClaimPath, Vec<Value>),
-    /// The claim is an array with this value.
-    Contains(ClaimPath, Value),
+    Compare(Operand, Operator, Operand),
+    Matches(Operand, Regex),
+}
+
+#[derive(Clone, Debug)]
+enum Operand {
+    Claim(ClaimPath),
+    Literal(Value),
 }
 
 impl ClaimCheck {
-    /// `None` for a filter that is malformed or uses anything else.
+    /// `None` for a filter that is malformed or not supported.
     pub(super) fn parse(text: &str) -> Option<ClaimCheck> {
         let mut parser = Parser(text);
-        let check = parser.any(0)?;
-        parser.0.trim().is_empty().then_some(check)
+        let filter = parser.any(0)?;
+        parser.0.trim().is_empty().then(|| ClaimCheck { text: text.to_owned(), filter })
     }
 
     pub(super) fn matches(&self, claims: &Claims) -> bool {
-        self.evaluate(claims) == Some(true)
+        self.filter.evaluate(claims) == Some(true)
     }
+}
 
-    /// Evaluates from left to right. In Strimzi, `in` with anything but an array fails the whole filter, which is `None`.
+impl Filter {
+    /// Evaluates from left to right. `None` fails the whole filter.
     fn evaluate(&self, claims: &Claims) -> Option<bool> {
-        let first_other_than = |checks: &[ClaimCheck], neutral: bool| {
-            checks.iter().map(|check| check.evaluate(claims)).find(|it| *it != Some(neutral)).unwrap_or(Some(neutral))
+        let first_other_than = |filters: &[Filter], neutral: bool| {
+            filters.iter().map(|it| it.evaluate(claims)).find(|it| *it != Some(neutral)).unwrap_or(Some(neutral))
         };
         match self {
-            ClaimCheck::Any(checks) => first_other_than(checks, false),
-            ClaimCheck::All(checks) => first_other_than(checks, true),
-            ClaimCheck::Exists(path) => Some(path.find(claims).is_some()),
-            ClaimCheck::OneOf(path, values) => Some(path.find(claims).is_some_and(|claim| values.contains(claim))),
-            ClaimCheck::Contains(path, value) => Some(path.find(claims)?.as_array()?.contains(value)),
+            Filter::Any(filters) => first_other_than(filters, false),
+            Filter::All(filters) => first_other_than(filters, true),
+            Filter::Not(filter) => filter.evaluate(claims).map(|it| !it),
+            Filter::Exists(path) => Some(path.find_or_null(claims).is_some()),
+            Filter::Compare(left, operator, right) => operator.apply(left.value(claims), right.value(claims)),
+            Filter::Matches(operand, pattern) => Some(comparison::matches(operand.value(claims), pattern)),
+        }
+    }
+}
+
+impl Operand {
+    fn value<'a>(&'a self, claims: &'a Claims) -> &'a Value {
+        match self {
+            Operand::Claim(path) => path.find(claims).unwrap_or(&Value::Null),
+            Operand::Literal(value) => value,
         }
     }
 }
@@ -52,9 +84,15 @@ impl ClaimCheck {
 /// The text that is still to be read.
 struct Parser<'a>(&'a str);
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     fn takes(&mut self, word: &str) -> bool {
         self.0.trim_start().strip_prefix(word).inspect(|rest| self.0 = rest).is_some()
+    }
+
+    fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
+        let (word, rest) = self.0.split_at(self.0.find(|it| !belongs(it)).unwrap_or(self.0.len()));
+        self.0 = rest;
+        word
     }
 
     /// One or more items with this separator between them.
@@ -66,37 +104,51 @@ impl Parser<'_> {
         Some(items)
     }
 
-    fn any(&mut self, depth: usize) -> Option<ClaimCheck> {
-        let all = |parser: &mut Self| parser.separated("&&", |parser| parser.term(depth)).map(ClaimCheck::All);
-        self.separated("||", all).map(ClaimCheck::Any)
+    fn any(&mut self, depth: usize) -> Option<Filter> {
+        let all = |parser: &mut Self| parser.separated("&&", |parser| parser.term(depth)).map(Filter::All);
+        self.separated("||", all).map(Filter::Any)
     }
 
-    fn term(&mut self, depth: usize) -> Option<ClaimCheck> {
-        if depth < MAX_DEPTH && self.takes("(") {
+    fn term(&mut self, depth: usize) -> Option<Filter> {
+        if depth > MAX_DEPTH {
+            return None;
+        }
+        if self.takes("(") {
             return self.any(depth + 1).filter(|_| self.takes(")"));
         }
-        if !self.takes("@") {
-            let value = self.literal()?;
-            let is_membership = self.takes("in ");
-            if !(is_membership || self.takes("==")) || !self.takes("@") {
-                return None;
-            }
-            let path = self.path()?;
-            return Some(if is_membership {
-                ClaimCheck::Contains(path, value)
-            } else {
-                ClaimCheck::OneOf(path, vec![value])
-            });
+        if self.takes("!") {
+            // Strimzi ignores the `!` of `!@.a == 1`, which its author cannot have meant. So only a path may follow.
+            let negated = if self.takes("@") { Filter::Exists(self.path()?) } else { self.term(depth + 1)? };
+            return Some(Filter::Not(Box::new(negated)));
         }
-        let path = self.path()?;
-        if self.takes("==") {
-            Some(ClaimCheck::OneOf(path, vec![self.literal()?]))
-        } else if self.takes("in ") {
-            let values = self.takes("[").then(|| self.separated(",", Self::literal)).flatten()?;
-            self.takes("]").then_some(ClaimCheck::OneOf(path, values))
+
+        let left = self.operand()?;
+        match (self.operator(), left) {
+            ("", Operand::Claim(path)) => Some(Filter::Exists(path)),
+            ("=~", left) => Some(Filter::Matches(left, self.pattern()?)),
+            (word, left) => Some(Filter::Compare(left, Operator::parse(word)?, self.operand()?)),
+        }
+    }
+
+    /// Empty if no operator follows.
+    fn operator(&mut self) -> &'a str {
+        self.0 = self.0.trim_start();
+        if self.0.starts_with(OPERATOR_SIGNS) {
+            self.take_while(|it| OPERATOR_SIGNS.contains(&it))
         } else {
-            Some(ClaimCheck::Exists(path))
+            self.take_while(|it| it.is_ascii_alphabetic())
         }
+    }
+
+    fn operand(&mut self) -> Option<Operand> {
+        if self.takes("@") {
+            return self.path().map(Operand::Claim);
+        }
+        if !self.takes("[") {
+            return self.literal().map(Operand::Literal);
+        }
+        let items = if self.0.trim_start().starts_with(']') { Vec::new() } else { self.separated(",", Self::literal)? };
+        self.takes("]").then(|| Operand::Literal(items.into()))
     }
 
     fn path(&mut self) -> Option<ClaimPath> {
@@ -105,17 +157,35 @@ impl Parser<'_> {
         Some(path)
     }
 
-    /// A string, an integer, `true` or `false`.
+    /// A string, a number, `true`, `false` or `null`.
     fn literal(&mut self) -> Option<Value> {
-        let text = self.0.trim_start();
-        if let Some((string, rest)) = quoted(text) {
+        self.0 = self.0.trim_start();
+        if let Some((string, rest)) = quoted(self.0) {
             self.0 = rest;
             return Some(string.into());
         }
-        let end = text.find(|it: char| !it.is_ascii_alphanumeric() && it != '-').unwrap_or(text.len());
-        let (word, rest) = text.split_at(end);
-        self.0 = rest;
-        word.parse::<bool>().map(Value::from).ok().or_else(|| word.parse::<i64>().map(Value::from).ok())
+        let word = self.take_while(|it| it.is_ascii_alphanumeric() || it == '-' || it == '.');
+        word.parse::<i64>().map(Value::from).ok().or_else(|| serde_json::from_str(word).ok())
+    }
+
+    /// `/pattern/flags`
+    fn pattern(&mut self) -> Option<Regex> {
+        let text = self.0.trim_start().strip_prefix('/')?;
+        let mut characters = text.char_indices();
+        let end = loop {
+            match characters.next()? {
+                (index, '/') => break index,
+                (_, '\\') => characters.next()?,
+                other => other,
+            };
+        };
+
+        self.0 = &text[end + 1..];
+        let pattern = match self.take_while(|it| "imsux".contains(it)) {
+            "" => text[..end].to_owned(),
+            flags => format!("(?{flags}){}", &text[..end]),
+        };
+        JavaPattern::new(&pattern).exact()?.matcher()
     }
 }
 
@@ -126,46 +196,54 @@ mod tests {
     #[test]
     fn filters_match_as_in_strimzi() {
         let claims =
-            br#"{"aud":["a","kafka"],"org":"x","level":9,"ok":true,"roles":{"client-roles":{"kafka":["user"]}}}"#;
+            br#"{"aud":["a","kafka"],"org":"x","level":9,"text":"9.0","ok":true,"none":null,"scope":"read write",
+            "id":9007199254740993,"roles":{"client-roles":{"kafka":["user"]}}}"#;
         let claims = Claims::parse(claims).unwrap();
         for (filter, expected) in [
             ("@.org == 'x'", true),
             ("'y' == @.org", false),
             ("@.org && @.level == 9 && @.ok == true", true),
             ("@.missing", false),
+            ("@.none && !@.missing && @.missing == null", true),
             ("@.org in ['y', \"x\"]", true),
-            ("'kafka' in @.aud", true),
+            ("'kafka' in @.aud && 'b' nin @.aud", true),
             ("'x' in @.org", false),
             ("'x' in @.missing || @.org", false),
+            ("!('x' in @.missing)", false),
             ("@.org || 'x' in @.missing", true),
             ("\"user\" in @.['roles'].['client-roles'].kafka", true),
             ("@.org == 'x' || @.missing && @.missing", true),
             ("(@.org == 'x' || @.missing) && @.missing", false),
+            ("@.level == 9.0 && @.level == '9' && @.level == @.text && @.level !== '9'", true),
+            ("@.text == 9", false),
+            ("@.id == 9007199254740992", false),
+            ("@.level>7 && @.level <= 9 && @.org < 'y' && @.level != -1", true),
+            ("@.level > '7'", false),
+            (r"@.scope =~ /.*\bWRITE\b.*/i && @.aud =~ /k.*/ && @.level =~ /\d/", true),
+            ("@.scope =~ /read/", false),
+            ("@.aud anyof ['a', 1] && @.aud noneof [] && @.aud subsetof ['kafka', 'a', 'b']", true),
+            ("@.org anyof ['x']", false),
+            ("@.aud size 2 && @.org empty false && @.scope contains 'd w' && @.aud contains 'a'", true),
         ] {
             assert_eq!(ClaimCheck::parse(filter).map(|check| check.matches(&claims)), Some(expected), "{filter}");
         }
     }
 
     #[test]
-    fn other_operators_do_not_parse() {
+    fn other_filters_do_not_parse() {
         let deep = format!("{}@.a{}", "(".repeat(100_000), ")".repeat(100_000));
         for filter in [
             "",
-            "!@.a",
-            "@.a != 'x'",
-            "'x' nin @.a",
-            "@.a =~ /x/",
-            "@.a > 1",
-            "@.a === 'x'",
-            "@.a == 1.5",
-            "@.a == null",
-            "@.a == @.b",
+            "'x'",
+            "!@.a == 1",
+            "@.a = 1",
+            "@.a =~ /(?=x)/",
+            "@.a =~ /x",
             "@.a &&",
             "(@.a",
             "@.a[0]",
             "@.a == 'x\\'y'",
-            "@.a anyof ['x']",
-            "'x' == 'x'",
+            &"!".repeat(100_000),
             &deep,
         ] {
             assert!(ClaimCheck::parse(filter).is_none(), "{filter:.30}");

@@ -13,10 +13,11 @@
 //! | what a claim may look like | `claims.rs`, over `json.rs` |
 //! | where a nested claim is | `path.rs` |
 //! | which groups a token names | `groups.rs` |
-//! | which tokens Strimzi's validator accepts | `strimzi.rs`, with `claim_check.rs` |
+//! | which tokens Strimzi's validator accepts | `strimzi.rs`, with `claim_check.rs` and `comparison.rs` |
 
 mod claim_check;
 mod claims;
+mod comparison;
 mod groups;
 mod json;
 mod keys;

@@ -37,8 +37,12 @@ impl ClaimPath {
 
     /// The claim, unless it is missing or null.
     pub(super) fn find<'a>(&self, claims: &'a Claims) -> Option<&'a Value> {
-        let nested = self.0[1..].iter().try_fold(claims.get(self.first())?, |value, name| value.get(name));
-        nested.filter(|value| !value.is_null())
+        self.find_or_null(claims).filter(|value| !value.is_null())
+    }
+
+    /// The claim, unless it is missing.
+    pub(super) fn find_or_null<'a>(&self, claims: &'a Claims) -> Option<&'a Value> {
+        self.0[1..].iter().try_fold(claims.get(self.first())?, |value, name| value.get(name))
     }
 
     pub(super) fn first(&self) -> &str {

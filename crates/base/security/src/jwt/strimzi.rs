@@ -40,7 +40,8 @@ impl StrimziRules {
         let skips_type = options.flag("oauth.validation.skip.type.check", false)?;
         let claim_check = options.text("oauth.custom.claim.check").map(|filter| {
             ClaimCheck::parse(filter).ok_or(
-                "oauth.custom.claim.check is not supported in this form: use only @.claim, ==, in, &&, || and ()",
+                "oauth.custom.claim.check is not supported in this form: use paths of member names, \
+                 strings without escapes, and patterns without look-around; see docs/how-to/strimzi-oauth.md",
             )
         });
         Ok(StrimziRules {

@@ -33,9 +33,9 @@ pub(crate) use coordinator::{CoordinatorKind, NoCoordinator, refusal_of};
 pub(crate) use metadata::Metadata;
 pub use metadata::Node;
 
-use crate::watch;
 use crate::config::{ClientConfig, without_scheme};
 use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind};
+use crate::watch;
 use failover::{NodeCheck, Suspicions};
 
 /// What a connection to a node is for. Requests that wait long have a connection of their own, so that others need not wait
@@ -71,6 +71,12 @@ struct NoMetadata {
     is_final: bool,
     /// No broker has responded yet, and every bootstrap address has failed.
     is_unreachable: bool,
+}
+
+impl NoMetadata {
+    fn rejected_login(&self) -> Option<&RequestError> {
+        (self.is_final && self.error.is_rejected_login()).then_some(&self.error)
+    }
 }
 
 /// The cluster. Cheap to clone; the last clone closes the connections.
@@ -256,6 +262,23 @@ impl Cluster {
                 () = tokio::time::sleep_until(deadline) => {
                     let last = trouble.borrow().clone();
                     return Err(last.map_or(RequestError::Metadata(ErrorCode::RequestTimedOut), |last| last.error));
+                }
+            }
+        }
+    }
+
+    /// The error of the last metadata request, if all bootstrap addresses reject the login.
+    pub(crate) fn rejected_login(&self) -> Option<RequestError> {
+        self.shared().trouble.borrow().as_ref().and_then(NoMetadata::rejected_login).cloned()
+    }
+
+    /// Calls `notify` whenever [`rejected_login`](Cluster::rejected_login) has a new error.
+    pub(crate) fn on_rejected_login<F: Fn()>(&self, notify: F) -> impl Future<Output = ()> + use<F> {
+        let mut trouble = self.shared().trouble.subscribe();
+        async move {
+            while trouble.changed().await.is_ok() {
+                if trouble.borrow_and_update().as_ref().and_then(NoMetadata::rejected_login).is_some() {
+                    notify();
                 }
             }
         }

@@ -30,7 +30,7 @@ pub(crate) struct Login {
 pub(crate) enum Credential {
     Password {
         user: String,
-        password: String,
+        password: Secret,
         /// The user is a delegation token.
         by_token: bool,
     },
@@ -56,6 +56,14 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
+    /// The secret with its generation, if the program replaces it when it has expired.
+    pub(crate) fn awaited_secret(&self) -> Option<(Secret, u64)> {
+        let (Credential::Password { password: secret, .. } | Credential::Token(secret)) = &self.credential else {
+            return None;
+        };
+        secret.generation().map(|generation| (secret.clone(), generation))
+    }
+
     /// The error says which key does not fit.
     pub(super) fn of(config: &ClientConfig) -> Result<Login, String> {
         let name = config.sasl_mechanism.as_str();
@@ -81,7 +89,7 @@ impl Login {
                 let (Some(user), Some(password)) = (config.sasl_username.clone(), &config.sasl_password) else {
                     return Err("`sasl.username` and `sasl.password` must be set together".to_owned());
                 };
-                let password = password.reveal().to_owned();
+                let password = password.clone();
                 return Ok(Login { mechanism, credential: Credential::Password { user, password, by_token: false } });
             }
             None => {
@@ -102,7 +110,7 @@ impl Login {
 fn password(mut options: BTreeMap<String, String>) -> Result<Credential, String> {
     let by_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     match (options.remove("username"), options.remove("password")) {
-        (Some(user), Some(password)) => Ok(Credential::Password { user, password, by_token }),
+        (Some(user), Some(password)) => Ok(Credential::Password { user, password: password.into(), by_token }),
         _ => Err("`sasl.jaas.config` needs username and password".to_owned()),
     }
 }

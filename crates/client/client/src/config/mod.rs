@@ -109,6 +109,14 @@ const WITHOUT_EFFECT: &[&str] = &[
     "value.serializer",
 ];
 
+/// Keys that get no warning, because the Kerberos library renews tickets without them.
+const KERBEROS_RENEWAL: [&str; 4] = [
+    "sasl.kerberos.kinit.cmd",
+    "sasl.kerberos.min.time.before.relogin",
+    "sasl.kerberos.ticket.renew.jitter",
+    "sasl.kerberos.ticket.renew.window.factor",
+];
+
 /// Prefixes of keys of Java's TLS and SASL; those that mean something here have rows.
 const WITHOUT_EFFECT_PREFIXES: &[&str] = &["ssl.", "sasl."];
 
@@ -143,7 +151,7 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
     let mut warnings = Vec::new();
     for (key, value) in with_java_names(pairs) {
         let (key, value) = (key.as_str(), value.trim());
-        if !table.set(key, value)? && !identity::is_aws_handler(key, value) {
+        if !table.set(key, value)? && !identity::is_aws_handler(key, value) && !KERBEROS_RENEWAL.contains(&key) {
             warnings.push(warning(table, key));
         }
     }

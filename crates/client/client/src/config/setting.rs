@@ -1,8 +1,10 @@
 //! How the text of a setting is read, type by type.
 
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::LoginConfig;
 
@@ -30,8 +32,19 @@ impl Setting for String {
 pub struct Secret {
     /// `None` if this exists only to store `login`.
     text: Option<String>,
-    renewed: Arc<Mutex<Option<String>>>,
+    renewed: Arc<Mutex<Renewed>>,
     login: Option<Box<LoginConfig>>,
+}
+
+/// What the clones of a secret share.
+#[derive(Default)]
+struct Renewed {
+    text: Option<String>,
+    /// The number of renewals.
+    generation: u64,
+    awaits_renewal: bool,
+    /// Why a broker has rejected the current text of a secret that awaits a renewal.
+    rejection: Option<String>,
 }
 
 impl PartialEq for Secret {
@@ -43,17 +56,46 @@ impl PartialEq for Secret {
 impl Eq for Secret {}
 
 impl Secret {
-    /// Replaces a `sasl.oauthbearer.token`, also in all its clones. Running clients use the new token the next time that
-    /// they authenticate. It has no effect on other keys.
+    /// Replaces a `sasl.oauthbearer.token` or a `sasl.password`, also in all its clones. Running clients use the new one
+    /// the next time that they authenticate. It has no effect on other keys.
     pub fn renew_token(&self, token: &Secret) {
         let token = token.token();
-        if let Ok(mut renewed) = self.renewed.lock() {
-            *renewed = Some(token);
-        }
+        let mut renewed = self.renewed.lock();
+        renewed.text = Some(token);
+        renewed.generation += 1;
+        renewed.rejection = None;
+    }
+
+    /// For a token or a password that the program replaces with [`renew_token`](Secret::renew_token), but perhaps only
+    /// after it has expired. A client then treats a rejected login like an unreachable broker, and keeps its state. It
+    /// tries again after the next renewal. An idle connection re-authenticates only before its next request.
+    #[must_use]
+    pub fn awaiting_renewal(self) -> Secret {
+        self.renewed.lock().awaits_renewal = true;
+        self
     }
 
     pub(crate) fn token(&self) -> String {
-        self.renewed.lock().ok().and_then(|renewed| renewed.clone()).unwrap_or_else(|| self.reveal().to_owned())
+        self.renewed.lock().text.clone().unwrap_or_else(|| self.reveal().to_owned())
+    }
+
+    /// The number of renewals, if the secret awaits them.
+    pub(crate) fn generation(&self) -> Option<u64> {
+        let renewed = self.renewed.lock();
+        renewed.awaits_renewal.then_some(renewed.generation)
+    }
+
+    /// Why a broker has rejected a secret that awaits a renewal. The next renewal clears it.
+    pub fn rejection(&self) -> Option<String> {
+        self.renewed.lock().rejection.clone()
+    }
+
+    /// It has no effect if the secret has been renewed since the login began.
+    pub(crate) fn note_rejection(&self, generation: u64, cause: &str) {
+        let mut renewed = self.renewed.lock();
+        if renewed.generation == generation {
+            renewed.rejection = Some(cause.to_owned());
+        }
     }
 
     /// The text.

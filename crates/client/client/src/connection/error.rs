@@ -227,6 +227,10 @@ impl RequestError {
         matches!(self, RequestError::Disconnected { reason, .. } if reason.ends_with(super::task::EXPECTS_LOGIN))
     }
 
+    pub(crate) fn is_rejected_login(&self) -> bool {
+        matches!(self, RequestError::Connect(ConnectError { reason: ConnectFailure::Authentication(_), .. }))
+    }
+
     /// May the same request succeed later without anybody changing it?
     pub fn is_retriable(&self) -> bool {
         match self {

@@ -8,19 +8,27 @@ use bytes::Bytes;
 use security::sasl::{BEARER_NOTED, Mechanism, ScramClient, ScramError, bearer_token, plain_token};
 
 use super::error::ConnectFailure;
-use crate::config::{Credential, Login};
+use crate::config::{Credential, Login, Secret};
 
 impl Login {
     /// A new exchange with the server at `address`. This fetches a token or a ticket if no valid one is cached.
     pub(super) async fn begin(&self, address: &str) -> Result<Exchange, ConnectFailure> {
+        let awaited = self.awaited_secret();
+        // The same secret would only be rejected again.
+        if let Some(cause) = awaited.as_ref().and_then(|(secret, _)| secret.rejection()) {
+            return Err(ConnectFailure::NoToken(cause));
+        }
+
         let (first, expected) = match (&self.credential, self.mechanism) {
             (Credential::Password { user, password, by_token }, Mechanism::Scram(hash)) => {
                 let nonce: String = runtime::random_bytes::<24>().iter().map(|byte| format!("{byte:02x}")).collect();
-                let client = ScramClient::new(hash, user, password, &nonce);
+                let client = ScramClient::new(hash, user, &password.token(), &nonce);
                 let client = if *by_token { client.with_token() } else { client };
                 (client.first(), Expected::Challenge(Box::new(client)))
             }
-            (Credential::Password { user, password, .. }, _) => (plain_token(user, password), Expected::Nothing),
+            (Credential::Password { user, password, .. }, _) => {
+                (plain_token(user, &password.token()), Expected::Nothing)
+            }
             (Credential::Token(token), _) => {
                 let first = bearer_token(&token.token(), &BTreeMap::new());
                 (first.map_err(|error| ConnectFailure::Authentication(error.to_string()))?, Expected::Acceptance)
@@ -48,7 +56,7 @@ impl Login {
             }
         };
         let msk = if let Credential::Msk(login) = &self.credential { Some(login.clone()) } else { None };
-        Ok(Exchange { mechanism: self.mechanism, first: first.into(), expected, msk })
+        Ok(Exchange { mechanism: self.mechanism, first: first.into(), expected, msk, awaited })
     }
 }
 
@@ -76,6 +84,7 @@ pub(super) struct Exchange {
     pub(super) first: Bytes,
     expected: Expected,
     msk: Option<Arc<MskLogin>>,
+    awaited: Option<(Secret, u64)>,
 }
 
 /// What the server's next token must be.
@@ -98,6 +107,10 @@ enum Expected {
 impl Exchange {
     /// The failure for the server's error message. MSK also rejects logins that a retry corrects.
     pub(super) fn rejected(&self, message: String) -> ConnectFailure {
+        if let Some((secret, generation)) = &self.awaited {
+            secret.note_rejection(*generation, &message);
+            return ConnectFailure::NoToken(message);
+        }
         let is_retriable = self.msk.as_ref().is_some_and(|login| login.note_rejection(&message));
         if let Some(login) = self.msk.as_ref().filter(|_| message.contains("Access denied")) {
             let remedy =

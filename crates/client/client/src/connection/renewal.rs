@@ -37,6 +37,8 @@ pub(super) struct Renewal {
     since: Instant,
     due: Pin<Box<Sleep>>,
     work: Option<Work>,
+    /// The secret may have expired while there is no request, so only a request begins a renewal.
+    is_lazy: bool,
 }
 
 struct Work {
@@ -66,6 +68,7 @@ impl Renewal {
         lifetime: Duration,
     ) -> Renewal {
         Renewal {
+            is_lazy: login.awaited_secret().is_some(),
             login,
             address: address.to_owned(),
             versions: versions.clone(),
@@ -82,9 +85,21 @@ impl Renewal {
         self.work.as_ref().is_some_and(|work| work.has_begun)
     }
 
+    /// Begins a lazy renewal that is due, and returns true if the next request must wait for it.
+    pub(super) fn precedes_request(&mut self) -> bool {
+        let is_due = self.is_lazy && self.work.is_none() && Instant::now() >= self.due.deadline();
+        if is_due {
+            self.begin();
+        }
+        is_due
+    }
+
     /// `last_use` is when the last request was sent.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, last_use: Instant) -> Poll<Event> {
         let Some(work) = &mut self.work else {
+            if self.is_lazy {
+                return Poll::Pending;
+            }
             std::task::ready!(self.due.as_mut().poll(context));
             if last_use <= self.since {
                 return Poll::Ready(Event::Retire);
@@ -126,7 +141,7 @@ impl Renewal {
             let exchange = login.begin(&address).await?;
             authenticate(&mut asker, &versions, exchange).await
         });
-        self.work = Some(Work { exchange, requests, has_begun: false });
+        self.work = Some(Work { exchange, requests, has_begun: self.is_lazy });
     }
 }
 

@@ -80,6 +80,8 @@ pub(super) struct Task<S> {
     max_idle: Duration,
     /// Where the session has an end.
     renewal: Option<Renewal>,
+    /// A request that waits for the renewal.
+    held: Option<Command>,
     last_use: Instant,
     /// Has nothing been answered, on a connection without a login? Ports that expect one greet everybody and close it then.
     is_unheard: bool,
@@ -124,6 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             timer: Box::pin(tokio::time::sleep(limits.idle)),
             max_idle: limits.idle,
             renewal: limits.renewal,
+            held: None,
             last_use: Instant::now(),
             is_unheard: !limits.has_login,
             silence: limits.silence,
@@ -141,6 +144,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         if let Ending::Broken(reason) = &ending {
             tracing::debug!(peer = %self.peer, reason, "connection ended");
         }
+        if let Some(command) = self.held.take() {
+            self.begin(command);
+        }
         self.fail_all(&ending).await;
     }
 
@@ -149,9 +155,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         loop {
             let mut progress = false;
             while open && self.waiting.len() < MAX_IN_FLIGHT && !self.is_renewing() {
+                if let Some(command) = self.held.take() {
+                    self.begin(command);
+                    progress = true;
+                    continue;
+                }
                 match self.commands.poll_recv(context) {
                     Poll::Ready(Some(command)) => {
-                        self.begin(command);
+                        if self.renewal.as_mut().is_some_and(Renewal::precedes_request) {
+                            self.held = Some(command);
+                        } else {
+                            self.begin(command);
+                        }
                         progress = true;
                     }
                     Poll::Ready(None) => open = false,

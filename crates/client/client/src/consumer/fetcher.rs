@@ -272,6 +272,11 @@ impl Fetcher {
                     reading.preferred.take_if(|(preferred, _)| *preferred == node);
                 }
                 self.cluster.refresh();
+                // Older connections may still work, so no other request need report this.
+                let error = RequestError::from(error);
+                if error.is_rejected_login() {
+                    self.fail(error);
+                }
             }
         }
     }

@@ -402,11 +402,23 @@ impl Group {
     }
 }
 
-/// Tells the consumer of each change of the metadata.
+/// Tells the consumer of each change of the metadata, and of a login that the cluster rejects.
 fn watch(cluster: &Cluster, changed: mpsc::Sender<()>) -> impl Future<Output = ()> + use<> {
     // The first metadata can arrive before the task runs. A consumer without a group has no other reason to wake up.
     let mut changes = cluster.metadata_changes();
-    async move { while changes.changed().await.is_ok() && !matches!(changed.try_send(()), Err(TrySendError::Closed(()))) {} }
+    let rejected = changed.clone();
+    // A full channel already wakes the consumer.
+    let rejections = cluster.on_rejected_login(move || _ = rejected.try_send(()));
+    let changes = async move {
+        while changes.changed().await.is_ok() && !matches!(changed.try_send(()), Err(TrySendError::Closed(()))) {}
+    };
+    async move {
+        tokio::select! {
+            biased;
+            () = changes => {}
+            () = rejections => {}
+        }
+    }
 }
 
 #[cfg(test)]

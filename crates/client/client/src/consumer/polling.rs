@@ -159,6 +159,9 @@ impl Consumer {
             self.fetcher.due = true;
         }
         while let Poll::Ready(Some(())) = self.news.poll_recv(context) {
+            if let Some(error) = self.cluster.rejected_login() {
+                self.untold.add(error.into());
+            }
             self.fetcher.due = true;
         }
     }

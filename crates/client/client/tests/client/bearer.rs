@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use runtime::Disk;
 use testkit::{Authority, IdentityProvider, TestBroker};
-use vltava_client::{Admin, AdminConfig, AdminError, ConnectFailure, RequestError};
+use vltava_client::{
+    Admin, AdminConfig, AdminError, ConnectFailure, Consumer, ConsumerConfig, Execution, NewTopic, RequestError,
+    TopicPartition,
+};
 
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 const UNSECURED: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured";
@@ -119,4 +122,26 @@ async fn what_does_not_fit_is_named() {
     let admin = configured(&broker, &[("sasl.login.callback.handler.class", &unsecured), ("sasl.jaas.config", &login)]);
     let refused = failure(&admin.expect("it fits")).await;
     assert!(matches!(&refused, ConnectFailure::Authentication(told) if told.contains("SCRAM-SHA-512")), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumer_whose_token_has_expired_for_good_gets_an_error() {
+    let provider = IdentityProvider::start().await;
+    let keys = [("sasl.oauthbearer.clock.skew.seconds", "0"), ("connections.max.reauth.ms", "600000")];
+    let broker = provider.broker(&keys).await;
+    let admin = configured(&broker, &[("sasl.oauthbearer.token", &provider.token("admin"))]).expect("it fits");
+    admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await;
+    provider.set_lifetime(Duration::from_secs(2));
+
+    let (servers, token) = (broker.sasl_address().to_string(), provider.token("admin"));
+    let keys = [
+        ("bootstrap.servers", servers.as_str()),
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "OAUTHBEARER"),
+        ("sasl.oauthbearer.token", &token),
+    ];
+    let mut consumer = Consumer::new(ConsumerConfig::from_properties(keys).expect("it fits").0).expect("valid");
+    consumer.assign([TopicPartition::new("t", 0)]).expect("it has no group");
+    let error = consumer.poll(Duration::from_secs(60)).await.expect_err("the poll does not wait for ever");
+    assert!(error.to_string().contains("authentication"), "{error}");
 }

@@ -1,0 +1,152 @@
+//! How a claim check compares two values. The rules are those of Jayway's JsonPath, which Strimzi uses.
+
+use std::cmp::Ordering;
+
+use regex::Regex;
+use serde_json::Value;
+
+/// An operator between two values.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operator {
+    Equal,
+    NotEqual,
+    Identical,
+    NotIdentical,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    In,
+    NotIn,
+    SubsetOf,
+    AnyOf,
+    NoneOf,
+    Contains,
+    Size,
+    Empty,
+}
+
+impl Operator {
+    pub(super) fn parse(word: &str) -> Option<Operator> {
+        Some(match word.to_ascii_lowercase().as_str() {
+            "==" => Operator::Equal,
+            "!=" => Operator::NotEqual,
+            "===" => Operator::Identical,
+            "!==" => Operator::NotIdentical,
+            "<" => Operator::Less,
+            "<=" => Operator::LessOrEqual,
+            ">" => Operator::Greater,
+            ">=" => Operator::GreaterOrEqual,
+            "in" => Operator::In,
+            "nin" => Operator::NotIn,
+            "subsetof" => Operator::SubsetOf,
+            "anyof" => Operator::AnyOf,
+            "noneof" => Operator::NoneOf,
+            "contains" => Operator::Contains,
+            "size" => Operator::Size,
+            "empty" => Operator::Empty,
+            _ => return None,
+        })
+    }
+
+    /// A missing claim is null. `None` where Strimzi rejects the token whatever the rest of the check says, also under a
+    /// negation.
+    pub(super) fn apply(self, left: &Value, right: &Value) -> Option<bool> {
+        let is_identical = || std::mem::discriminant(left) == std::mem::discriminant(right) && equals(left, right);
+        Some(match self {
+            Operator::Equal => equals(left, right),
+            Operator::NotEqual => !equals(left, right),
+            Operator::Identical => is_identical(),
+            Operator::NotIdentical => !is_identical(),
+            Operator::Less => order(left, right).is_some_and(Ordering::is_lt),
+            Operator::LessOrEqual => order(left, right).is_some_and(Ordering::is_le),
+            Operator::Greater => order(left, right).is_some_and(Ordering::is_gt),
+            Operator::GreaterOrEqual => order(left, right).is_some_and(Ordering::is_ge),
+            Operator::In => !right.is_object() && has(right.as_array()?, left),
+            Operator::NotIn => right.is_object() || !has(right.as_array()?, left),
+            Operator::SubsetOf | Operator::AnyOf | Operator::NoneOf => self.apply_to_sets(left, right)?,
+            Operator::Contains => match (left, right) {
+                (Value::String(text), Value::String(part)) => text.contains(part.as_str()),
+                (Value::Array(items), _) => has(items, right),
+                _ => false,
+            },
+            Operator::Size => size(left).is_some_and(|size| right.as_f64().map(f64::trunc) == Some(size as f64)),
+            Operator::Empty if left.is_object() => return None,
+            Operator::Empty => match size(left) {
+                Some(size) => (size == 0) == right.as_bool()?,
+                None => false,
+            },
+        })
+    }
+
+    fn apply_to_sets(self, left: &Value, right: &Value) -> Option<bool> {
+        if right.is_object() {
+            return Some(false);
+        }
+        let right = right.as_array()?;
+        if left.is_object() {
+            return Some(false);
+        }
+
+        let mut found = left.as_array()?.iter().map(|item| has(right, item));
+        Some(match self {
+            Operator::SubsetOf => found.all(|it| it),
+            Operator::AnyOf => found.any(|it| it),
+            _ => !found.any(|it| it),
+        })
+    }
+}
+
+/// The operator `=~`. One element of an array is enough, and a value without text counts as empty.
+pub(super) fn matches(value: &Value, pattern: &Regex) -> bool {
+    let is_match = |value: &Value| match value {
+        Value::String(text) => pattern.is_match(text),
+        Value::Number(_) | Value::Bool(_) => pattern.is_match(&value.to_string()),
+        _ => pattern.is_match(""),
+    };
+    value.as_array().map_or_else(|| is_match(value), |items| items.iter().any(is_match))
+}
+
+fn has(items: &[Value], value: &Value) -> bool {
+    items.iter().any(|item| equals(value, item))
+}
+
+/// The right value is converted to the type of the left one, so `9 == '9.0'` holds, and `'9.0' == 9` does not.
+fn equals(left: &Value, right: &Value) -> bool {
+    match (left, right) {
+        (Value::Number(left), Value::Number(right)) => {
+            compare_numbers(&left.to_string(), &right.to_string()) == Some(Ordering::Equal)
+        }
+        (Value::Number(left), Value::String(right)) => {
+            compare_numbers(&left.to_string(), right) == Some(Ordering::Equal)
+        }
+        (Value::String(left), Value::Number(right)) => *left == right.to_string(),
+        _ => left == right,
+    }
+}
+
+fn order(left: &Value, right: &Value) -> Option<Ordering> {
+    match (left, right) {
+        (Value::Number(left), Value::Number(right)) => compare_numbers(&left.to_string(), &right.to_string()),
+        // Java orders strings by their UTF-16 code units.
+        (Value::String(left), Value::String(right)) => Some(left.encode_utf16().cmp(right.encode_utf16())),
+        _ => None,
+    }
+}
+
+/// Integers are compared exactly, because two large ids can be the same floating-point number.
+fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
+    if let (Ok(left), Ok(right)) = (left.parse::<i128>(), right.parse::<i128>()) {
+        return Some(left.cmp(&right));
+    }
+    let finite = |text: &str| text.parse::<f64>().ok().filter(|number| number.is_finite());
+    finite(left)?.partial_cmp(&finite(right)?)
+}
+
+fn size(value: &Value) -> Option<usize> {
+    match value {
+        Value::String(text) => Some(text.encode_utf16().count()),
+        Value::Array(items) => Some(items.len()),
+        _ => None,
+    }
+}
