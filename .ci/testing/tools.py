@@ -104,7 +104,7 @@ TOOLS = (
     Tool("mdBook", ("mdbook",), conda=("mdbook=0.5.2",), folder="mdbook"),
     Tool("iproute2", ("ip",), BROKERS, debian=("iproute2",), unpacks=True),
     Tool("nftables", ("nft",), BROKERS, debian=("nftables",), unpacks=True),
-    Tool("haproxy", ("haproxy",), BROKERS, debian=("haproxy",), unpacks=True),
+    Tool("haproxy", ("haproxy",), (*BROKERS, "services"), debian=("haproxy",), unpacks=True),
     Tool("MinIO", ("minio",), ("server", "connect"), conda=("minio-server",), folder="tools"),
     Tool("Mosquitto", ("mosquitto", "mosquitto_pub"), CONNECT, debian=("mosquitto", "mosquitto-clients"), unpacks=True),
     Tool("MariaDB", ("mariadbd", "mariadb", "mariadb-install-db"), CONNECT,

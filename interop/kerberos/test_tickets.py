@@ -150,3 +150,24 @@ def test_the_start_names_what_is_missing(realm, folder):
     assert "absent.keytab" in problem({login: realm.login("absent", SERVICE)})
     assert "klist -k" in problem({login: realm.login("alice", SERVICE)})
     assert "RULE:[1:$1]s/(?=a)//" in problem({"sasl.kerberos.principal.to.local.rules": "RULE:[1:$1]s/(?=a)//"})
+
+
+def test_the_right_key_under_another_version_works_only_for_its_own_service(realm):
+    other = f"HTTP/localhost@{HOME}"
+    realm.admin(f"cpw -pw secret {SERVICE}", f"addprinc -pw first {other}", f"cpw -pw secret {other}")
+    realm.keytab("kafka").unlink()
+    entries = "".join(f"addent -password -p {it} -k 1 -e aes256-sha2\nsecret\n" for it in (SERVICE, other))
+    realm.run("ktutil", stdin=f"{entries}wkt kafka.keytab\n")
+    node = KerberosNode(realm)
+    assert "Kerberos ticket for SASL_PLAINTEXT: ok" in vltava("serve", node.properties, "--check")
+    with node:
+        assert user(node, alice(realm)) == "alice"
+        assert rejection(node, Context(Credential(realm.keytab("alice"), "alice", other)).first)
+
+
+def test_the_check_tells_a_wrong_key_from_a_kdc_that_is_down(realm):
+    check = ["serve", KerberosNode(realm).properties, "--check"]
+    realm.add("newer", SERVICE)
+    assert "Kerberos ticket for SASL_PLAINTEXT: rejected" in vltava(*check, fails=True)
+    realm.kill()
+    assert "Kerberos ticket for SASL_PLAINTEXT: unreachable" in vltava(*check)

@@ -5,7 +5,7 @@ import http.client
 import itertools
 import json
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Any, Self
 
@@ -38,11 +38,17 @@ class Application(threading.Thread):
 
     def __init__(self, addresses: Sequence[str]) -> None:
         super().__init__(daemon=True)
-        self.callers = itertools.cycle([Caller(it) for it in addresses])
+        self.all_callers = [Caller(it) for it in addresses]
+        self.callers = itertools.cycle(self.all_callers)
         self.values: list[str] = []
         self.last_error = "no error"
         self.failure: Exception | None = None
         self.is_stopping = threading.Event()
+
+    def with_tokens(self, tokens: Callable[[], str]) -> Self:
+        for caller in self.all_callers:
+            caller.tokens = tokens
+        return self
 
     def step(self) -> None:
         raise NotImplementedError
@@ -93,8 +99,10 @@ class Writer(Application):
         else:
             parts = [{"type": "STRING", "data": it} for it in values]
             body = "".join(json.dumps({"key": it, "value": it}) for it in parts)
-            text = next(self.callers).request("POST", self.stream_path, body).text
-            results = [json.loads(line) for line in text.splitlines()]
+            response = next(self.callers).request("POST", self.stream_path, body)
+            if response.status != 200:
+                raise StatusError(self.stream_path, response)
+            results = [json.loads(line) for line in response.text.splitlines()]
         for value, result in zip(values, results, strict=False):
             if result["error_code"] in (None, 200):
                 self.positions[value] = (result.get("partition", result.get("partition_id")), result["offset"])
@@ -164,8 +172,10 @@ class Follower(Application):
         self.last_id = ""
 
     def step(self) -> None:
-        with closing(http.client.HTTPConnection(next(self.callers).address, timeout=60)) as connection:
-            connection.request("GET", self.path, headers={"Last-Event-ID": self.last_id} if self.last_id else {})
+        caller = next(self.callers)
+        headers = caller.credentials() | ({"Last-Event-ID": self.last_id} if self.last_id else {})
+        with closing(http.client.HTTPConnection(caller.address, timeout=60)) as connection:
+            connection.request("GET", self.path, headers=headers)
             response = connection.getresponse()
             self.last_error = f"the event stream has the status {response.status}"
             with suppress(TimeoutError):

@@ -3,7 +3,7 @@
 import base64
 import http.client
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Self
 
@@ -47,6 +47,11 @@ class Caller:
         self.address = address
         self.headers = {"Authorization": f"Basic {encode(login)}"} if login else {}
         self.connection = http.client.HTTPConnection(address, timeout=timeout)
+        # Returns the bearer token for a request, which replaces the login.
+        self.tokens: Callable[[], str] | None = None
+
+    def credentials(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {self.tokens()}"} if self.tokens else self.headers
 
     def request(self, method: str, path: str, body: object = None, content_type: str | None = JSON,
                 headers: Mapping[str, str] | None = None) -> Response:
@@ -55,7 +60,7 @@ class Caller:
         typed = {"Content-Type": content_type} if content_type and text is not None else {}
         try:
             self.connection.request(method, path, text.encode() if isinstance(text, str) else text,
-                                    self.headers | typed | dict(headers or {}))
+                                    self.credentials() | typed | dict(headers or {}))
             response = self.connection.getresponse()
             return Response(response.status, response.headers, response.read().decode())
         except CONNECTION_ERRORS:

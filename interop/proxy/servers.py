@@ -1,6 +1,7 @@
-"""`vltava proxy serve`, as a process of its own."""
+"""`vltava proxy serve` as a process of its own, and a load balancer."""
 
-from collections.abc import Mapping
+import shutil
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from harness.environment import VLTAVA
@@ -19,3 +20,16 @@ class Proxy(Server):
 
     def caller(self, login: str = "") -> Caller:
         return Caller(self.address, login)
+
+
+class Haproxy(Server):
+    """It has HAProxy's defaults, with which it resets the connections that it no longer needs."""
+
+    def __init__(self, name: str, folder: Path, proxies: Sequence[Proxy]) -> None:
+        super().__init__(name, folder)
+        lines = ["global", "maxconn 200", "nbthread 1",
+                 "defaults", "mode http", "timeout connect 60s", "timeout client 150s", "timeout server 150s",
+                 "listen proxies", f"bind {self.address}", *(f"server {it.name} {it.address}" for it in proxies)]
+        file = folder / f"{name}.cfg"
+        file.write_text("\n".join(lines) + "\n")
+        self.command = [shutil.which("haproxy") or "/usr/sbin/haproxy", "-db", "-f", str(file)]

@@ -1,18 +1,27 @@
-"""Callers produce and read through two proxies of three nodes, while proxies and nodes are killed with SIGKILL."""
+"""Callers produce and read through two proxies of three nodes, while proxies and nodes are killed with SIGKILL.
 
+Every third request goes through HAProxy, and the callers' tokens expire every few seconds.
+"""
+
+import functools
 import random
+import time
 from contextlib import ExitStack
 
-from harness.cluster import cluster
+from harness.cluster import Cluster, replicated_topics
 from harness.environment import IS_LONG
-from harness.node import SLOW_FAILOVER
+from harness.node import SLOW_FAILOVER, Node
+from harness.ports import reserve_address
 from harness.topics import Reader, command, create_topic
 from harness.waiting import wait_for
 from proxy.applications import Follower, GroupMember, QueueWorker, Writer
-from proxy.servers import Proxy
+from proxy.servers import Haproxy, Proxy
 from queues import workers
+from security.provider import AUDIENCE, ISSUER, Provider
 
 PARTITIONS = 3
+# A new token is issued at this interval, and lasts for two of them.
+TOKEN_SECONDS = 3
 SETTINGS = workers.settings(3) | SLOW_FAILOVER | {
     "broker.session.timeout.ms": 6000,
     "broker.heartbeat.interval.ms": 500,
@@ -28,7 +37,35 @@ SETTINGS = workers.settings(3) | SLOW_FAILOVER | {
 PROXY_SETTINGS = {"consumer.session.timeout.ms": 3000, "consumer.heartbeat.interval.ms": 300,
                   "consumer.auto.commit.interval.ms": 100,
                   # A caller abandons its instance when the proxy that it asks cannot reach the other.
-                  "consumer.instance.timeout.ms": 5000}
+                  "consumer.instance.timeout.ms": 5000,
+                  "http.authentication.security.protocol": "SASL_PLAINTEXT", "peer.secret": "of-the-proxies"}
+
+
+class TokenNode(Node):
+    """It has a second listener, for the callers' tokens."""
+
+    def __init__(self, folder, number):
+        super().__init__(f"kills-node-{number}", folder, number)
+        self.for_tokens = reserve_address()
+
+    def listeners(self):
+        return [*super().listeners(), f"SASL_PLAINTEXT://{self.for_tokens}"]
+
+
+def token_cluster(folder):
+    nodes = Cluster("kills", folder, [TokenNode(folder, it) for it in range(3)])
+    nodes.format(replicated_topics(3), SETTINGS, {
+        "offsets.topic.num.partitions": 3, "sasl.enabled.mechanisms": "OAUTHBEARER",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "sasl.oauthbearer.jwks.endpoint.url": f"file://{folder}/keys.json", "sasl.oauthbearer.clock.skew.seconds": 0,
+        "sasl.oauthbearer.expected.issuer": ISSUER, "sasl.oauthbearer.expected.audience": AUDIENCE,
+        "connections.max.reauth.ms": 600_000})
+    return nodes
+
+
+def expiring_tokens(provider):
+    issue = functools.cache(lambda interval: provider.token("shop", exp=(interval + 2) * TOKEN_SECONDS))
+    return lambda: issue(int(time.time()) // TOKEN_SECONDS)
 
 
 def await_progress(applications):
@@ -40,17 +77,22 @@ def await_progress(applications):
 
 
 def test_nothing_acknowledged_is_lost_or_missed(folder, checks):
+    tokens = expiring_tokens(Provider(folder))
     with ExitStack() as stack:
-        nodes = stack.enter_context(cluster("kills", folder, SETTINGS, nodes=3))
+        nodes = stack.enter_context(token_cluster(folder))
+        wait_for("the ISRs", nodes.is_in_sync)
         first = nodes.brokers[0]
         create_topic(first, "orders", PARTITIONS)
         command(first, "configs", "alter", "--group", "queue", "--set", "share.auto.offset.reset=earliest")
-        proxies = [stack.enter_context(Proxy(f"kills-proxy-{it}", folder, nodes.bootstrap, PROXY_SETTINGS))
+        verifiers = ",".join(it.for_tokens for it in nodes.brokers)
+        settings = PROXY_SETTINGS | {"http.authentication.bootstrap.servers": verifiers}
+        proxies = [stack.enter_context(Proxy(f"kills-proxy-{it}", folder, nodes.bootstrap, settings))
                    for it in range(2)]
-        addresses = [it.address for it in proxies]
+        balancer = stack.enter_context(Haproxy("kills-haproxy", folder, proxies))
+        addresses = [it.address for it in [*proxies, balancer]]
         cluster_id = nodes.admin.list_topics(timeout=60).cluster_id
-        writers = [stack.enter_context(Writer(addresses, cluster_id, "orders")) for _ in range(2)]
-        readers = {name: stack.enter_context(it) for name, it in {
+        writers = [stack.enter_context(Writer(addresses, cluster_id, "orders").with_tokens(tokens)) for _ in range(2)]
+        readers = {name: stack.enter_context(it.with_tokens(tokens)) for name, it in {
             "a group with automatic commits": GroupMember(addresses, "automatic", ["orders"], commits=False),
             "a group with commits without a body": GroupMember(addresses, "explicit", ["orders"], commits=True),
             "a queue": QueueWorker(addresses, "queue", "orders"),

@@ -1,12 +1,14 @@
 """What readers get when their connection, their topic or their broker fails."""
 
+import random
 import select
 import socket
 
 from harness.topics import command, create_topic
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 from proxy import journeys
-from proxy.servers import Proxy
+from proxy.callers import Caller
+from proxy.servers import Haproxy, Proxy
 
 
 def abandon_read(proxy, instance):
@@ -18,9 +20,10 @@ def abandon_read(proxy, instance):
         assert b'"value":2' in connection.recv(4096, socket.MSG_PEEK)
 
 
-def test_commit_does_not_pass_an_unread_response(node, proxy):
+def test_commit_does_not_pass_an_unread_response(node, folder):
     create_topic(node, "unread")
-    with proxy.caller() as caller:
+    with (Proxy("direct-proxy", folder, node.address, {"redeliver.after.reset": "true"}) as proxy,
+          proxy.caller() as caller):
         journeys.produce(caller, "unread", 1, 2, 3)
         instance = journeys.subscribe(caller, "hasty", "unread", {"auto.commit.enable": "false"})
         assert journeys.read(caller, instance, "?max_bytes=1") == [1]
@@ -28,6 +31,22 @@ def test_commit_does_not_pass_an_unread_response(node, proxy):
         caller.call("POST", f"{instance}/offsets")
         assert journeys.committed(caller, instance, "unread") == 1
         assert journeys.read(caller, instance, "?max_bytes=1") == [2]
+
+
+def test_each_record_arrives_once_behind_haproxy(node, proxy, folder):
+    create_topic(node, "balanced")
+    chance, values, received = random.Random(1), list(range(10, 70)), []
+    with Haproxy("haproxy", folder, [proxy]) as balancer, Caller(balancer.address) as caller:
+        journeys.produce(caller, "balanced", *values)
+        instance = journeys.subscribe(caller, "behind", "balanced")
+        while len(received) < len(values):
+            received += journeys.read(caller, instance, f"?max_bytes={chance.randint(1, 6)}")
+            if chance.random() < 0.5:
+                caller.connection.close()
+            if chance.random() < 0.1:
+                caller.call("DELETE", instance)
+                journeys.subscribe(caller, "behind", "balanced")
+    assert received == values
 
 
 def test_events_of_a_recreated_topic_start_at_its_beginning(node, proxy):

@@ -258,9 +258,10 @@ const TERMINAL: Layers = &[
     &["conditions", "exit", "parse"],
     &["input"],
     &["pairs", "password"],
+    &["java_options"],
     &["strimzi_options"],
     &["login_file", "meta_properties", "profiles"],
-    &["config_file", "connect", "krb5_conf"],
+    &["config_file", "connect"],
 ];
 
 #[rustfmt::skip]

@@ -41,7 +41,6 @@ fn key_tables_of_the_services_are_up_to_date() {
     check("rest-proxy.md", |page| with_table(page, "proxy.rs", proxy::KEYS));
     check("streams.md", |page| with_table(page, "streams.rs", streams::KEYS));
     check("tables.md", |page| with_table(page, "tables.rs", tables::KEYS));
-    check("schema-registry.md", |page| {
-        with_table(&with_table(page, "registry.rs", registry::KEYS), "http.rs", http::KEYS)
-    });
+    check("schema-registry.md", |page| with_table(page, "registry.rs", registry::KEYS));
+    check("http-services.md", |page| with_table(page, "http.rs", http::KEYS));
 }

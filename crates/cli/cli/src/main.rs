@@ -69,7 +69,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
-    if let Err(failure) = terminal::krb5_conf::apply(&words) {
+    if let Err(failure) = terminal::java_options::apply(&words) {
         return failure.report();
     }
     if let Some(code) = kafka_tools::run(&words) {

@@ -18,8 +18,8 @@ const COMPOSE_FILES: [&str; 2] = ["compose.yaml", "compose-cluster.yaml"];
 fn check_in_image(command: &[&str], variables: &[(String, String)]) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     let stand_in = format!(
-        "#!/bin/sh\n[ \"$1\" = serve ] && set -- \"$@\" --check --set log.dirs=data --set vltava.metrics.listener= \
-         --set vltava.advertised.listeners.verify=false\nexec '{}' \"$@\"\n",
+        "#!/bin/sh\n[ \"$1\" = serve ] && set -- \"$@\" --check --offline --set log.dirs=data \
+         --set vltava.metrics.listener= --set vltava.advertised.listeners.verify=false\nexec '{}' \"$@\"\n",
         env!("CARGO_BIN_EXE_vltava")
     );
     // A shell writes the file. If this process did, a child of another thread could inherit it open for writing.

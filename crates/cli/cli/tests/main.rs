@@ -6,6 +6,7 @@ mod calls;
 #[cfg(feature = "canaries")]
 mod canaries;
 mod certificates;
+mod check;
 mod deploy;
 mod disk_full;
 mod first_lines;

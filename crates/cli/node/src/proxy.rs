@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ::proxy::ProxyConfig;
+use access::{HttpSettings, Service};
 use clap::{Args, Subcommand};
-use config::{SecurityProtocol, Settings};
 use terminal::exit::Failure;
 
 use crate::service::{Configured, HttpService, OwnProcess, Setup, read_properties};
@@ -32,7 +32,7 @@ enum Verb {
 #[command(after_help = "Examples:
   vltava proxy serve                          a proxy on localhost:8082 for localhost:9092
   vltava proxy serve kafka-rest.properties    a proxy with Confluent's configuration file
-  vltava proxy serve --set listeners=http://0.0.0.0:8082 --set bootstrap.servers=kafka:9092")]
+  vltava proxy serve --set listeners=http://localhost:8084 --set bootstrap.servers=kafka:9092")]
 pub struct Serve {
     /// An unmodified kafka-rest.properties file.
     file: Option<PathBuf>,
@@ -45,6 +45,9 @@ pub struct Serve {
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,proxy=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
+    /// Check the configuration, try its login to the cluster, and exit. Nothing is changed.
+    #[arg(long)]
+    check: bool,
 }
 
 impl Proxy {
@@ -58,15 +61,16 @@ impl Proxy {
 impl Serve {
     /// The command with only this file.
     pub fn of(file: Option<PathBuf>) -> Serve {
-        Serve { file, from_env: false, set: Vec::new(), log: "info".to_owned() }
+        Serve { file, from_env: false, set: Vec::new(), log: "info".to_owned(), check: false }
     }
 
     /// Runs a proxy until it gets a signal.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let variables = if self.from_env { keys_of_environment()? } else { Vec::new() };
-        let pairs = read_properties(self.file.as_deref(), variables, &self.set)?;
+        let pairs = read_properties(Service::Proxy, self.file.as_deref(), variables, &self.set)?;
         let (config, warnings) = ProxyConfig::from_properties(pairs).map_err(Failure::new)?;
-        let process = OwnProcess { thread_name: "proxy", max_threads: MAX_THREADS, log: &self.log };
+        let process =
+            OwnProcess { thread_name: "proxy", max_threads: MAX_THREADS, log: &self.log, only_checks: self.check };
         process.run::<::proxy::Proxy>(config, &warnings)
     }
 }
@@ -96,6 +100,10 @@ impl HttpService for ::proxy::Proxy {
     type Config = ProxyConfig;
     const TITLE: &str = "REST proxy";
 
+    fn http(config: &ProxyConfig) -> &HttpSettings {
+        config.http()
+    }
+
     async fn start(config: ProxyConfig) -> Result<Self, Failure> {
         ::proxy::Proxy::start(config).await.map_err(Failure::new)
     }
@@ -117,55 +125,12 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         _ => (key, value),
     });
     let (config, warnings) = ProxyConfig::from_properties(registry.into_iter().chain(own)).map_err(Failure::new)?;
-    check_exposure(&setup.node, &config)?;
-    let requires_authentication = config.requires_authentication();
-    Ok(Configured::of::<::proxy::Proxy>(config, &warnings, requires_authentication))
-}
-
-/// A node's first listener may be an open one that only other nodes can reach, often with a super user's permissions.
-/// If another listener authenticates its clients, the proxy does not offer the open one to other machines by default.
-fn check_exposure(node: &Settings, config: &ProxyConfig) -> Result<(), Failure> {
-    let listeners = node.listeners();
-    let wants_certificate = |name: &str| node.listener_value(name, None, "ssl.client.auth").text() != Some("none");
-    let secured = listeners.all.iter().filter(|it| !listeners.is_controller(&it.name)).find(|it| {
-        it.security_protocol.has_sasl()
-            || (it.security_protocol == SecurityProtocol::Ssl && wants_certificate(&it.name))
-    });
-    let is_chosen = node.with_prefix("vltava.proxy.").iter().any(|(key, value)| {
-        key == "bootstrap.servers" || (key == "http.authentication" && value.trim().eq_ignore_ascii_case("none"))
-    });
-    match secured.filter(|_| !config.requires_authentication() && !config.is_local() && !is_chosen) {
-        Some(listener) => Err(Failure::new(format!(
-            "the listener {} authenticates its clients, but the proxy would admit anyone as User:ANONYMOUS. Point \
-             `vltava.proxy.bootstrap.servers` and `vltava.proxy.client.*` at that listener, or set \
-             `vltava.proxy.http.authentication=none` to accept this",
-            listener.name
-        ))),
-        None => Ok(()),
-    }
+    Ok(Configured::of::<::proxy::Proxy>(config, &warnings))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn open_listener_beside_an_authenticating_one_is_not_offered_to_other_machines() {
-        for (second, host, further, starts) in [
-            ("SASL_PLAINTEXT", "0.0.0.0", "ssl.client.auth=none", false),
-            ("SASL_PLAINTEXT", "0.0.0.0", "vltava.proxy.http.authentication=none", true),
-            ("SASL_PLAINTEXT", "localhost", "ssl.client.auth=none", true),
-            ("SSL", "0.0.0.0", "ssl.client.auth=required", false),
-            ("SSL", "0.0.0.0", "ssl.client.auth=none", true),
-        ] {
-            let listeners =
-                format!("listeners=PLAINTEXT://localhost:1,{second}://localhost:2,CONTROLLER://localhost:3");
-            let keys = [listeners, "sasl.enabled.mechanisms=SCRAM-SHA-256".to_owned(), further.to_owned()];
-            let (node, _) = terminal::config_file::load(None, &keys).unwrap();
-            let (config, _) = ProxyConfig::from_properties([("listeners", format!("http://{host}:4"))]).unwrap();
-            assert_eq!(check_exposure(&node, &config).is_ok(), starts, "{second} {host} {further}");
-        }
-    }
 
     #[test]
     fn variables_of_confluents_image_become_keys() {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ::registry::RegistryConfig;
+use access::{HttpSettings, Service};
 use clap::{Args, Subcommand};
 use terminal::exit::Failure;
 
@@ -29,7 +30,7 @@ enum Verb {
 #[command(after_help = "Examples:
   vltava registry serve                               a registry on localhost:8081 for localhost:9092
   vltava registry serve schema-registry.properties    a registry with Confluent's configuration file
-  vltava registry serve --set listeners=http://0.0.0.0:8081 --set kafkastore.bootstrap.servers=kafka:9092")]
+  vltava registry serve --set listeners=http://localhost:8085 --set kafkastore.bootstrap.servers=kafka:9092")]
 struct Serve {
     /// An unmodified schema-registry.properties file.
     file: Option<PathBuf>,
@@ -39,15 +40,19 @@ struct Serve {
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,registry=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
+    /// Check the configuration, try its login to the cluster, and exit. Nothing is changed.
+    #[arg(long)]
+    check: bool,
 }
 
 impl Registry {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Verb::Serve(serve) = self.verb;
-        let pairs = read_properties(serve.file.as_deref(), Vec::new(), &serve.set)?;
+        let pairs = read_properties(Service::Registry, serve.file.as_deref(), Vec::new(), &serve.set)?;
         let (config, warnings) = RegistryConfig::from_properties(pairs).map_err(Failure::new)?;
-        let process = OwnProcess { thread_name: "registry", max_threads: MAX_THREADS, log: &serve.log };
+        let process =
+            OwnProcess { thread_name: "registry", max_threads: MAX_THREADS, log: &serve.log, only_checks: serve.check };
         process.run::<::registry::Registry>(config, &warnings)
     }
 }
@@ -55,6 +60,10 @@ impl Registry {
 impl HttpService for ::registry::Registry {
     type Config = RegistryConfig;
     const TITLE: &str = "Schema Registry";
+
+    fn http(config: &RegistryConfig) -> &HttpSettings {
+        config.http()
+    }
 
     async fn start(config: RegistryConfig) -> Result<Self, Failure> {
         ::registry::Registry::start(config).await.map_err(Failure::new)
@@ -80,6 +89,5 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         _ => (key, value),
     });
     let (config, warnings) = RegistryConfig::from_properties(pairs).map_err(Failure::new)?;
-    let requires_authentication = config.requires_authentication();
-    Ok(Configured::of::<::registry::Registry>(config, &warnings, requires_authentication))
+    Ok(Configured::of::<::registry::Registry>(config, &warnings))
 }

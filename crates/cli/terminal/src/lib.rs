@@ -5,7 +5,7 @@ pub mod config_file;
 pub mod connect;
 pub mod exit;
 pub mod input;
-pub mod krb5_conf;
+pub mod java_options;
 pub mod login_file;
 pub mod meta_properties;
 pub mod output;

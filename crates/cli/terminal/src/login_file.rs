@@ -6,18 +6,16 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use config::{Elsewhere, Settings, text};
+use config::{Settings, text};
 use runtime::Disk;
 use security::jaas::{LoginModule, sections};
 use security::sasl::Mechanism;
 
 use crate::exit::Failure;
-use crate::pairs::ask;
+use crate::java_options::{JavaOptions, variable};
 
-/// The variable that Kafka's scripts take options for Java from.
-const VARIABLE: &str = "KAFKA_OPTS";
-/// The option that names the file.
-const OPTION: &str = "-Djava.security.auth.login.config=";
+/// The property that names the file.
+const PROPERTY: &str = "java.security.auth.login.config";
 
 /// What the file adds to a node's settings.
 pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
@@ -56,11 +54,12 @@ pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
 
 /// In Java, this property overrides the default realm, which decides whom the name rule DEFAULT accepts.
 fn check_realm() -> Result<(), Failure> {
-    let Some(realm) = java_property("java.security.krb5.realm") else { return Ok(()) };
+    let options = JavaOptions::of_process();
+    let Some((source, realm)) = options.find("java.security.krb5.realm") else { return Ok(()) };
     match runtime::gss::default_realm().map_err(|error| Failure::new(error.text))? {
         Some(default) if default == realm => Ok(()),
         _ => Err(Failure::new(format!(
-            "-Djava.security.krb5.realm in KAFKA_OPTS is not supported: set default_realm = {realm} and the realm's KDC \
+            "-Djava.security.krb5.realm in {source} is not supported: set default_realm = {realm} and the realm's KDC \
              in krb5.conf"
         ))),
     }
@@ -95,33 +94,27 @@ pub fn add_to_prefixed_client(pairs: &mut Vec<(String, String)>, prefix: &str, i
     Ok(())
 }
 
-/// The value of `-Dname=` in `KAFKA_OPTS`.
-pub(crate) fn java_property(name: &str) -> Option<String> {
-    property(name, &String::from_utf8_lossy(&ask(Elsewhere::Variable(VARIABLE)).ok()?))
-}
-
 /// The JAAS file that the environment names, if it names one.
 pub fn path() -> Option<PathBuf> {
-    path_in(&String::from_utf8_lossy(&ask(Elsewhere::Variable(VARIABLE)).ok()?)).map(PathBuf::from)
+    path_in(&JavaOptions::of_process()).map(PathBuf::from)
 }
 
 /// The JAAS file, and the Java options that define its variables.
 struct LoginFile {
     sections: BTreeMap<String, Vec<LoginModule>>,
-    options: String,
+    options: JavaOptions,
 }
 
 impl LoginFile {
     /// The file that the environment names, if it names one.
     fn named() -> Result<Option<LoginFile>, Failure> {
-        let Ok(options) = ask(Elsewhere::Variable(VARIABLE)) else { return Ok(None) };
-        let options = String::from_utf8_lossy(&options);
+        let options = JavaOptions::of_process();
         let Some(path) = path_in(&options) else { return Ok(None) };
-        let failed = |reason: &dyn std::fmt::Display| unusable(path, reason);
+        let failed = |reason: &dyn std::fmt::Display| unusable(&options, reason);
         let bytes = Disk::os().read_bounded(Path::new(path), config::MAX_FILE_BYTES);
         let bytes = bytes.map_err(|error| failed(&format!("cannot read {path}: {error}")))?;
         let text = text::unix_line_ends(&text::decode(&bytes).map_err(|error| failed(&error))?);
-        Ok(Some(LoginFile { sections: sections(&text).map_err(|error| failed(&error))?, options: options.to_string() }))
+        Ok(Some(LoginFile { sections: sections(&text).map_err(|error| failed(&error))?, options: options.clone() }))
     }
 
     /// The login for a mechanism in the first of these sections that is there, as `sasl.jaas.config` has it.
@@ -132,7 +125,7 @@ impl LoginFile {
             let Some(expanded) = expand(value, &self.options) else {
                 // The name of the property is not shown: it may be part of a password.
                 let reason = format!("the option {name} uses a ${{property}} that is not set; add -Dproperty=VALUE");
-                return Some(Err(unusable(path_in(&self.options).unwrap_or_default(), &reason)));
+                return Some(Err(unusable(&self.options, &reason)));
             };
             *value = expanded;
         }
@@ -140,12 +133,13 @@ impl LoginFile {
     }
 }
 
-fn unusable(path: &str, reason: &dyn std::fmt::Display) -> Failure {
-    Failure::new(format!("cannot use the JAAS file {path}, set in {VARIABLE}: {reason}"))
+fn unusable(options: &JavaOptions, reason: &dyn std::fmt::Display) -> Failure {
+    let (source, path) = options.find(PROPERTY).unwrap_or_default();
+    Failure::new(format!("cannot use the JAAS file {path}, set in {source}: {reason}"))
 }
 
 /// Replaces each `${name}` by the value of `-Dname=`, as Java does. `None` if a property is not set.
-fn expand(value: &str, options: &str) -> Option<String> {
+fn expand(value: &str, options: &JavaOptions) -> Option<String> {
     let (mut expanded, mut rest) = (String::new(), value);
     while let Some((before, after)) = rest.split_once("${")
         && let Some((name, after)) = after.split_once('}')
@@ -159,11 +153,8 @@ fn expand(value: &str, options: &str) -> Option<String> {
 }
 
 /// A Java system property: from the options, or one that Java itself defines.
-fn property(name: &str, options: &str) -> Option<String> {
-    let prefix = format!("-D{name}=");
-    let given = options.split_whitespace().rev().find_map(|option| option.strip_prefix(&prefix));
-    let variable = |name| String::from_utf8(ask(Elsewhere::Variable(name)).ok()?).ok();
-    given.map(str::to_owned).or_else(|| match name {
+fn property(name: &str, options: &JavaOptions) -> Option<String> {
+    options.get(name).map(str::to_owned).or_else(|| match name {
         "/" | "file.separator" => Some("/".to_owned()),
         "user.home" => variable("HOME"),
         "user.name" => variable("USER"),
@@ -172,9 +163,9 @@ fn property(name: &str, options: &str) -> Option<String> {
     })
 }
 
-/// The last one counts, as in Java. A second equals sign leaves out Java's own file, and the name may be an address.
-fn path_in(options: &str) -> Option<&str> {
-    let value = options.split_whitespace().rev().find_map(|option| option.strip_prefix(OPTION))?;
+/// A second equals sign leaves out Java's own file, and the name may be an address.
+fn path_in(options: &JavaOptions) -> Option<&str> {
+    let value = options.get(PROPERTY)?;
     let value = value.strip_prefix('=').unwrap_or(value);
     Some(value.strip_prefix("file:").unwrap_or(value))
 }
@@ -183,14 +174,18 @@ fn path_in(options: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
+    fn options(text: &str) -> JavaOptions {
+        JavaOptions::read(&|name| (name == "KAFKA_OPTS").then(|| text.to_owned()))
+    }
+
     #[test]
     fn the_file_is_found_among_the_options() {
-        assert_eq!(path_in("-Xmx1g -Djava.security.auth.login.config=/a.conf -Dx=y"), Some("/a.conf"));
+        assert_eq!(path_in(&options("-Xmx1g -Djava.security.auth.login.config=/a.conf -Dx=y")), Some("/a.conf"));
         assert_eq!(
-            path_in("-Djava.security.auth.login.config=/a -Djava.security.auth.login.config==file:/b"),
+            path_in(&options("-Djava.security.auth.login.config=/a -Djava.security.auth.login.config==file:/b")),
             Some("/b")
         );
-        assert_eq!(path_in("-Djava.security.krb5.conf=/etc/krb5.conf"), None);
+        assert_eq!(path_in(&options("-Djava.security.krb5.conf=/etc/krb5.conf")), None);
     }
 
     #[test]
@@ -198,7 +193,7 @@ mod tests {
         let text = r#"KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_a="1";
                                     org.apache.kafka.common.security.scram.ScramLoginModule required; };
                       inside.KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_a="2"; };"#;
-        let file = LoginFile { sections: sections(text).unwrap(), options: String::new() };
+        let file = LoginFile { sections: sections(text).unwrap(), options: JavaOptions::default() };
         let login = |listener: &str, mechanism| file.login(&[listener, "KafkaServer"], mechanism).map(Result::unwrap);
         let scram = Mechanism::parse("SCRAM-SHA-512").unwrap();
         assert!(login("inside.KafkaServer", Mechanism::Plain).unwrap().contains("\"2\""));
@@ -209,7 +204,7 @@ mod tests {
 
     #[test]
     fn properties_are_replaced_as_in_java() {
-        let expand = |value| expand(value, "-Da.b=old -Xmx1g -Da.b=x=y");
+        let expand = |value| expand(value, &options("-Da.b=old -Xmx1g -Da.b=x=y"));
         assert_eq!(expand("<${a.b}>${/}${{kept}}${open").as_deref(), Some("<x=y>/${{kept}}${open"));
         assert_eq!(expand("${absent}"), None);
     }

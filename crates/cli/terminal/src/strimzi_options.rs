@@ -3,29 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use config::Elsewhere;
 use security::jaas::{LoginModule, OAUTH_LOGIN_MODULE};
 use security::strimzi;
 
-use crate::pairs::ask;
-
-/// The variables that carry options for the JVM. A later one overrides an earlier one.
-const JAVA_OPTIONS: [&str; 10] = [
-    "JAVA_TOOL_OPTIONS",
-    "JDK_JAVA_OPTIONS",
-    "KAFKA_HEAP_OPTS",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "KAFKA_GC_LOG_OPTS",
-    "KAFKA_JMX_OPTS",
-    "KAFKA_LOG4J_OPTS",
-    "KAFKA_OPTS",
-    "EXTRA_ARGS",
-    "_JAVA_OPTIONS",
-];
+use crate::java_options::{self, JavaOptions};
 
 /// Writes the environment's options into the login module of each of Strimzi's classes. Returns whether one changed.
 pub(crate) fn add(pairs: &mut Vec<(String, String)>) -> bool {
-    add_from(pairs, &|name| String::from_utf8(ask(Elsewhere::Variable(name)).ok()?).ok())
+    add_from(pairs, &java_options::variable)
 }
 
 fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option<String>) -> bool {
@@ -58,31 +43,10 @@ fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option
 fn options(variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
     let of = |name: &str| variable(&name.to_uppercase().replace('.', "_")).or_else(|| variable(name));
     let mut options: BTreeMap<_, _> = strimzi::option_names().filter_map(|it| Some((it.to_owned(), of(it)?))).collect();
-    for name in JAVA_OPTIONS {
-        // The JVM reads quotes in its own variables. Kafka's scripts only split theirs.
-        let words = words(&variable(name).unwrap_or_default(), name.contains("JAVA"));
-        let properties = words.iter().filter_map(|word| word.strip_prefix("-D")?.split_once('='));
-        let own = properties.filter(|(name, _)| name.starts_with("oauth."));
-        options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    }
+    let java = JavaOptions::read(variable);
+    let own = java.properties().filter(|(_, name, _)| name.starts_with("oauth."));
+    options.extend(own.map(|(_, name, value)| (name.to_owned(), value.to_owned())));
     options
-}
-
-/// Splits a text at white space. With `has_quotes`, quotes keep a word together, and are removed.
-fn words(text: &str, has_quotes: bool) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut word = String::new();
-    let mut quote = None;
-    for letter in text.chars() {
-        match quote {
-            Some(open) if open == letter => quote = None,
-            None if has_quotes && matches!(letter, '"' | '\'') => quote = Some(letter),
-            None if letter.is_whitespace() => words.push(std::mem::take(&mut word)),
-            _ => word.push(letter),
-        }
-    }
-    words.push(word);
-    words
 }
 
 #[cfg(test)]

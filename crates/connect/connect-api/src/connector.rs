@@ -178,6 +178,12 @@ pub trait Connector: Send + Sync {
         Vec::new()
     }
 
+    /// Finds what would make a task fail now, but may be put right later, such as a missing directory. The worker accepts
+    /// the configuration, and reports these as warnings.
+    async fn advice(&self, _context: &ConnectorContext) -> Vec<ConfigError> {
+        Vec::new()
+    }
+
     /// Finds keys that have no effect in this configuration, beyond those that are unknown or
     /// [`ignored`](Key::ignored). The worker reports those of them that the user has set.
     fn ineffective_keys(&self, _config: &Config) -> Vec<ConfigError> {

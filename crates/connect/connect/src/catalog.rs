@@ -22,8 +22,6 @@ pub(crate) struct Catalog {
     pub(crate) files: Arc<dyn FileAccess>,
     pub(crate) settings: TaskSettings,
     pub(crate) providers: Providers,
-    /// Whether a validation may contact the brokers.
-    pub(crate) checks_brokers: bool,
 }
 
 impl Catalog {
@@ -42,7 +40,6 @@ impl Catalog {
             files: Arc::new(files),
             settings: config.tasks.clone(),
             providers: Providers::new(properties, &config.private_files()),
-            checks_brokers: true,
         })
     }
 

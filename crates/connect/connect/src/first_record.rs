@@ -1,6 +1,6 @@
 //! Finds settings with which a task would start, and then fail at its first record.
 //!
-//! Only validation calls this. A stored configuration still starts, because such a setting may never apply to a record.
+//! A worker reports them as warnings. Apache's worker accepts them too, and such a setting may never apply to a record.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::plugins::{PluginType, Plugins};
 use crate::stores::log::partition_count;
 use crate::tasks::TaskSettings;
 
-/// How long each request to the brokers may delay a validation.
+/// How long each request to the brokers may delay the warnings.
 const BROKERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Properties) -> Vec<ConfigError> {
@@ -34,17 +34,15 @@ pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Pr
     errors
 }
 
-/// Finds replication factors with which no topic can be created. Brokers that are down count. A factor that the
-/// `stored` configuration has already is accepted, because its topics may exist.
+/// Finds replication factors with which no topic can be created. Brokers that are down count.
 pub(crate) async fn check_replicas(
     settings: &TaskSettings,
     direction: ConnectorType,
     properties: &Properties,
-    stored: &Properties,
 ) -> Vec<ConfigError> {
     let creates_topics = direction == ConnectorType::Source && settings.topic_creation;
     let mut errors = Vec::new();
-    for (key, value) in properties.iter().filter(|(key, value)| stored.get(*key) != Some(*value)) {
+    for (key, value) in properties {
         let topic = match key.strip_suffix(".replication.factor") {
             Some("errors.deadletterqueue.topic") => match properties.get("errors.deadletterqueue.topic.name") {
                 Some(name) if !name.trim().is_empty() => Some(name),

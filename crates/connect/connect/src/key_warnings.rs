@@ -1,10 +1,11 @@
-//! Finds the keys of a connector's configuration that are unknown or have no effect.
+//! Finds the keys of a connector's configuration that are unknown, have no effect, or will probably make a task fail.
 
-use connect_api::{Config, Connector, ConnectorType, Key, Properties};
+use connect_api::{Config, ConfigError, Connector, ConnectorContext, ConnectorType, Key, Properties};
 
 use crate::catalog::{Catalog, stages};
+use crate::first_record;
 use crate::plugins::PluginType;
-use crate::tasks::{Client, MAX_WARNING_BYTES, common_keys};
+use crate::tasks::{Client, MAX_WARNING_BYTES, check_pipeline, common_keys};
 
 /// The limit on the warnings of a configuration. They must fit into a record of the status topic.
 const MAX_WARNINGS: usize = 100;
@@ -26,11 +27,35 @@ struct Rules {
 }
 
 impl Catalog {
-    /// A message for each key of a connector that is unknown or has no effect.
+    /// A message for each key of a connector that is unknown, has no effect, or will probably make a task fail.
     pub(crate) async fn key_warnings(&self, given: &Properties) -> Properties {
         let mut secrets = self.masker(given).secrets(given);
         let given = &self.resolve(given, &mut secrets).await.unwrap_or_else(|_| given.clone());
-        self.key_warnings_of(given, &|message| secrets.scrub(message))
+        let mut warnings = self.key_warnings_of(given, &|message| secrets.scrub(message));
+        let advice = self.advice(given).await.into_iter().take(MAX_WARNINGS.saturating_sub(warnings.len()));
+        warnings.extend(advice.map(|it| (shortened(&it.key), shortened(&secrets.scrub(&it.message)))));
+        warnings
+    }
+
+    /// What would make a task fail now. It is no error, because the operator may put it right before a record arrives.
+    async fn advice(&self, given: &Properties) -> Vec<ConfigError> {
+        let Ok(connector) = self.connector(given) else { return Vec::new() };
+        let direction = connector.connector_type();
+        let mut given = given.clone();
+        // The name may be in the URL of a request instead.
+        let name = given.entry("name".to_owned()).or_insert_with(|| "advice".to_owned()).clone();
+        let Ok(config) = Config::parse(&[common_keys(direction), connector.description().keys].concat(), &given) else {
+            return Vec::new();
+        };
+
+        let mut advice = first_record::check(&self.plugins, direction, &given);
+        advice.extend(connector.advice(&ConnectorContext::new(&name, config, self.files.clone())).await);
+        // The client's overrides are used only after they have passed the check.
+        let has_factor = given.keys().any(|key| key.ends_with(".replication.factor"));
+        if has_factor && check_pipeline(&self.settings, &self.plugins, &*self.files, &*connector, &given).is_empty() {
+            advice.extend(first_record::check_replicas(&self.settings, direction, &given).await);
+        }
+        advice
     }
 
     /// The same without resolving placeholders. `scrub` removes the secrets from a message.
@@ -118,8 +143,7 @@ impl Rules {
     }
 
     fn check(&self, given: &Properties) -> Properties {
-        let short = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
-        let warning = |key: &String| Some((short(key), short(&self.warning(key, given)?)));
+        let warning = |key: &String| Some((shortened(key), shortened(&self.warning(key, given)?)));
         given.keys().filter_map(warning).take(MAX_WARNINGS).collect()
     }
 
@@ -162,6 +186,10 @@ impl Rules {
             None => "this key is unknown and has no effect".to_owned(),
         }
     }
+}
+
+fn shortened(text: &str) -> String {
+    text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned()
 }
 
 /// A key's names, in the order in which they are read.

@@ -46,8 +46,7 @@ pub async fn try_connector(
     wait: Duration,
 ) -> Result<Vec<Vec<TrialStep>>> {
     crate::converters::registry::register(&mut plugins, true);
-    // The trial of a source needs no cluster.
-    let catalog = Catalog { checks_brokers: false, ..Catalog::new(worker, plugins).await.map_err(Error::fatal)? };
+    let catalog = Catalog::new(worker, plugins).await.map_err(Error::fatal)?;
     let mut properties = properties.clone();
     let name = properties.entry("name".to_owned()).or_insert_with(|| "trial".to_owned()).clone();
     let report = catalog.validate(&mut properties, &Properties::new()).await.map_err(Error::fatal)?;
@@ -56,6 +55,12 @@ pub async fn try_connector(
     report.into_result().map_err(|error| invalid(&error.message))?;
     let mut secrets = catalog.masker(&properties).secrets(&properties);
     let (connector, context) = catalog.prepare(&name, &properties, &mut secrets).await?;
+    // A trial writes nothing, so it would not meet these errors.
+    if let Some(error) =
+        crate::first_record::check(&catalog.plugins, connector.connector_type(), context.config.properties()).pop()
+    {
+        return Err(Error::fatal(secrets.scrub(&error.to_string())));
+    }
     let outcome = catch_panic(sample(&catalog, &*connector, context, count, wait)).await;
     outcome.map_err(|error| Error { message: secrets.scrub(&error.message), ..error })
 }

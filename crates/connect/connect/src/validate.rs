@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::catalog::{CLASS_KEY, Catalog, stages};
 use crate::error::{ApiError, ApiResult};
-use crate::first_record;
 use crate::plugins::PluginType;
 use crate::tasks::{catch_panic, check_pipeline, common_keys};
 
@@ -57,14 +56,7 @@ impl Catalog {
         let mut errors = masker.unmask(config, stored);
         let mut secrets = masker.secrets(config);
         match self.providers.resolve(config, &mut secrets).await {
-            Ok(resolved) if errors.is_empty() => {
-                errors = self.check(&*connector, &resolved).await;
-                // The client's overrides are used only after they have passed the check.
-                if errors.is_empty() && self.checks_brokers {
-                    let direction = connector.connector_type();
-                    errors = first_record::check_replicas(&self.settings, direction, &resolved, stored).await;
-                }
-            }
+            Ok(resolved) if errors.is_empty() => errors = self.check(&*connector, &resolved).await,
             Ok(_) => {}
             Err(unresolved) => errors.extend(unresolved),
         }
@@ -96,7 +88,6 @@ impl Catalog {
             let rule = format!("a name has 1 to {MAX_NAME_BYTES} bytes and no control characters, and is not . or ..");
             errors.push(ConfigError::new("name", rule));
         }
-        errors.extend(first_record::check(&self.plugins, connector.connector_type(), resolved));
         let context = ConnectorContext::new(name, config, self.files.clone());
         let checking = catch_panic(async { Ok(connector.validate(&context).await) });
         let timed_out = |_| Err(Error::failed("the connector's check has timed out; check the address of its system"));

@@ -14,7 +14,8 @@ use vltava_http::{Listener, Server};
 use crate::catalog::Catalog;
 use crate::herder::{Existing, Health, Internal, Setup};
 use crate::requests::NewConnector;
-use crate::rest::{self, Service};
+use crate::rest::{self, Routes, Service};
+use crate::worker_config::AdminRoutes;
 use crate::{Mode, Plugins, WorkerConfig, WorkerError, lifecycle, stall};
 
 /// How often [`Worker::create_connector`] sends its request while the group has no reachable leader.
@@ -24,6 +25,8 @@ const CREATE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A worker. Dropping it aborts its tasks without a commit, as a crash would.
 pub struct Worker {
     server: Server,
+    /// The server of `admin.listeners`.
+    admin_server: Option<Server>,
     url: String,
     service: Arc<Service>,
     stop: CancellationToken,
@@ -43,6 +46,11 @@ impl Worker {
         let access = config.http.access().map_err(WorkerError::config)?;
         let bound = Server::bind(config.http.server.clone()).await;
         let bound = bound.map_err(|error| WorkerError::Listen(error.to_string()))?;
+        let admin_bound = match &config.admin_routes {
+            AdminRoutes::Apart(http) => Some(Server::bind(http.server.clone()).await),
+            AdminRoutes::WithOthers | AdminRoutes::Nowhere => None,
+        };
+        let admin_bound = admin_bound.transpose().map_err(|error| WorkerError::Listen(error.to_string()))?;
         let url = advertised_url(&config, bound.listeners())?;
         tracing::info!(url, mode = ?config.mode, "started a Connect worker");
 
@@ -53,7 +61,11 @@ impl Worker {
         let health = watch::Sender::new(Health::Starting("Worker is still starting up.".to_owned()));
         let (opened, herders) = watch::channel(None);
         let service = Arc::new(Service::new(config.clone(), catalog.clone(), health.subscribe(), herders));
-        let server = bound.serve(rest::router(service.clone()), access);
+        let routes =
+            if matches!(config.admin_routes, AdminRoutes::WithOthers) { Routes::All } else { Routes::NotAdmin };
+        let admin_server =
+            admin_bound.map(|bound| bound.serve(rest::router(service.clone(), Routes::Admin), access.clone()));
+        let server = bound.serve(rest::router(service.clone(), routes), access);
         let setup = Setup {
             config,
             catalog,
@@ -68,6 +80,7 @@ impl Worker {
         let herder = tokio::spawn(async move { drop(ended.send_replace(Some(lifecycle::run(setup).await))) });
         Ok(Worker {
             server,
+            admin_server,
             url,
             service,
             stop,
@@ -80,6 +93,11 @@ impl Worker {
     /// The address of the first listener.
     pub fn address(&self) -> SocketAddr {
         self.server.address()
+    }
+
+    /// The address of the first of `admin.listeners`.
+    pub fn admin_address(&self) -> Option<SocketAddr> {
+        self.admin_server.as_ref().map(Server::address)
     }
 
     /// The URL that the worker advertises, without a slash at its end.
@@ -128,6 +146,9 @@ impl Worker {
         self.stop.cancel();
         let _ = self.outcome.wait_for(Option::is_some).await;
         self.server.stop().await;
+        if let Some(server) = self.admin_server {
+            server.stop().await;
+        }
     }
 }
 
@@ -138,12 +159,7 @@ fn advertised_url(config: &WorkerConfig, listeners: &[Listener]) -> Result<Strin
         None => listeners.iter().min_by_key(|listener| listener.is_https),
     };
     let missing = || WorkerError::config("`rest.advertised.listener` names a protocol that `listeners` does not have");
-    let mut listener = chosen.ok_or_else(missing)?.clone();
-    if let Some(host) = config.values.get("rest.advertised.host.name") {
-        host.trim_matches(['[', ']']).clone_into(&mut listener.host);
-    } else if listener.is_wildcard() {
-        listener.host = runtime::host_name().unwrap_or_else(|| "localhost".to_owned());
-    }
+    let mut listener = chosen.ok_or_else(missing)?.advertised(config.values.get("rest.advertised.host.name"));
     listener.port = config.values.integer("rest.advertised.port").map_or(listener.port, |port| port as u16);
     Ok(listener.url())
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use access::HttpSettings;
+use access::{HttpSettings, Service};
 use connect_api::{Config, ConfigError, Key, KeyType, Properties};
 use observe::{Loggers, Registry};
 use vltava_client::{AdminConfig, ClientConfig, NewTopic};
@@ -90,7 +90,33 @@ pub struct WorkerConfig {
     pub(crate) values: Config,
     pub(crate) client: ClientConfig,
     pub(crate) http: HttpSettings,
+    pub(crate) admin_routes: AdminRoutes,
     pub(crate) tasks: TaskSettings,
+}
+
+/// Where the routes below `/admin` are served (`admin.listeners`).
+#[derive(Clone)]
+pub(crate) enum AdminRoutes {
+    WithOthers,
+    Nowhere,
+    Apart(Box<HttpSettings>),
+}
+
+impl AdminRoutes {
+    fn read(given: &Properties, cluster: &ClientConfig) -> Result<AdminRoutes, WorkerError> {
+        let Some(urls) = given.get("admin.listeners") else { return Ok(AdminRoutes::WithOthers) };
+        if urls.split(',').all(|url| url.trim().is_empty()) {
+            return Ok(AdminRoutes::Nowhere);
+        }
+
+        let mut keys = given.clone();
+        keys.retain(|key, _| !key.starts_with("listeners"));
+        let own = given.iter().filter(|(key, _)| key.starts_with("admin.listeners"));
+        keys.extend(own.map(|(key, value)| (key["admin.".len()..].to_owned(), value.clone())));
+        let settings = HttpSettings::from_properties(Service::Connect, &keys, "", cluster);
+        let settings = settings.map_err(|error| WorkerError::config(ConfigError::new("admin.listeners", error)))?;
+        Ok(AdminRoutes::Apart(Box::new(settings)))
+    }
 }
 
 fn keys(mode: Mode) -> Vec<Key> {
@@ -129,6 +155,11 @@ fn keys(mode: Mode) -> Vec<Key> {
 }
 
 impl WorkerConfig {
+    /// The listeners, and who may call them.
+    pub fn http(&self) -> &HttpSettings {
+        &self.http
+    }
+
     /// Whether callers of the REST API must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
@@ -167,8 +198,10 @@ impl WorkerConfig {
             admin.client.client_id = format!("{}-worker", values.get("group.id").unwrap_or("connect"));
         }
         let tasks = TaskSettings::parse(values.properties()).map_err(WorkerError::of_keys)?;
-        let http = HttpSettings::from_properties(values.properties(), DEFAULT_LISTENER, &admin.client)
-            .map_err(WorkerError::config)?;
+        let http =
+            HttpSettings::from_properties(Service::Connect, values.properties(), DEFAULT_LISTENER, &admin.client)
+                .map_err(WorkerError::config)?;
+        let admin_routes = AdminRoutes::read(given, &admin.client)?;
         let (loggers, metrics) = Default::default();
         let denied_paths = Vec::new();
         let config = WorkerConfig {
@@ -183,6 +216,7 @@ impl WorkerConfig {
             values,
             client: admin.client,
             http,
+            admin_routes,
             tasks,
         };
         if mode == Mode::Distributed {

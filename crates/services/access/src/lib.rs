@@ -1,4 +1,5 @@
-//! Authenticates HTTP callers as the cluster's users and applies the cluster's ACLs.
+//! The front door of every service: its listeners, its TLS and its callers. It authenticates them as the cluster's users,
+//! and applies the cluster's ACLs.
 //!
 //! The crate reaches the cluster through the client only, so it also works with Apache Kafka. A service calls
 //! [`HttpSettings::from_properties`] when it reads its configuration, and then:
@@ -10,11 +11,14 @@
 //! | question | file |
 //! |---|---|
 //! | Which keys are there, and when must callers authenticate? | `settings.rs` |
+//! | Which keys of the originals stop a start? | `restrictions.rs` |
 //! | How is a password or a token verified? | `login.rs`; remembered in `verifier.rs` |
 //! | Where do the ACLs come from? | `acls.rs` |
 
 mod acls;
 mod login;
+mod restrictions;
+mod service;
 mod settings;
 mod verifier;
 
@@ -23,6 +27,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use vltava_http::{Access, Credentials, Grant, HttpError};
 
+pub use login::log_in;
+pub use service::Service;
 pub use settings::{HttpSettings, is_http_key};
 
 /// [`Access`] backed by a cluster. It has no background task: requests drive all its work.

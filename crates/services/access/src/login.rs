@@ -10,8 +10,8 @@ use security::Principal;
 use security::sasl::{Mechanism, bearer_token};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::ErrorCode;
-use vltava_client::raw::{RawDialer, Stream};
-use vltava_client::{ClientConfig, ConnectFailure, SecurityProtocol};
+use vltava_client::raw::{RawConnection, RawDialer, Stream};
+use vltava_client::{ClientConfig, ConnectError, ConnectFailure, SecurityProtocol};
 use vltava_http::{Credentials, HttpError};
 use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
 use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
@@ -36,9 +36,22 @@ enum Failure {
     Unavailable(String),
 }
 
-enum Secret<'a> {
-    Password(&'a RawDialer),
-    Token(&'a RawDialer, &'a str),
+/// Connects and authenticates to the first of the servers that responds. Rejected credentials end the search.
+pub async fn log_in(dialer: &RawDialer, servers: &[String]) -> Result<RawConnection, ConnectError> {
+    let reason = ConnectFailure::Configuration("no server is configured".to_owned());
+    let mut failure = ConnectError { address: String::new(), reason };
+    for server in servers {
+        let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
+        failure = match tokio::time::timeout(BROKER_TIMEOUT, dialer.connect(address, BROKER_TIMEOUT)).await {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) if matches!(error.reason, ConnectFailure::Authentication(_)) => return Err(error),
+            Ok(Err(error)) => error,
+            Err(_) => {
+                ConnectError { address: address.to_owned(), reason: ConnectFailure::ConnectTimeout(BROKER_TIMEOUT) }
+            }
+        };
+    }
+    Err(failure)
 }
 
 impl Login {
@@ -69,54 +82,57 @@ impl Login {
     }
 
     pub(crate) async fn with_password(&self, user: &str, password: &str) -> Result<Option<Principal>, HttpError> {
-        let Some(mechanism) = self.password_mechanism else {
+        let credentials = Credentials::Basic { user: user.to_owned(), password: password.to_owned() };
+        let Some(client) = self.client_of(credentials) else {
             return Err(HttpError::new(401, "passwords are not accepted: send a bearer token"));
         };
-        let mut client = self.client.clone();
-        client.security_protocol =
-            if self.uses_tls { SecurityProtocol::SaslSsl } else { SecurityProtocol::SaslPlaintext };
-        client.sasl_mechanism = mechanism.name().to_owned();
-        (client.sasl_username, client.sasl_password) = (Some(user.to_owned()), Some(password.into()));
-        self.try_brokers(Secret::Password(&RawDialer::for_brokers(client, SOFTWARE_NAME))).await
+        log_in(&RawDialer::for_brokers(client, SOFTWARE_NAME), &self.client.bootstrap_servers)
+            .await
+            .map_err(Failure::from)?;
+        Ok(None)
     }
 
-    /// The client cannot be given a token, so this connects without SASL and sends the two SASL requests itself.
-    /// Returns the token's principal with its groups, if the broker reports it. Apache Kafka does not.
+    /// Returns the token's principal with its groups, if the broker reports it. Apache Kafka does not. The client does not
+    /// ask for that, so this connects without SASL and sends the two SASL requests itself.
     pub(crate) async fn with_token(&self, token: &str) -> Result<Option<Principal>, HttpError> {
         let mut client = self.client.clone();
         client.security_protocol = if self.uses_tls { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext };
-        self.try_brokers(Secret::Token(&RawDialer::for_brokers(client, SOFTWARE_NAME), token)).await
-    }
-
-    async fn try_brokers(&self, secret: Secret<'_>) -> Result<Option<Principal>, HttpError> {
-        for server in &self.client.bootstrap_servers {
-            let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
-            let cause = match tokio::time::timeout(BROKER_TIMEOUT, attempt(address, &secret)).await {
+        let dialer = RawDialer::for_brokers(client, SOFTWARE_NAME);
+        let mut failure = Failure::Unavailable("timed out".to_owned());
+        for server in self.client.bootstrap_servers.chunks(1) {
+            let attempt = async { present_token(log_in(&dialer, server).await?, token).await };
+            match tokio::time::timeout(BROKER_TIMEOUT, attempt).await {
                 Ok(Ok(reported)) => return Ok(reported),
-                Ok(Err(Failure::Rejected)) => return Err(rejected()),
-                Ok(Err(Failure::Unavailable(cause))) => cause,
-                Err(_) => "timed out".to_owned(),
-            };
-            tracing::debug!(broker = address, cause, "cannot verify the credentials of an HTTP caller");
+                Ok(Err(Failure::Rejected)) => return Err(Failure::Rejected.into()),
+                Ok(Err(unavailable)) => failure = unavailable,
+                Err(_) => {}
+            }
         }
-        Err(HttpError::new(503, "cannot verify the credentials because no broker is reachable; retry later"))
+        Err(failure.into())
     }
 }
 
-fn rejected() -> HttpError {
-    HttpError::new(401, "authentication failed: the cluster rejected the credentials")
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Failure {
+        let ConnectFailure::Authentication(cause) = &error.reason else {
+            return Failure::Unavailable(error.to_string());
+        };
+        tracing::debug!(cause, "the cluster rejected the password of an HTTP caller");
+        Failure::Rejected
+    }
 }
 
-async fn attempt(address: &str, secret: &Secret<'_>) -> Result<Option<Principal>, Failure> {
-    let (Secret::Password(dialer) | Secret::Token(dialer, _)) = secret;
-    let mut connection = dialer.connect(address, BROKER_TIMEOUT).await.map_err(|error| match error.reason {
-        ConnectFailure::Authentication(cause) => {
-            tracing::debug!(cause, "the cluster rejected the password of an HTTP caller");
-            Failure::Rejected
-        }
-        _ => Failure::Unavailable(error.to_string()),
-    })?;
-    let Secret::Token(_, token) = secret else { return Ok(None) };
+impl From<Failure> for HttpError {
+    fn from(failure: Failure) -> HttpError {
+        let Failure::Unavailable(cause) = failure else {
+            return HttpError::new(401, "authentication failed: the cluster rejected the credentials");
+        };
+        tracing::debug!(cause, "cannot verify the credentials of an HTTP caller");
+        HttpError::new(503, "cannot verify the credentials because no broker is reachable; retry later")
+    }
+}
+
+async fn present_token(mut connection: RawConnection, token: &str) -> Result<Option<Principal>, Failure> {
     let handshake = SaslHandshakeRequest { mechanism: Mechanism::OAuthBearer.name().into() };
     if !ErrorCode::from_code(call(&mut *connection.stream, 1, &handshake).await?.error_code).is_none() {
         return Err(Failure::Rejected);

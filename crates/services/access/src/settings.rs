@@ -6,12 +6,12 @@ use std::time::Duration;
 use config::service::http::KEYS;
 use security::sasl::Mechanism;
 use vltava_client::{Admin, AdminConfig, ClientConfig, SecurityProtocol};
-use vltava_http::{Access, ConfigError, Credentials, OpenAccess, Properties, ServerConfig};
+use vltava_http::{Access, ConfigError, Credentials, Listener, OpenAccess, Properties, ServerConfig};
 
-use crate::ClusterAccess;
 use crate::acls::{Acls, BrokerSettings};
 use crate::login::Login;
 use crate::verifier::Verifier;
+use crate::{ClusterAccess, Service, restrictions};
 
 const AUTHENTICATION: &str = "http.authentication";
 const LOGIN_SERVERS: &str = "http.authentication.bootstrap.servers";
@@ -24,7 +24,7 @@ const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether [`HttpSettings`] reads this key. A service uses it to report unknown keys.
 pub fn is_http_key(key: &str) -> bool {
-    KEYS.contains(key)
+    KEYS.contains(key) || restrictions::is_known(key)
 }
 
 /// The HTTP server of a service, its access control and its client for peers.
@@ -32,6 +32,13 @@ pub fn is_http_key(key: &str) -> bool {
 pub struct HttpSettings {
     /// Listeners, TLS and limits.
     pub server: ServerConfig,
+    service: Service,
+    cluster: ClientConfig,
+    group: String,
+    requires_authentication: bool,
+    /// Whether `http.authentication=none` says that the service is meant to be open.
+    is_declared_open: bool,
+    /// `None` for an open service, and for the console, whose sessions authenticate its users.
     authentication: Option<Authentication>,
     /// The TLS keys, which hold passwords.
     tls_keys: Properties,
@@ -39,7 +46,6 @@ pub struct HttpSettings {
 
 #[derive(Clone, Debug)]
 struct Authentication {
-    cluster: ClientConfig,
     login: Option<Login>,
     login_cache: Duration,
     acl_refresh: Duration,
@@ -56,29 +62,71 @@ impl HttpSettings {
     /// Reads a service's keys. `cluster` is the service's own connection. If that authenticates, callers must too,
     /// unless `http.authentication` is `none`.
     pub fn from_properties(
+        service: Service,
         properties: &Properties,
         default_listener: &str,
         cluster: &ClientConfig,
     ) -> Result<HttpSettings, ConfigError> {
-        let server = ServerConfig::from_properties(properties, default_listener)?;
-        let authentication = match requires_authentication(properties, cluster)? {
-            true => Some(authentication(properties, cluster, &server)?),
-            false => None,
-        };
-        let mut tls_keys = properties.clone();
-        tls_keys.retain(|key, _| key.starts_with("ssl.") || key.starts_with("listeners.https."));
-        Ok(HttpSettings { server, authentication, tls_keys })
+        restrictions::check(service, properties)?;
+        let mut tls_keys = restrictions::with_client_auth(service, properties);
+        let server = ServerConfig::from_properties(&tls_keys, default_listener)?;
+        tls_keys
+            .retain(|key, _| ["ssl.", "listeners.https.", "listener.name.https."].iter().any(|it| key.starts_with(it)));
+
+        let requires_authentication = requires_authentication(service, properties, cluster)?;
+        let verifies = requires_authentication && service != Service::Console;
+        let authentication = verifies.then(|| authentication(properties, cluster, &server)).transpose()?;
+        let (group_key, default_group) = service.group();
+        Ok(HttpSettings {
+            server,
+            service,
+            cluster: cluster.clone(),
+            group: get(properties, group_key).unwrap_or(default_group).to_owned(),
+            requires_authentication,
+            is_declared_open: get_or_default(properties, AUTHENTICATION).eq_ignore_ascii_case("none"),
+            authentication,
+            tls_keys,
+        })
+    }
+
+    /// The service that has these settings.
+    pub fn service(&self) -> Service {
+        self.service
+    }
+
+    /// The settings of the service's own connection.
+    pub fn cluster(&self) -> &ClientConfig {
+        &self.cluster
+    }
+
+    /// The group in whose name the service reports conditions.
+    pub fn group(&self) -> &str {
+        &self.group
     }
 
     /// Whether callers must authenticate.
     pub fn requires_authentication(&self) -> bool {
-        self.authentication.is_some()
+        self.requires_authentication
+    }
+
+    /// Whether only this machine can reach the listeners.
+    pub fn is_local(&self) -> bool {
+        self.server.listeners.iter().all(Listener::is_local)
+    }
+
+    /// A listener on which anyone on the network acts with the service's permissions, although no key says so.
+    pub fn accidental_listener(&self) -> Option<&Listener> {
+        let checks_certificates = self.server.tls.as_ref().is_some_and(|tls| tls.requires_certificates());
+        let is_closed = |listener: &&Listener| listener.is_local() || (listener.is_https && checks_certificates);
+        let open = self.server.listeners.iter().find(|listener| !is_closed(listener));
+        open.filter(|_| !self.requires_authentication && !self.is_declared_open)
     }
 
     /// Creates the access control. It connects to the cluster for the first request. Call this within a tokio runtime.
     pub fn access(&self) -> Result<Arc<dyn Access>, ConfigError> {
         let Some(settings) = self.authentication.clone() else { return Ok(Arc::new(OpenAccess::default())) };
-        let admin = Admin::new(AdminConfig::new(settings.cluster)).map_err(|error| ConfigError(error.to_string()))?;
+        let admin =
+            Admin::new(AdminConfig::new(self.cluster.clone())).map_err(|error| ConfigError(error.to_string()))?;
         Ok(Arc::new(ClusterAccess {
             verifier: Verifier::new(settings.login, settings.login_cache),
             acls: Acls::new(admin, settings.acl_refresh, settings.fallback),
@@ -111,26 +159,26 @@ fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
     ConfigError(format!("`{key}` cannot be `{value}`: expected {expected}"))
 }
 
-fn requires_authentication(properties: &Properties, cluster: &ClientConfig) -> Result<bool, ConfigError> {
+fn requires_authentication(
+    service: Service,
+    properties: &Properties,
+    cluster: &ClientConfig,
+) -> Result<bool, ConfigError> {
+    let uses_sasl = matches!(cluster.security_protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
     match get_or_default(properties, AUTHENTICATION).to_ascii_lowercase().as_str() {
         "required" => return Ok(true),
-        "none" => return Ok(false),
+        // The console has no credentials that it could use for its users.
+        "none" => return Ok(service == Service::Console && uses_sasl),
         "auto" => {}
         other => return Err(invalid(AUTHENTICATION, other, "auto, required or none")),
     }
-    // A file that protected Confluent's registry or Kafka Connect must not start an open service.
-    let was_protected = get(properties, "authentication.method").is_some_and(|it| !it.eq_ignore_ascii_case("none"))
-        || get(properties, "rest.extension.classes").is_some_and(|it| it.contains("BasicAuth"));
     let has_certificate = cluster.ssl_keystore_location.is_some()
         || cluster.ssl_keystore_key.is_some()
         || cluster.ssl_key_location.is_some();
-    Ok(was_protected
+    Ok(restrictions::asks_for_credentials(properties)
         || get(properties, LOGIN_SERVERS).is_some()
-        || match cluster.security_protocol {
-            SecurityProtocol::Plaintext => false,
-            SecurityProtocol::Ssl => has_certificate,
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => true,
-        })
+        || uses_sasl
+        || (cluster.security_protocol == SecurityProtocol::Ssl && has_certificate))
 }
 
 fn authentication(
@@ -151,7 +199,6 @@ fn authentication(
         Ok::<_, ConfigError>(Duration::from_millis(millis.into()))
     };
     Ok(Authentication {
-        cluster: cluster.clone(),
         login,
         login_cache: duration(LOGIN_CACHE)?,
         acl_refresh: duration(ACL_REFRESH)?,

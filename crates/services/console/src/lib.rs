@@ -70,7 +70,7 @@ pub struct Console {
 impl Console {
     /// Opens the listeners. The console connects to the cluster when it gets its first request.
     pub async fn start(config: ConsoleConfig) -> Result<Console, BindError> {
-        let bound = Server::bind(config.server.clone()).await?;
+        let bound = Server::bind(config.http.server.clone()).await?;
         let shared = Arc::new(Shared::new(config, bound.listeners()));
         // Sessions authenticate the requests, so the server itself checks no credentials.
         let server = bound.serve(frame::router::build(&shared), Arc::new(OpenAccess::default()));

@@ -76,8 +76,8 @@ pub struct Cors {
 impl Default for Cors {
     fn default() -> Cors {
         Cors {
-            methods: HeaderValue::from_static("GET, POST, PUT, PATCH, DELETE"),
-            headers: HeaderValue::from_static("Authorization, Content-Type"),
+            methods: HeaderValue::from_static("GET,POST,PUT,PATCH,DELETE"),
+            headers: HeaderValue::from_static("Authorization,Content-Type,Content-Encoding,Last-Event-ID"),
         }
     }
 }

@@ -1,9 +1,12 @@
 //! The settings of a server, and the keys that set them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::ServerTls;
+use axum::http::HeaderValue;
+
+use crate::{Cors, ServerTls};
 
 /// The keys and values of a service's configuration.
 pub type Properties = BTreeMap<String, String>;
@@ -42,6 +45,21 @@ impl Listener {
     /// Whether it listens on all interfaces.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
+    }
+
+    /// Whether only this machine can reach it.
+    pub fn is_local(&self) -> bool {
+        self.host.eq_ignore_ascii_case("localhost") || self.host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+    }
+
+    /// The listener as other machines reach it: under `host`, or else under its own host or the machine's name.
+    pub fn advertised(&self, host: Option<&str>) -> Listener {
+        let host = match host {
+            Some(host) => host.trim_matches(['[', ']']).to_owned(),
+            None if self.is_wildcard() => runtime::host_name().unwrap_or_else(|| "localhost".to_owned()),
+            None => self.host.clone(),
+        };
+        Listener { host, ..self.clone() }
     }
 
     /// The URL, without a slash at the end.
@@ -99,6 +117,12 @@ pub struct ServerConfig {
     pub allowed_hosts: Vec<String>,
     /// Origins whose pages may call the server, or `*` (`access.control.allow.origin`).
     pub allowed_origins: Vec<String>,
+    /// What those pages may send (`access.control.allow.methods` and `access.control.allow.headers`).
+    pub cors: Cors,
+    /// Whether responses are compressed on request (`compression.enable`).
+    pub compresses: bool,
+    /// Whether the service checks `Host` itself. Otherwise the server does, on unauthenticated loopback listeners.
+    pub leaves_host_to_service: bool,
 }
 
 impl ServerConfig {
@@ -118,12 +142,18 @@ impl ServerConfig {
         if let Some(millis) = positive(properties, "http.idle.timeout.ms")? {
             limits.idle_timeout = Duration::from_millis(millis as u64);
         }
+        let mut cors = Cors::default();
+        cors.methods = header_value(properties, "access.control.allow.methods")?.unwrap_or(cors.methods);
+        cors.headers = header_value(properties, "access.control.allow.headers")?.unwrap_or(cors.headers);
         Ok(ServerConfig {
             listeners,
             tls,
             limits,
             allowed_hosts: list(properties, "http.allowed.hosts"),
             allowed_origins: list(properties, "access.control.allow.origin"),
+            cors,
+            compresses: !properties.get("compression.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("false")),
+            leaves_host_to_service: false,
         })
     }
 
@@ -138,6 +168,13 @@ pub(crate) fn split_list(text: &str) -> Vec<String> {
 
 fn list(properties: &Properties, key: &str) -> Vec<String> {
     properties.get(key).map(|text| split_list(text)).unwrap_or_default()
+}
+
+fn header_value(properties: &Properties, key: &str) -> Result<Option<HeaderValue>, ConfigError> {
+    let Some(text) = properties.get(key).map(|text| text.trim()).filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    text.parse().map(Some).map_err(|_| ConfigError(format!("`{key}` cannot be `{text}`: expected a list of names")))
 }
 
 fn positive(properties: &Properties, key: &str) -> Result<Option<usize>, ConfigError> {

@@ -23,7 +23,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::delivery::{TrackedSocket, lock};
 use crate::server::Shared;
-use crate::{Delivery, HttpError, Outcome, Principal, Tracker, browser};
+use crate::{Delivery, HttpError, Outcome, Principal, Tracker, browser, compression};
 
 /// The value of `idle_since_ms` while a handler runs.
 const BUSY: u64 = u64::MAX;
@@ -165,18 +165,25 @@ async fn route(connection: &Arc<Connection>, mut request: Request<Incoming>) -> 
     let origin = browser::check_origin(request.headers(), &server.config)?;
     let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
         StatusCode::NO_CONTENT.into_response()
-    } else if origin.is_some() && !server.cors.allows(request.method()) {
+    } else if origin.is_some() && !server.config.cors.allows(request.method()) {
         let text = format!("the method {} is not in access.control.allow.methods", request.method());
         HttpError::new(403, text).into_response()
     } else {
         request.extensions_mut().insert(connection.clone());
-        let Ok(response) = TowerToHyperService::new(server.router.clone()).call(request).await;
-        with_json_error(response)
+        call_router(server, request).await.into_response()
     };
     if let Some(origin) = origin {
-        server.cors.allow_origin(response.headers_mut(), origin);
+        server.config.cors.allow_origin(response.headers_mut(), origin);
     }
     Ok(response)
+}
+
+async fn call_router(server: &Shared, request: Request<Incoming>) -> Result<Response, HttpError> {
+    let compresses = server.config.compresses && compression::accepts_gzip(request.headers());
+    let request = compression::decode(request)?;
+    let Ok(response) = TowerToHyperService::new(server.router.clone()).call(request).await;
+    let response = with_json_error(response);
+    if compresses { Box::pin(compression::encode(response)).await } else { Ok(response) }
 }
 
 /// Gives the router's own errors (unknown path, wrong method, undecodable path) the form of all others.

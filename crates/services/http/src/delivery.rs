@@ -1,8 +1,8 @@
 //! Reports what became of a response, for a service that must not count a lost response as received.
 //!
-//! TCP cannot prove that a client has read a response. It does show three kinds of loss: the connection ends before the
-//! response is written, the client's kernel never acknowledges it, or the client closes its socket with unread data,
-//! which resets the connection.
+//! TCP cannot prove that a client has read a response. It does prove two kinds of loss: the connection ends before the
+//! response is written, or the client's kernel never acknowledges it. A reset after the acknowledgement proves nothing. It
+//! comes from a client that closes its socket with unread data, and from load balancers that have read everything.
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
@@ -15,11 +15,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::connection::Connection;
 
 /// How often `settle` looks for the acknowledgement, which a kernel may delay by 40 ms or more.
 const PROBE_PAUSE: Duration = Duration::from_millis(2);
+/// No kernel delays an acknowledgement for this long.
+const MAX_ACK_DELAY: Duration = Duration::from_secs(1);
 
 /// The state of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +33,7 @@ pub enum Outcome {
     Written,
     /// The client's kernel has acknowledged it, and has not reset the connection.
     Received,
-    /// It is written, and the client has reset the connection. Some clients end every connection in this way.
+    /// It may have arrived, and the client has reset the connection. Some clients end every connection in this way.
     Reset,
     /// It was not completely written, or not acknowledged in time.
     Lost,
@@ -58,6 +61,8 @@ struct Probe {
     has_reacted: bool,
     /// A client that has read the whole response also resets the connection if it leaves later bytes unread.
     ignores_reset: bool,
+    /// Until when the client's kernel may hold back its acknowledgement.
+    ack_due_at: Instant,
 }
 
 impl Probe {
@@ -68,12 +73,22 @@ impl Probe {
             false => self.socket.peer_addr().is_err(),
         };
         let unacknowledged = runtime::socket::unacknowledged_bytes(&self.socket).unwrap_or(0);
+        let is_acknowledged = unacknowledged <= self.later_bytes + usize::from(self.is_shut_down);
         match is_reset {
             true if self.ignores_reset => Outcome::Received,
-            true => Outcome::Reset,
-            false if unacknowledged > self.later_bytes + usize::from(self.is_shut_down) => Outcome::Written,
-            false => Outcome::Received,
+            true if is_acknowledged || self.reset_may_precede_ack() => Outcome::Reset,
+            true => Outcome::Lost,
+            false if is_acknowledged => Outcome::Received,
+            false => Outcome::Written,
         }
+    }
+
+    /// A reset acknowledges nothing. So a client that reads a response and resets the connection at once may never send
+    /// the acknowledgement that it has delayed. One that has closed its side before would have sent it with its FIN.
+    fn reset_may_precede_ack(&self) -> bool {
+        let is_closed = |error: io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+        let had_closed = self.has_reacted || self.socket.take_error().ok().flatten().is_some_and(is_closed);
+        !had_closed && Instant::now() < self.ack_due_at && runtime::socket::may_await_delayed_ack(&self.socket)
     }
 }
 
@@ -132,7 +147,7 @@ impl Delivery {
     fn update(&self, change: impl FnOnce(&mut Probe, Outcome)) {
         let mut probe = lock(&self.0.probe);
         match probe.as_mut().filter(|probe| !probe.is_shut_down).map(|probe| (probe.outcome(), probe)) {
-            Some((Outcome::Reset, _)) => self.set(&mut probe, Outcome::Reset),
+            Some((outcome @ (Outcome::Reset | Outcome::Lost), _)) => self.set(&mut probe, outcome),
             Some((outcome, probe)) => change(probe, outcome),
             None => {}
         }
@@ -169,14 +184,18 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct TrackedSocket {
     socket: TcpStream,
     connection: Arc<Connection>,
+    has_written: bool,
+    /// The client has responded to earlier bytes. Only then does its kernel begin to delay acknowledgements.
+    is_interactive: bool,
 }
 
 impl TrackedSocket {
     pub(crate) fn new(socket: TcpStream, connection: Arc<Connection>) -> TrackedSocket {
-        TrackedSocket { socket, connection }
+        TrackedSocket { socket, connection, has_written: false, is_interactive: false }
     }
 
     fn write(&mut self, write: impl FnOnce(Pin<&mut TcpStream>) -> Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        self.has_written = true;
         let Some(sent) = lock(&self.connection.sent).clone() else { return write(Pin::new(&mut self.socket)) };
         // A client that has reacted without acknowledging the response had given up before it arrived.
         sent.update(|probe, outcome| probe.ignores_reset |= !probe.has_reacted || outcome == Outcome::Received);
@@ -196,6 +215,7 @@ impl Drop for TrackedSocket {
 impl AsyncRead for TrackedSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
+        self.is_interactive = self.has_written;
         if let Some(sent) = &*lock(&self.connection.sent) {
             sent.update(|probe, _| probe.has_reacted = true);
         }
@@ -238,6 +258,7 @@ impl AsyncWrite for TrackedSocket {
                     is_shut_down: false,
                     has_reacted: false,
                     ignores_reset: false,
+                    ack_due_at: Instant::now() + if self.is_interactive { MAX_ACK_DELAY } else { Duration::ZERO },
                 });
             }
             delivery.set(&mut probe, Outcome::Written);

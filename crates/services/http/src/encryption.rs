@@ -1,4 +1,5 @@
 //! TLS from Kafka's `ssl.*` keys. As in Connect, if any key starts with `listeners.https.`, only such keys count.
+//! As in Confluent's services, a key that starts with `listener.name.https.` overrides the other forms.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use crate::config::split_list;
 use crate::{ConfigError, Principal, Properties};
 
 const PREFIX: &str = "listeners.https.";
+const OVERRIDE_PREFIX: &str = "listener.name.https.";
 
 /// The TLS settings of a server.
 #[derive(Clone, Debug)]
@@ -35,6 +37,11 @@ impl ServerTls {
     /// Whether clients can authenticate with a certificate.
     pub fn requests_certificates(&self) -> bool {
         self.client_auth != ClientAuth::None
+    }
+
+    /// Whether clients without a certificate are rejected.
+    pub fn requires_certificates(&self) -> bool {
+        self.client_auth == ClientAuth::Required
     }
 
     /// The principal of a verified certificate, unless no mapping rule matches its subject.
@@ -68,19 +75,26 @@ impl<'a> Keys<'a> {
         Keys { properties, prefix: if properties.keys().any(|key| key.starts_with(PREFIX)) { PREFIX } else { "" } }
     }
 
+    /// The key under which the configuration has this setting, or would have it.
+    fn name(&self, key: &str) -> String {
+        let name = format!("{OVERRIDE_PREFIX}{key}");
+        if self.properties.contains_key(&name) { name } else { format!("{}{key}", self.prefix) }
+    }
+
     /// An empty value counts as unset, except where it turns off the check of host names.
     fn get(&self, key: &str) -> Option<&'a str> {
-        let value = self.properties.get(&format!("{}{key}", self.prefix))?.trim();
+        let value = self.properties.get(&self.name(key))?.trim();
         (!value.is_empty() || key == "ssl.endpoint.identification.algorithm").then_some(value)
     }
 
     fn error(&self, key: &str, cause: &dyn std::fmt::Display) -> ConfigError {
-        ConfigError(format!("`{}{key}`: {cause}", self.prefix))
+        ConfigError(format!("`{}`: {cause}", self.name(key)))
     }
 
     /// Confluent's services write `ssl.client.authentication=REQUIRED` or `ssl.client.auth=true`.
     fn client_auth(&self) -> Result<ClientAuth, ConfigError> {
-        let key = ["ssl.client.authentication", "ssl.client.auth"].into_iter().find(|key| self.get(key).is_some());
+        let key = ["ssl.client.authentication", "ssl.client.auth"].into_iter().filter(|key| self.get(key).is_some());
+        let key = key.min_by_key(|key| !self.name(key).starts_with(OVERRIDE_PREFIX));
         let Some(key) = key else { return Ok(ClientAuth::None) };
         match self.get(key).unwrap_or_default().to_ascii_lowercase().as_str() {
             "true" => Ok(ClientAuth::Required),

@@ -10,11 +10,12 @@
 //! | When is a connection accepted or closed? | `server.rs`, `connection.rs` |
 //! | Which requests of browsers are rejected? | `browser.rs` |
 //! | Who is the caller, and what may it do? | `caller.rs` |
-//! | How are queries and bodies read? | `extract.rs` |
+//! | How are queries and bodies read? | `extract.rs`; gzip in `compression.rs` |
 //! | Has a response reached its client? | `delivery.rs` |
 
 mod browser;
 mod caller;
+mod compression;
 mod config;
 mod connection;
 mod delivery;

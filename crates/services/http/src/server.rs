@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::connection::{self, Connection};
-use crate::{Access, Cors, Listener, ServerConfig};
+use crate::{Access, Listener, ServerConfig};
 
 const BACKLOG: u32 = 1024;
 /// The pause after a failed `accept`, which usually means that the process has no file descriptor left.
@@ -31,7 +31,6 @@ pub struct BindError {
 /// What all connections of a server share.
 pub(crate) struct Shared {
     pub(crate) config: ServerConfig,
-    pub(crate) cors: Cors,
     pub(crate) router: Router,
     pub(crate) access: Arc<dyn Access>,
     pub(crate) body_memory: Arc<Semaphore>,
@@ -43,7 +42,6 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub struct Bound {
     config: ServerConfig,
-    cors: Cors,
     ports: Vec<(Port, SocketAddr)>,
 }
 
@@ -53,18 +51,13 @@ impl Bound {
         &self.config.listeners
     }
 
-    /// Replaces the default methods and headers for pages of other origins.
-    pub fn with_cors(self, cors: Cors) -> Bound {
-        Bound { cors, ..self }
-    }
-
     /// Starts to serve. `access` authenticates the requests whose handlers take a [`Caller`](crate::Caller).
     pub fn serve(self, router: Router, access: Arc<dyn Access>) -> Server {
-        let Bound { config, cors, ports } = self;
+        let Bound { config, ports } = self;
         let addresses = ports.iter().map(|(_, address)| *address).collect();
         let body_memory = Arc::new(Semaphore::new(config.limits.max_buffered_bytes));
         let stopping = CancellationToken::new();
-        let shared = Arc::new(Shared { config, cors, router, access, body_memory, clock: Clock::system(), stopping });
+        let shared = Arc::new(Shared { config, router, access, body_memory, clock: Clock::system(), stopping });
         let task = AbortOnDropHandle::new(tokio::spawn(accept(ports, shared.clone())));
         Server { shared, addresses, task }
     }
@@ -95,7 +88,7 @@ impl Server {
             listener.port = address.port();
             ports.push((port, address));
         }
-        Ok(Bound { config, cors: Cors::default(), ports })
+        Ok(Bound { config, ports })
     }
 
     /// The address of the first listener.
@@ -132,7 +125,8 @@ async fn accept(ports: Vec<(Port, SocketAddr)>, shared: Arc<Shared>) {
             let Some((_, longest_idle)) = idle.min() else { continue };
             drop(open.remove(longest_idle));
         }
-        let checks_host = ports[index].1.ip().is_loopback() && !shared.access.requires_authentication();
+        let is_open = ports[index].1.ip().is_loopback() && !shared.access.requires_authentication();
+        let checks_host = is_open && !shared.config.leaves_host_to_service;
         let connection = Arc::new(Connection::new(shared.clone(), peer.ip().to_canonical(), checks_host));
         let task = tokio::spawn(connection::serve(connection.clone(), stream, shared.config.listeners[index].is_https));
         open.push((connection, AbortOnDropHandle::new(task)));

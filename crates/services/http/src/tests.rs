@@ -1,10 +1,15 @@
 //! The server's limits and guards, over plain sockets.
 
+use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::routing::{get, post};
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use runtime::Random;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Notify;
@@ -109,6 +114,88 @@ async fn reset_is_seen_after_the_server_has_closed_the_connection() {
     let (_server, stream, delivery) = tracked(10_000, "Connection: close\r\n").await;
     assert!(rest(stream).await.len() > 10_000);
     assert_eq!(delivery.settle(timeout).await, Outcome::Received);
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn reset_proves_a_loss_only_without_the_acknowledgement() {
+    let timeout = Duration::from_secs(60);
+    let (_server, stream, delivery) = tracked(100_000, "").await;
+    drop(stream);
+    assert_eq!(delivery.settle(timeout).await, Outcome::Lost);
+
+    // This is how HAProxy ends a connection that it no longer needs.
+    let (_server, mut stream, delivery) = tracked(1, "").await;
+    while stream.read_u8().await.unwrap() != b'\r' {}
+    assert!(stream.read(&mut [0; 1000]).await.unwrap() > 0);
+    stream.set_zero_linger().unwrap();
+    drop(stream);
+    assert_ne!(delivery.settle(timeout).await, Outcome::Lost);
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+/// Sends a body in chunks of this size. Returns the head and the body of the response.
+async fn echo(server: &Server, headers: &str, body: &[u8], chunk_bytes: usize) -> (String, Vec<u8>) {
+    let head = format!("POST /echo HTTP/1.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n{headers}\r\n");
+    let mut request = head.into_bytes();
+    for chunk in body.chunks(chunk_bytes).chain([&[][..]]) {
+        request.extend([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat());
+    }
+    let mut stream = send(server, "").await;
+    stream.write_all(&request).await.unwrap();
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    let body = response.split_off(response.windows(4).position(|it| it == b"\r\n\r\n").unwrap() + 4);
+    (String::from_utf8(response).unwrap(), body)
+}
+
+async fn serve_echo() -> Server {
+    let router = Router::new().route("/echo", post(async |body: Body| body.bytes().clone()));
+    serve(router, &[("http.max.request.bytes", "300000")]).await
+}
+
+#[tokio::test]
+async fn any_body_survives_gzip_in_both_directions() {
+    let server = serve_echo().await;
+    for seed in 0..20 {
+        let random = Random::seeded(seed);
+        let below = |limit: u64| random.next_u64() % limit;
+        let alphabet = 1 + below(255);
+        let plain = Vec::from_iter((0..below(1 << (seed % 18))).map(|_| below(alphabet) as u8));
+        // A gzip file may consist of several members.
+        let (first, second) = plain.split_at(below(plain.len() as u64 + 1) as usize);
+        let sent = [gzip(first), gzip(second)].concat();
+
+        let headers = "Content-Encoding: gzip\r\nAccept-Encoding: br, gzip;q=0.5\r\n";
+        let (head, mut body) = echo(&server, headers, &sent, 1 + below(sent.len() as u64) as usize).await;
+        assert_eq!(head.contains("content-encoding: gzip"), plain.len() >= 1024, "seed {seed}: {head}");
+        if plain.len() >= 1024 {
+            GzDecoder::new(&std::mem::take(&mut body)[..]).read_to_end(&mut body).unwrap();
+        }
+        assert!(body == plain, "seed {seed}: {head}");
+    }
+}
+
+#[tokio::test]
+async fn compressed_body_is_limited_and_checked() {
+    let server = serve_echo().await;
+    let valid = gzip(&[b'x'; 2000]);
+    for (headers, body, expected) in [
+        ("Content-Encoding: gzip\r\n", &gzip(&vec![0; 1 << 20])[..], "413"),
+        ("Content-Encoding: gzip\r\n", &valid[..valid.len() - 1], "400"),
+        ("Content-Encoding: gzip\r\n", b"this is not compressed", "400"),
+        ("Content-Encoding: br\r\n", &valid, "415"),
+        ("Content-Encoding: UTF-8\r\n", b"text", "200"),
+        ("Content-Encoding: gzip\r\nAccept-Encoding: gzip;q=0\r\n", &valid, "content-length: 2000"),
+    ] {
+        let (head, _) = echo(&server, headers, body, usize::MAX).await;
+        assert!(head.contains(expected), "{headers}: {head}");
+    }
 }
 
 #[tokio::test]

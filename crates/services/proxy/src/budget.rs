@@ -1,7 +1,8 @@
 //! The memory budget for request bodies, records on their way to the brokers, fetched records and unsent responses.
 //!
-//! Large requests can fill three quarters of it. The rest is kept for small ones, so slow uploads and slow readers do
-//! not stop other clients.
+//! Large requests can fill three quarters of it. The rest is kept for small ones, so slow uploads do not stop other
+//! clients. Readers can fill half of it, and their pages shrink before they get there. Writers do not count what readers
+//! hold, because a slow reader holds it for minutes. So readers give way to writers, and never the reverse.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,47 +20,64 @@ pub(crate) const BUDGET_RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) struct Budget {
     limit: usize,
-    used: AtomicUsize,
-    /// The part of `used` that holds prefetched records.
+    /// Request bodies, records on their way to the brokers, and their results.
+    writing: AtomicUsize,
+    /// All other responses.
+    reading: AtomicUsize,
     prefetched: AtomicUsize,
     monitor: Arc<Monitor>,
 }
 
 impl Budget {
     pub(crate) fn new(limit: usize, monitor: Arc<Monitor>) -> Budget {
-        Budget { limit, used: AtomicUsize::new(0), prefetched: AtomicUsize::new(0), monitor }
+        Budget { limit, writing: 0.into(), reading: 0.into(), prefetched: 0.into(), monitor }
     }
 
-    /// An empty charge.
+    /// An empty charge for a request body or a write.
     pub(crate) fn charge(self: &Arc<Budget>) -> Charge {
-        Charge { budget: self.clone(), bytes: 0 }
+        Charge { budget: self.clone(), bytes: 0, is_reader: false }
+    }
+
+    /// An empty charge for the response to a read.
+    pub(crate) fn reader_charge(self: &Arc<Budget>) -> Charge {
+        Charge { budget: self.clone(), bytes: 0, is_reader: true }
     }
 
     pub(crate) fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
+        self.writing.load(Ordering::Relaxed) + self.held_by_readers()
     }
 
-    /// The size at which a response takes no more records.
-    pub(crate) fn max_response_bytes(&self) -> usize {
+    fn held_by_readers(&self) -> usize {
+        self.reading.load(Ordering::Relaxed) + self.prefetched.load(Ordering::Relaxed)
+    }
+
+    /// The most that one stream of writes or one reader may hold.
+    pub(crate) fn share_bytes(&self) -> usize {
         self.limit / 8
     }
 
-    /// Fails with 429 unless a large request could start now.
+    /// The size at which a response that starts now takes no more records. Unsent pages approach a quarter of the budget.
+    pub(crate) fn page_bytes(&self) -> usize {
+        let free = (self.limit / 4).saturating_sub(self.reading.load(Ordering::Relaxed));
+        (free / 2).max(SMALL_BYTES)
+    }
+
+    /// Fails with 429 unless a large response could start now.
     pub(crate) fn check(&self) -> Result<()> {
-        if self.used() < self.large_limit() { Ok(()) } else { Err(self.monitor.at_limit("memory.bytes")) }
+        let has_room = self.used() < self.large_limit() && self.held_by_readers() < self.limit / 2;
+        if has_room { Ok(()) } else { Err(self.monitor.at_limit("memory.bytes")) }
     }
 
     /// Changes one reader's charge for prefetched records from `old` to `new`, and returns what it has then: `new`, or
-    /// else 0. One reader may have an eighth of the budget, and all together a quarter.
+    /// else 0. One reader may have its share, and all together a quarter of the budget.
     pub(crate) fn charge_prefetched(&self, old: usize, new: usize) -> usize {
         let added = new.saturating_sub(old);
         let add = |all| Some(all + added).filter(|all| *all <= self.limit / 4);
-        let may_grow = new <= self.limit / 8 && self.used() + added <= self.large_limit();
+        let may_grow = new <= self.share_bytes() && self.used() + added <= self.large_limit();
         let fits =
             added == 0 || (may_grow && self.prefetched.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok());
         let charged = if fits { new } else { 0 };
         self.prefetched.fetch_sub(old.saturating_sub(charged), Ordering::Relaxed);
-        self.used.fetch_add(charged.wrapping_sub(old), Ordering::Relaxed);
         charged
     }
 
@@ -72,9 +90,14 @@ impl Budget {
 pub(crate) struct Charge {
     budget: Arc<Budget>,
     bytes: usize,
+    is_reader: bool,
 }
 
 impl Charge {
+    fn counter(&self) -> &AtomicUsize {
+        if self.is_reader { &self.budget.reading } else { &self.budget.writing }
+    }
+
     /// Fails with 429 if the budget is full, and with 413 if it could never hold the request.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<()> {
         let budget = &self.budget;
@@ -83,8 +106,16 @@ impl Charge {
         if total > limit {
             return Err(Code::TooLarge.with(format_args!("the request needs more than {limit} bytes (memory.bytes)")));
         }
-        let add = |used| Some(used + bytes).filter(|used| *used <= limit);
-        if budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+
+        let fits = |own_kind: usize| match self.is_reader {
+            // A reader's own charge does not count against the half, so that a record of any size can be read.
+            true => {
+                budget.used() + bytes <= limit && (total <= SMALL_BYTES || own_kind - self.bytes < budget.limit / 2)
+            }
+            false => own_kind + bytes <= limit,
+        };
+        let add = |own_kind| fits(own_kind).then_some(own_kind + bytes);
+        if self.counter().fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             return Err(budget.monitor.at_limit("memory.bytes"));
         }
         self.bytes = total;
@@ -93,7 +124,7 @@ impl Charge {
 
     /// Sets the size whatever the limit is, for memory that is in use already.
     pub(crate) fn set(&mut self, bytes: usize) {
-        self.budget.used.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+        self.counter().fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
         self.bytes = bytes;
     }
 
@@ -103,7 +134,7 @@ impl Charge {
 
     /// Moves the charge out, and leaves an empty one.
     pub(crate) fn take(&mut self) -> Charge {
-        Charge { budget: self.budget.clone(), bytes: std::mem::take(&mut self.bytes) }
+        Charge { budget: self.budget.clone(), bytes: std::mem::take(&mut self.bytes), is_reader: self.is_reader }
     }
 
     /// Charges a response until the server has written it.
@@ -115,7 +146,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.counter().fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -127,5 +158,38 @@ struct Held {
 impl AsRef<[u8]> for Held {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::Random;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::ProxyConfig;
+
+    #[tokio::test]
+    async fn whatever_readers_hold_a_writer_gets_its_memory_and_a_reader_its_page() {
+        const LIMIT: usize = 64 << 20;
+        let (config, _) = ProxyConfig::from_properties([("client.id", "test")]).unwrap();
+        // The monitor must not report to a cluster.
+        let ended = CancellationToken::new();
+        ended.cancel();
+        let budget = Arc::new(Budget::new(LIMIT, Arc::new(Monitor::new("", &config, ended))));
+
+        let random = Random::seeded(1);
+        let mut pages = Vec::new();
+        for _ in 0..2000 {
+            if random.next_u64().is_multiple_of(3) && !pages.is_empty() {
+                pages.swap_remove(random.next_u64() as usize % pages.len());
+            } else {
+                let mut page = budget.reader_charge();
+                page.grow(budget.page_bytes()).unwrap();
+                pages.push(page);
+            }
+            assert!(budget.used() <= LIMIT / 2);
+            budget.charge().grow(budget.large_limit()).unwrap();
+        }
     }
 }

@@ -123,7 +123,7 @@ impl Call {
     }
 
     pub(crate) fn respond(&self, status: StatusCode, value: &Value) -> Response {
-        response(status, self.media_type(), self.shared.budget.charge().hold(value.to_string().into_bytes()))
+        response(status, self.media_type(), self.shared.budget.reader_charge().hold(value.to_string().into_bytes()))
     }
 
     pub(crate) fn ok(&self, value: &Value) -> Result<Response> {

@@ -1,41 +1,27 @@
 //! The proxy's settings, under Confluent's keys.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
 use ::config::service::proxy::KEYS;
-use access::{HttpSettings, is_http_key};
+use access::{HttpSettings, Service, is_http_key};
 use aws_lc_rs::hmac;
-use axum::http::HeaderValue;
 use formats::client::ClientOptions;
 use vltava_client::{AdminConfig, ClientConfig, ConsumerConfig, KeyWarning, ProducerConfig, ShareConsumerConfig};
-use vltava_http::{ConfigError, Cors, Credentials, Listener, Properties};
+use vltava_http::{ConfigError, Credentials, Listener, Properties};
 
 use crate::format::Format;
 use crate::routes::ROUTES;
 
-/// Confluent's keys that restrict access and are not implemented, each with its replacement.
-const UNSUPPORTED: [(&str, &str); 10] = [
-    ("authentication.realm", "callers authenticate as Kafka users; see `http.authentication`"),
-    ("authentication.roles", "the cluster's ACLs decide what a caller may do"),
-    ("kafka.rest.resource.extension.class", "Java classes cannot be loaded; see `http.authentication`"),
-    ("rest.servlet.initializor.classes", "Java classes cannot be loaded; see `http.authentication`"),
-    ("confluent.rest.auth.propagate.method", "see `http.authentication`"),
-    ("rate.limit.enable", "set quotas in the cluster"),
-    ("api.v3.produce.rate.limit.enabled", "set quotas in the cluster"),
-    ("dos.filter.enabled", "set quotas in the cluster"),
-    ("network.traffic.rate.limit.enable", "set quotas in the cluster"),
-    ("producer.transactional.id", "all requests of a caller share one producer"),
-];
+const NO_PEER_SECRET: &str = "without `peer.secret`, other proxies cannot serve this one's consumers and jobs. Give all \
+                              proxies the same secret, or set `peer.group.id` to nothing if this is the only one";
 const MIN_MEMORY_BYTES: usize = 128 << 10;
 
 /// The settings of a proxy.
 #[derive(Clone, Debug)]
 pub struct ProxyConfig {
     pub(crate) http: HttpSettings,
-    pub(crate) cors: Cors,
     pub(crate) client: ClientConfig,
     pub(crate) producer: ProducerConfig,
     pub(crate) consumer: ConsumerConfig,
@@ -73,15 +59,14 @@ impl ProxyConfig {
         read(&owned.collect())
     }
 
+    /// The listeners, and who may call them.
+    pub fn http(&self) -> &HttpSettings {
+        &self.http
+    }
+
     /// Whether callers must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
-    }
-
-    /// Whether only this machine can reach the listeners.
-    pub fn is_local(&self) -> bool {
-        let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-        self.http.server.listeners.iter().all(|it| it.host.eq_ignore_ascii_case("localhost") || is_loopback(&it.host))
     }
 
     /// The settings of a caller's registry client. The default URL gets no credentials, because any local user can
@@ -99,9 +84,7 @@ impl ProxyConfig {
 
     /// The URL under which other proxies reach this one.
     pub(crate) fn peer_url(&self, listener: &Listener) -> String {
-        let machine = || listener.is_wildcard().then(|| runtime::host_name().unwrap_or_else(|| "localhost".to_owned()));
-        let host = self.host_name.clone().or_else(machine).unwrap_or_else(|| listener.host.clone());
-        self.peer_url.clone().unwrap_or_else(|| Listener { host, ..listener.clone() }.url())
+        self.peer_url.clone().unwrap_or_else(|| listener.advertised(self.host_name.as_deref()).url())
     }
 
     /// The settings of a share group member, from those of a consumer.
@@ -175,10 +158,10 @@ fn family_of(name: &str) -> String {
 
 fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigError> {
     let mut keys = Keys { unread: properties.clone(), warnings: Vec::new() };
-    for (key, remedy) in UNSUPPORTED {
-        if keys.unread.remove(key).is_some_and(|value| !value.is_empty() && !value.eq_ignore_ascii_case("false")) {
-            return Err(ConfigError(format!("`{key}` is not supported, so remove it: {remedy}")));
-        }
+    if keys.unread.remove("producer.transactional.id").is_some_and(|id| !id.is_empty()) {
+        let text =
+            "`producer.transactional.id` is not supported, so remove it: all requests of a caller share one producer";
+        return Err(ConfigError(text.to_owned()));
     }
     keys.unread.retain(|key, _| !KEYS.ignores(key) && !is_http_key(key));
     for key in ["client.acks", "producer.acks"] {
@@ -206,12 +189,9 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     let mut consumer = keys.client("consumer.", &common, &defaults, ConsumerConfig::from_properties)?;
     // Instances with one static id would fence each other.
     consumer.group_instance_id = None;
+    let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
     let mut config = ProxyConfig {
-        http: HttpSettings::from_properties(properties, KEYS.row("listeners").default_text().unwrap_or(""), &client)?,
-        cors: Cors {
-            methods: keys.value::<HeaderValue>("access.control.allow.methods", "a list of methods")?,
-            headers: keys.value::<HeaderValue>("access.control.allow.headers", "a list of header names")?,
-        },
+        http: HttpSettings::from_properties(Service::Proxy, properties, default_listener, &client)?,
         client,
         producer,
         consumer,
@@ -245,8 +225,15 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     };
     let advertised_host = config.advertised_url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
     let advertised_host = advertised_host.and_then(|url| url.host_str().map(str::to_owned));
+    // A load balancer on this machine may send any name. `dispatch` checks the requests of browsers.
+    config.http.server.leaves_host_to_service = true;
     config.http.server.allowed_hosts.extend(advertised_host.into_iter().chain(config.host_name.clone()));
     keys.warnings.extend(config.endpoints.warnings());
+    // A proxy that only this machine reaches usually has no peers.
+    let may_have_peers = !config.peer_group.is_empty() && !config.http.is_local();
+    if may_have_peers && config.requires_authentication() && config.peer_secret.is_none() {
+        keys.warnings.push(NO_PEER_SECRET.to_owned());
+    }
     let unknown = keys.unread.keys().map(|key| format!("the key `{key}` is unknown or not supported, and is ignored"));
     Ok((config, keys.warnings.iter().cloned().chain(unknown).collect()))
 }
@@ -384,13 +371,25 @@ mod tests {
     }
 
     #[test]
+    fn missing_peer_secret_gets_a_warning() {
+        let keys = [
+            ("listeners", "http://0.0.0.0:0"),
+            ("http.authentication.security.protocol", "SASL_PLAINTEXT"),
+            ("http.authentication", "required"),
+        ];
+        let warnings = |more| ProxyConfig::from_properties(keys.into_iter().chain([more])).unwrap().1;
+        assert_eq!(warnings(("peer.secret", "")), [NO_PEER_SECRET]);
+        assert!(warnings(("peer.secret", "s")).is_empty() && warnings(("peer.group.id", "")).is_empty());
+    }
+
+    #[test]
     fn every_row_is_read() {
         assert_eq!(ProxyConfig::from_properties(KEYS.defaults()).unwrap().1, [""; 0]);
     }
 
     #[test]
     fn restriction_that_is_not_implemented_stops_the_start() {
-        for key in UNSUPPORTED.map(|(key, _)| key) {
+        for key in ["authentication.roles", "kafka.rest.resource.extension.class", "producer.transactional.id"] {
             assert!(ProxyConfig::from_properties([(key, "true")]).unwrap_err().0.contains(key));
         }
         assert!(ProxyConfig::from_properties([("authentication.method", "BASIC")]).is_err());

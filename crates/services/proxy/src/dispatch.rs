@@ -16,6 +16,7 @@ use crate::budget::Charge;
 use crate::call::{Call, JSON, blocked, response};
 use crate::callers::{Acting, Who};
 use crate::error::{Code, Result};
+use crate::events;
 use crate::peers::FORWARDED;
 use crate::routes::{Handler, Pending, ROUTES, Route};
 use crate::shared::Shared;
@@ -31,12 +32,17 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
     let found = ROUTES.iter().find(|route| route.method == parts.method.as_str() && route.matches(path));
     let mut response = match found {
         Some(route) => {
+            let stream_headers = route.path.ends_with("/events").then(|| Box::new(parts.headers.clone()));
             // The box is freed before the handler waits, which is most of a request's time.
             let started = Box::pin(start(&shared, route, parts, &mut body)).await;
-            match started {
-                Ok(handling) => handling.await.unwrap_or_else(IntoResponse::into_response),
-                Err(error) => error.into_response(),
-            }
+            let result = match started {
+                Ok(handling) => handling.await,
+                Err(error) => Err(error),
+            };
+            result.unwrap_or_else(|error| match stream_headers {
+                Some(headers) => events::refuse(error, &headers),
+                None => error.into_response(),
+            })
         }
         None => no_route(path),
     };

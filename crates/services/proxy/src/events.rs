@@ -6,23 +6,25 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::Response;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerRecord, OffsetReset, OffsetSpec, TopicDescription, TopicPartition};
-use vltava_http::{Operation, Resource};
+use vltava_http::{HttpError, Operation, Resource};
 
 use crate::budget::BUDGET_RETRY_PAUSE;
 use crate::call::{Call, check_topic, response};
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::format::{Format, Printer};
 use crate::json::push_number;
 use crate::metadata::describe_topic;
 use crate::prefetch::{Prefetch, detached};
 
+const MEDIA_TYPE: &str = "text/event-stream";
+const LAST_EVENT_ID: &str = "last-event-id";
 /// With more partitions, only the last event of a chunk has an id.
 const MAX_PARTITIONS_PER_EVENT: usize = 32;
 const CHUNK_BYTES: usize = 64 << 10;
@@ -50,7 +52,7 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     call.who.caller.require(Operation::Read, Resource::topic(topic)).map_err(|error| Code::Forbidden.with(error))?;
     let format = call.query.get("format").map_or(Ok(Format::Json), Format::parse)?;
     let only: Option<i32> = call.query.number("partition")?;
-    let last_id = call.header("last-event-id").or(call.query.get("last_event_id")).filter(|id| !id.is_empty());
+    let last_id = call.header(LAST_EVENT_ID).or(call.query.get("last_event_id")).filter(|id| !id.is_empty());
     let (mut next, last_tag) = last_id.map(parse_id).transpose()?.unwrap_or_default();
     let start = match call.query.get("from").unwrap_or("latest") {
         // A partition that the id does not name was added after it.
@@ -109,11 +111,33 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     let chunks = futures_util::stream::poll_fn(move |context| {
         receiver.poll_recv(context).map(|chunk| chunk.map(Ok::<_, Infallible>))
     });
-    let mut response = response(StatusCode::OK, "text/event-stream", Body::from_stream(chunks));
+    Ok(event_stream(Body::from_stream(chunks)))
+}
+
+fn event_stream(body: Body) -> Response {
+    let mut response = response(StatusCode::OK, MEDIA_TYPE, body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // Otherwise nginx holds events back.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-    Ok(response)
+    response
+}
+
+/// The response to a stream that cannot start. A browser reconnects after the end of a stream, but never after an error
+/// status. So a failure that may pass is the only event of a stream.
+pub(crate) fn refuse(error: Error, request: &HeaderMap) -> Response {
+    let is_browser = request.get(header::ACCEPT).is_some_and(|accepted| accepted == MEDIA_TYPE);
+    let is_server_error = HttpError::new(error.code, "").status().is_server_error();
+    if !(is_server_error || (is_browser && error.is(Code::AtLimit))) {
+        return error.into_response();
+    }
+
+    // A client may forget its position at an event without an id.
+    let id = request.get(LAST_EVENT_ID).map(|id| [b"id: ", id.as_bytes(), b"\n"].concat());
+    event_stream([id.unwrap_or_default(), failure_event(&error)].concat().into())
+}
+
+fn failure_event(error: &Error) -> Vec<u8> {
+    event("failure", &json!({"error_code": error.code, "message": &*error.message}))
 }
 
 fn tick(call: &Call) -> Duration {
@@ -169,10 +193,7 @@ impl Stream {
             match self.next_chunk().await {
                 Ok(chunk) if chunk.is_empty() => {}
                 Ok(chunk) => permit.send(chunk),
-                Err(error) => {
-                    let failure = json!({"error_code": error.code, "message": &*error.message});
-                    return permit.send(event("failure", &failure).into());
-                }
+                Err(error) => return permit.send(failure_event(&error).into()),
             }
         }
     }
@@ -235,7 +256,7 @@ impl Stream {
                 break;
             }
         }
-        Ok(self.call.shared.budget.charge().hold(out))
+        Ok(self.call.shared.budget.reader_charge().hold(out))
     }
 
     async fn write_data(&mut self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<()> {

@@ -10,7 +10,7 @@
 //! | question | file |
 //! |---|---|
 //! | Which routes are there? | `routes.rs`; their bodies in `openapi.rs` |
-//! | Whose credentials reach the brokers? | `callers.rs` |
+//! | Whose credentials reach the brokers? | `callers.rs`; a consumer's in `login.rs` |
 //! | When is a request rejected with 429? | `budget.rs` |
 //! | What does a reader hold between requests? | `prefetch.rs` |
 //! | How does JSON become a record, and back? | `format.rs`, `avro.rs`, `protobuf.rs`, `schemas.rs` |
@@ -28,6 +28,7 @@ mod error;
 mod events;
 mod format;
 mod json;
+mod login;
 mod metadata;
 mod monitor;
 mod openapi;
@@ -79,7 +80,7 @@ impl Proxy {
     /// Opens the listeners. The proxy connects to the cluster for its first request.
     pub async fn start(config: ProxyConfig) -> Result<Proxy, StartError> {
         let access = config.http.access()?;
-        let bound = Server::bind(config.http.server.clone()).await?.with_cors(config.cors.clone());
+        let bound = Server::bind(config.http.server.clone()).await?;
         let shared = Arc::new(Shared::new(config, bound.listeners(), access.clone()));
         let served = shared.clone();
         let router = Router::new().fallback(move |request: Request| dispatch::respond(served.clone(), request));

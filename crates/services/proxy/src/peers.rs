@@ -2,13 +2,14 @@
 //!
 //! A proxy is a member of a classic group while it has an instance or a queue. Its client id holds its URL, because a
 //! coordinator reports client ids during a rebalance too. Anyone with Read on that group can join it, so URLs and
-//! forwarded requests are signed with `peer.secret`, and a caller's credentials are never forwarded.
+//! forwarded requests are signed with `peer.secret`. A consumer needs its caller's newest credentials, so a forwarded
+//! request has them, encrypted with a key that is derived from that secret.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use aws_lc_rs::hmac;
+use aws_lc_rs::{aead, hmac};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method};
 use base64::Engine;
@@ -105,6 +106,31 @@ impl Peers {
         hmac::verify(self.key.as_ref()?, format!("{context}\n{text}").as_bytes(), &tag).ok().map(|()| text)
     }
 
+    fn cipher(&self) -> Option<aead::LessSafeKey> {
+        let key = hmac::sign(self.key.as_ref()?, b"credentials");
+        aead::UnboundKey::new(&aead::AES_256_GCM, key.as_ref()).ok().map(aead::LessSafeKey::new)
+    }
+
+    /// Encrypts an `Authorization` header.
+    fn seal(&self, authorization: &HeaderValue) -> Option<String> {
+        let nonce = runtime::random_bytes::<{ aead::NONCE_LEN }>();
+        let mut sealed = authorization.as_bytes().to_vec();
+        self.cipher()?
+            .seal_in_place_append_tag(aead::Nonce::assume_unique_for_key(nonce), aead::Aad::empty(), &mut sealed)
+            .ok()?;
+        Some(URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()))
+    }
+
+    fn unseal(&self, text: &str) -> Option<HeaderValue> {
+        let mut bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (nonce, sealed) = bytes.split_first_chunk_mut::<{ aead::NONCE_LEN }>()?;
+        let plain =
+            self.cipher()?.open_in_place(aead::Nonce::assume_unique_for_key(*nonce), aead::Aad::empty(), sealed);
+        let mut authorization = HeaderValue::from_bytes(plain.ok()?).ok()?;
+        authorization.set_sensitive(true);
+        Some(authorization)
+    }
+
     fn parse_member(&self, client_id: &str) -> Option<Peer> {
         let (id, url) = self.verify("member", client_id)?.split_once(' ')?;
         let listener = Listener::parse(url).ok().filter(|it| !it.host.contains(['/', '?', '#', '@', '\\']))?;
@@ -178,7 +204,9 @@ impl Shared {
         let acting = ACTING.iter().position(|it| *it == who.acting).unwrap_or_default();
         let principal = URL_SAFE_NO_PAD.encode(who.caller.principal().to_string());
         let groups = URL_SAFE_NO_PAD.encode(who.caller.principal().encode_groups());
-        let claim = format!("{} {acting} {} {principal} {groups}", Clock::system().now_ms(), who.caller.address());
+        let sealed = who.authorization().and_then(|it| self.peers.seal(it)).unwrap_or_default();
+        let claim =
+            format!("{} {acting} {} {principal} {groups} {sealed}", Clock::system().now_ms(), who.caller.address());
         let signed = self.peers.sign(&format!("{} {method} {}", peer.id, url.path()), &claim).unwrap_or_default();
         Ok(client.clone()?.request(method, url).header(FORWARDED, signed))
     }
@@ -194,14 +222,15 @@ impl Shared {
             let principal =
                 Principal::parse(str::from_utf8(&URL_SAFE_NO_PAD.decode(fields.next()?).ok()?).ok()?).ok()?;
             let principal = principal.with_encoded_groups(&URL_SAFE_NO_PAD.decode(fields.next()?).ok()?)?;
+            let authorization = fields.next().and_then(|sealed| self.peers.unseal(sealed));
             let fits = (acting != Acting::Open) == self.access.requires_authentication();
-            (fits && age < SIGNATURE_LIFETIME_MS).then_some((acting, address, principal))
+            (fits && age < SIGNATURE_LIFETIME_MS).then_some((acting, address, principal, authorization))
         };
         // A restarted proxy at the same URL also ends here, and the sender must not use it again.
         let rejected = || Code::NoInstance.with("the forwarded request is not signed for this proxy");
-        let (acting, address, principal) = parse().ok_or_else(rejected)?;
+        let (acting, address, principal, authorization) = parse().ok_or_else(rejected)?;
         let grant = self.access.authenticate(Credentials::Certificate(principal)).await?;
-        Ok(Who::new(Caller::new(grant, address, None), acting))
+        Ok(Who::new(Caller::new(grant, address, authorization), acting))
     }
 }
 

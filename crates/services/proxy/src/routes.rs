@@ -112,17 +112,18 @@ pub(crate) static ROUTES: &[Route] = routes! {
         "Follows a topic as server-sent events, from Last-Event-ID if it is given.";
     POST "/consumers/{group}" "api.v2.consumers.create" Plain(consume::create) "NewInstance? -> 200 Instance"
         "Creates a consumer instance.";
-    DELETE "/consumers/{group}/instances/{instance}" "api.v2.consumers.delete" Held(consume::delete) "-> 204"
-        "Closes the instance.";
+    DELETE "/consumers/{group}/instances/{instance}" "api.v2.consumers.delete" Held(consume::delete)
+        "?cursor:cursor -> 204" "Closes the instance. It confirms like a read, and commits if commits are automatic.";
     POST "/consumers/{group}/instances/{instance}/subscription" "api.v2.consumers.subscribe" Held(consume::subscribe)
-        "Subscription -> 204" "Subscribes to topics or to a pattern.";
+        "?cursor:cursor Subscription -> 204" "Subscribes to topics or to a pattern.";
     GET "/consumers/{group}/instances/{instance}/subscription"
         "api.v2.consumers.get-subscription" Held(consume::subscription) "-> 200 Subscription"
         "Lists the subscribed topics.";
     DELETE "/consumers/{group}/instances/{instance}/subscription"
-        "api.v2.consumers.unsubscribe" Held(consume::unsubscribe) "-> 204" "Ends the subscription or the assignment.";
+        "api.v2.consumers.unsubscribe" Held(consume::unsubscribe) "?cursor:cursor -> 204"
+        "Ends the subscription or the assignment.";
     POST "/consumers/{group}/instances/{instance}/assignments" "api.v2.consumers.assign" Held(consume::assign)
-        "Partitions -> 204" "Reads exactly these partitions.";
+        "?cursor:cursor Partitions -> 204" "Reads exactly these partitions.";
     GET "/consumers/{group}/instances/{instance}/assignments"
         "api.v2.consumers.get-assignments" Held(consume::assignment) "-> 200 Partitions"
         "Lists the assigned partitions.";

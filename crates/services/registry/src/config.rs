@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::config::service::registry::KEYS;
-use access::{HttpSettings, is_http_key};
+use access::{HttpSettings, Service, is_http_key};
 use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
 use vltava_http::{ConfigError, Listener, Properties};
 
@@ -31,6 +31,11 @@ pub struct RegistryConfig {
 }
 
 impl RegistryConfig {
+    /// The listeners, and who may call them.
+    pub fn http(&self) -> &HttpSettings {
+        &self.http
+    }
+
     /// Whether callers of the REST API must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
@@ -48,12 +53,7 @@ impl RegistryConfig {
     /// The URL under which other registries reach this one.
     pub(crate) fn advertised_url(&self, listeners: &[Listener]) -> String {
         let preferred = listeners.iter().find(|listener| Some(listener.is_https) == self.advertises_https);
-        let Some(mut listener) = preferred.or(listeners.first()).cloned() else { return String::new() };
-        let machine = || listener.is_wildcard().then(|| runtime::host_name().unwrap_or_else(|| "localhost".to_owned()));
-        if let Some(host) = self.host_name.clone().or_else(machine) {
-            listener.host = host;
-        }
-        listener.url()
+        preferred.or(listeners.first()).map(|it| it.advertised(self.host_name.as_deref()).url()).unwrap_or_default()
     }
 }
 
@@ -73,7 +73,7 @@ fn read(properties: &Properties) -> Result<(RegistryConfig, Vec<String>), Config
     let topic_configs = keys.with_prefix("kafkastore.topic.config.");
     let (client, mut warnings) = keys.client()?;
     let config = RegistryConfig {
-        http: HttpSettings::from_properties(properties, default("listeners"), &client)?,
+        http: HttpSettings::from_properties(Service::Registry, properties, default("listeners"), &client)?,
         client,
         replication_factor,
         topic_configs,
@@ -161,7 +161,7 @@ mod tests {
             ("avro.compatibility.level", "full_transitive"),
             ("host.name", "registry-1"),
             ("debug", "false"),
-            ("resource.extension.class", "com.example.Extension"),
+            ("resource.extension.class", "io.confluent.dekregistry.DekRegistryResourceExtension"),
         ])
         .unwrap();
         assert_eq!(config.advertised_url(&config.http.server.listeners), "http://registry-1:8081");

@@ -54,7 +54,7 @@ const ROWS: &[Row] = rows! {
     "ssl.*" = Derived("those of that listener, or the system's CAs");
         "Kafka's TLS keys. `ssl.truststore.*` has the CAs of the brokers, the registry and Connect."
     "http.authentication" = Is("auto");
-        "`required` shows no data without a login, even on a listener without SASL."
+        "`required` shows no data without a login, even on a listener without SASL. `none` accepts that the console is open."
     "session.idle.timeout.ms" = Is("3600000");
         "A session ends after this time without a request. Automatic refreshes do not count."
     "page.timeout.ms" = Is("3000");

@@ -1,4 +1,4 @@
-//! The HTTP keys that the Schema Registry and Connect share.
+//! The HTTP keys that all services share.
 
 use super::Fallback::{Derived, Is, Unset};
 use super::{Row, Table, rows};
@@ -14,6 +14,8 @@ const ROWS: &[Row] = rows! {
          at the start."
     "listeners.https.*" = Unset;
         "The prefix for `ssl.*` keys of the `https` listeners."
+    "listener.name.https.ssl.*" = Unset;
+        "Confluent's form of that prefix. Such a key overrides the other two forms."
     "http.authentication" = Is("auto");
         "`required`, `none` or `auto`: see [Security](#security)."
     "authentication.method" = Unset;
@@ -38,10 +40,16 @@ const ROWS: &[Row] = rows! {
         "Names besides `localhost` that an unauthenticated listener accepts in `Host`, where it checks that header."
     "access.control.allow.origin" = Unset;
         "The origins of web pages that may call the service. Requests from others get 403."
+    "access.control.allow.methods" = Is("GET,POST,PUT,PATCH,DELETE");
+        "The methods that pages of those origins may use."
+    "access.control.allow.headers" = Is("Authorization,Content-Type,Content-Encoding,Last-Event-ID");
+        "The headers that they may send."
+    "compression.enable" = Is("true");
+        "Compresses responses with gzip for clients that request it."
     "http.max.connections" = Is("1024");
         "The maximum number of connections. At the limit, the longest idle one is closed."
     "http.max.request.bytes" = Is("8388608");
-        "The maximum size of a request body."
+        "The maximum size of a request body, after decompression."
     "http.idle.timeout.ms" = Is("60000");
         "The timeout for idle and slow clients."
 };

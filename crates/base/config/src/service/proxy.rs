@@ -29,8 +29,8 @@ const ROWS: &[Row] = rows! {
         "Consumer keys."
     "read.cursor.required" = Is("false");
         "Rejects reads, and commits without offsets, that have no `cursor`."
-    "redeliver.after.reset" = Is("true");
-        "Whether a reset connection means that its response was not received."
+    "redeliver.after.reset" = Is("false");
+        "Whether every reset connection means that its response was not received. Not for use behind HAProxy."
     "schema.registry.url" = Is("http://localhost:8081");
         "The Schema Registry."
     "schema.registry.*" = Derived("the caller's credentials");
@@ -45,12 +45,8 @@ const ROWS: &[Row] = rows! {
         "Endpoints not to serve."
     "api.v3.produce.batch.maximum.entries" = Is("10");
         "The most records of `records:batch`."
-    "access.control.allow.methods" = Is("GET,POST,PUT,PATCH,DELETE");
-        "What pages of allowed origins may use."
-    "access.control.allow.headers" = Is("Authorization,Content-Type,Last-Event-ID");
-        "What they may send."
     "memory.bytes" = Is("67108864");
-        "The budget for requests, responses and fetched records."
+        "The budget for requests, responses and fetched records. Readers may fill half of it."
     "instances.max" = Is("1000");
         "The most consumer instances."
     "event.streams.max" = Is("256");

@@ -44,10 +44,6 @@ const ROWS: &[Row] = rows! {
 const CONFLUENT_ONLY: Ignored = Ignored {
     reason: "These keys are common in Confluent's files, and are ignored without a warning",
     names: &[
-        "access.control.allow.headers",
-        "access.control.allow.methods",
-        "authentication.realm",
-        "authentication.roles",
         "debug",
         "kafkastore.group.id",
         "kafkastore.timeout.ms",

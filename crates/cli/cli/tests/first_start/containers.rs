@@ -124,7 +124,7 @@ impl Container {
 
     /// The success and the standard error of `--check`.
     fn check(&self) -> (bool, String) {
-        outcome(&self.serve(&["--from-env", "--check"]).output().expect("it runs"))
+        outcome(&self.serve(&["--from-env", "--check", "--offline"]).output().expect("it runs"))
     }
 
     /// Creates a topic as a SASL user, and returns the success and the standard error.

@@ -214,3 +214,55 @@ async fn node_names_a_configured_service_that_cannot_start() {
     eventually("the registry runs", async || operator.try_run(&list).status.success()).await;
     operator.wait_until_cleared("service-stopped").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_services_in_a_cluster_with_acls_are_named_until_a_key_accepts_them() {
+    const NAME: &str = "service-open";
+    let keys = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+        ("vltava.registry.listener", &format!("0.0.0.0:{}", free_port())),
+        ("vltava.console.listener", &format!("0.0.0.0:{}", free_port())),
+    ];
+    let mut node = start_node(&keys).await;
+    let operator = Operator::of(node.address());
+    let serve = format!("vltava proxy serve --set listeners=0.0.0.0:0 --set bootstrap.servers={}", node.address());
+    let proxy = operator.spawn(&format!("{serve} --log off"));
+    eventually("all three are named", async || {
+        tokio::time::sleep(super::LOOK_INTERVAL).await;
+        operator.conditions(NAME).is_some_and(|all| all.len() == 3)
+    })
+    .await;
+    assert_eq!(operator.try_run("vltava cluster health").status.code(), Some(3));
+    assert!(!operator.try_run(&format!("{serve} --check")).status.success());
+    operator.run(&format!("{serve} --check --set http.authentication=none"));
+
+    let condition = operator.wait_for(NAME).await;
+    drop(proxy);
+    node.stop();
+    let check = format!("vltava serve {} --check", node.configuration().display());
+    let refusal = String::from_utf8(operator.try_run(&check).stderr).unwrap();
+    let mut file = std::fs::read_to_string(node.configuration()).unwrap();
+    for remedy in ["vltava.registry.http.authentication=none", "vltava.console.http.authentication=none"] {
+        assert!(refusal.contains(remedy), "{refusal}");
+        file += &format!("\n{remedy}\n");
+    }
+    std::fs::write(node.configuration(), file).unwrap();
+    operator.run(&check);
+    node.start().await;
+    operator.wait_until_cleared(NAME).await;
+    operator.run_command(&condition);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn file_sink_whose_directory_comes_later_is_accepted_with_a_warning() {
+    let (node, directory) = (start_node(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let worker = Worker::start(&node, &directory, "--standalone");
+    Operator::of(node.address()).run("vltava topics create t --partitions 1 && echo a | vltava produce t");
+    let file = directory.path().join("later/out");
+    worker.create("copy", "FileStreamSink", &["topics=t", &format!("file={}", file.display())]).await;
+    eventually("the status has it", async || worker.run("status copy").await.contains("does not exist")).await;
+
+    std::fs::create_dir(directory.path().join("later")).unwrap();
+    has_content(&file, "a\n").await;
+}

@@ -8,37 +8,76 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::Report;
 
-use super::{roles, services};
+use super::{logins, roles, services};
+use crate::service::attempts::{Attempts, Findings};
+use crate::service::{exposure, java_warnings};
 
 const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
 
 /// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
-/// node. No other node is contacted.
-pub(super) fn run(options: &ServerOptions, file: Option<&Path>, warnings: &[Warning]) -> Result<Report, Failure> {
-    let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    told.extend(services::check(&options.settings, file));
-    told.iter().for_each(|warning| terminal::warn(warning));
-    options.settings.store().as_ref().map(store::Store::open).transpose()?;
+/// node, that no service is open by accident, and that no server has rejected a login. With `is_offline`, no server is
+/// contacted.
+pub(super) fn run(
+    options: &ServerOptions,
+    file: Option<&Path>,
+    warnings: &[Warning],
+    is_offline: bool,
+) -> Result<Report, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut in_use = Vec::new();
-    let preview = runtime.block_on(preview_beside(options, &mut in_use));
+    let report = runtime.block_on(check(options, file, warnings, is_offline));
     // A host name that is still being looked up must not keep the program.
     runtime.shutdown_background();
+    report
+}
+
+async fn check(
+    options: &ServerOptions,
+    file: Option<&Path>,
+    warnings: &[Warning],
+    is_offline: bool,
+) -> Result<Report, Failure> {
+    let settings = &options.settings;
+    let checked = services::check(settings, file);
+    let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    told.extend(java_warnings(settings.store().as_ref()));
+    told.extend(checked.warnings);
+    told.iter().for_each(|warning| terminal::warn(warning));
+    settings.store().as_ref().map(store::Store::open).transpose()?;
+
+    let mut in_use = Vec::new();
+    let preview = preview_beside(options, &mut in_use).await;
     let preview = preview.map_err(|error| Failure::all(in_use.iter().chain([&error])))?;
     preview.warnings.iter().for_each(|warning| terminal::warn(warning));
-    if !in_use.is_empty() {
-        return Err(Failure::all(in_use.iter().map(ToString::to_string).chain([ONLY_IN_USE.to_owned()])));
-    }
     told.extend(preview.warnings.iter().cloned());
+
+    let attempts = if is_offline {
+        Attempts::default()
+    } else {
+        logins::attempts(settings, &preview, &checked.services, !in_use.is_empty())?
+    };
+    let mut findings = attempts.run().await;
+    for service in &checked.services {
+        if let Some(problem) = exposure::in_node(&service.http, settings) {
+            findings.add_error(format!("the {} service", service.http.service().name()), problem);
+        }
+    }
+    findings.warnings.iter().for_each(|warning| terminal::warn(warning));
+
+    if !in_use.is_empty() {
+        findings.lines().for_each(|line| terminal::note(line.trim()));
+        let errors = findings.errors.iter().map(|(subject, message)| format!("{subject}: {message}"));
+        let conclusion = findings.errors.is_empty().then(|| ONLY_IN_USE.to_owned());
+        return Err(Failure::all(in_use.iter().map(ToString::to_string).chain(errors).chain(conclusion)));
+    }
     let mut report = Report::new();
-    describe(&preview, options, &mut report);
-    report.set("warnings", told);
+    describe(&preview, options, &findings, &mut report);
+    findings.add_to(&mut report, told);
     Ok(report)
 }
 
-fn describe(preview: &Preview, options: &ServerOptions, report: &mut Report) {
+fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, report: &mut Report) {
     let settings = &options.settings;
-    report.line("The configuration is valid. `vltava serve` would");
+    report.line(format!("{} `vltava serve` would", findings.summary()));
     let mut listeners = Vec::new();
     for (name, address) in &preview.listeners {
         report.line(format!("  listen       {address} ({name})"));
@@ -66,7 +105,7 @@ fn describe(preview: &Preview, options: &ServerOptions, report: &mut Report) {
         }));
     }
     if let Some(store) = settings.store() {
-        report.line(format!("  store        {}, not contacted: use `vltava store check`", store.url));
+        report.line(format!("  store        {}; `vltava store check` tests writes too", store.url));
         report.set("store", store.url);
     }
     let node = settings.node_id();
@@ -82,7 +121,7 @@ fn describe(preview: &Preview, options: &ServerOptions, report: &mut Report) {
     }
     report.line(format!("  roles        {}", roles::names(settings).join(",")));
     if let Some(quorum) = roles::quorum(settings) {
-        report.line(format!("  quorum       {quorum}, not contacted by this check"));
+        report.line(format!("  quorum       {quorum}"));
     }
     report.line(format!("  memory       {}", super::start_page::memory(settings)));
     let mode = settings.get_str("vltava.durability");

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use ::console::{Console, ConsoleConfig};
+use access::HttpSettings;
 use config::{SecurityProtocol, Settings};
 use terminal::exit::Failure;
 use terminal::pairs::set;
@@ -29,6 +30,10 @@ type Pairs = Vec<(String, String)>;
 impl HttpService for Console {
     type Config = ConsoleConfig;
     const TITLE: &str = "console";
+
+    fn http(config: &ConsoleConfig) -> &HttpSettings {
+        config.http()
+    }
 
     async fn start(config: ConsoleConfig) -> Result<Self, Failure> {
         Console::start(config).await.map_err(Failure::new)
@@ -75,7 +80,7 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         config.look_for_connect_at(DEFAULT_CONNECT_URL);
     }
     warnings.extend(of_keys.iter().map(ToString::to_string));
-    Ok(Configured::of::<Console>(config, &warnings, requires_authentication))
+    Ok(Configured::of::<Console>(config, &warnings))
 }
 
 /// The key `NAME.url` for a service of this node.

@@ -4,6 +4,7 @@ mod check;
 #[cfg(feature = "console")]
 mod console;
 mod environment;
+mod logins;
 mod parent;
 mod roles;
 pub(crate) mod services;
@@ -21,7 +22,7 @@ use observe::Loggers;
 use terminal::config_file;
 use terminal::exit::Failure;
 
-use crate::service::StopSignals;
+use crate::service::{StopSignals, java_warnings};
 pub(crate) use environment::{keys_of_environment, load as load_environment};
 
 /// A node that is told to stop before it is up may take so long to be up and stop cleanly.
@@ -53,9 +54,13 @@ pub struct Serve {
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,broker=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
-    /// Check the configuration, ports and log directories, report what a start would do, and exit. Nothing is changed.
+    /// Check the configuration, ports and log directories, try the logins and the object store, report what a start would
+    /// do, and exit. Nothing is changed.
     #[arg(long)]
     check: bool,
+    /// With --check: contact no server.
+    #[arg(long, requires = "check")]
+    offline: bool,
     /// With --check: print the result as one JSON document.
     #[arg(long, requires = "check")]
     json: bool,
@@ -74,6 +79,7 @@ impl Serve {
             default: Vec::new(),
             log: "info".to_owned(),
             check: false,
+            offline: false,
             json: false,
             stop_on_eof: false,
         }
@@ -103,11 +109,12 @@ impl Serve {
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
         if self.check {
-            return Ok(check::run(&options, self.file.as_deref(), &warnings)?.print(self.json)?);
+            return Ok(check::run(&options, self.file.as_deref(), &warnings, self.offline)?.print(self.json)?);
         }
         // These may explain a start that fails or never ends, so they do not wait for the start page.
         let doubts = warnings.extract_if(.., |warning| matches!(warning, Warning::Doubtful { .. }));
         doubts.for_each(|warning| terminal::warn(&warning.to_string()));
+        java_warnings(settings.store().as_ref()).iter().for_each(|warning| terminal::warn(warning));
         let loggers = Loggers::start(&self.log)?;
         let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
         let runtime = runtime::serving_threads("vltava", settings.most_threads(), poll)?;

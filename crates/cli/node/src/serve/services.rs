@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use access::{HttpSettings, Service};
 use broker::Server;
 use conditions::Raiser;
 use conditions::table::services::SERVICE_STOPPED;
@@ -14,7 +15,7 @@ use terminal::exit::Failure;
 use terminal::pairs::Pairs;
 use tokio::sync::oneshot;
 
-use crate::service::{Configured, Link, Listening, Setup};
+use crate::service::{Configured, Link, Listening, Setup, exposure};
 
 /// The key that turns on the Schema Registry.
 pub(crate) const REGISTRY_KEY: &str = "vltava.registry.listener";
@@ -80,26 +81,47 @@ pub(super) fn default_listeners(settings: &Settings) -> Vec<String> {
     unset.map(|(_, key, port)| format!("{key}=localhost:{port}")).collect()
 }
 
-/// The warnings that the services would print at a start, and why the node would run without one.
-pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Vec<String> {
+/// What the keys of a node's services show.
+#[derive(Default)]
+pub(super) struct Checked {
+    /// The warnings that they would print at a start, and why the node would run without one.
+    pub(super) warnings: Vec<String>,
+    pub(super) services: Vec<Configured>,
+}
+
+pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Checked {
     // No port is bound, and no service connects while it reads its keys.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
     let addresses = settings.listeners().all.iter().map(|listener| (listener.name.clone(), address)).collect();
     let node = Node { settings, file, addresses, advertised: None };
-    let mut warnings = Vec::new();
+    let mut checked = Checked::default();
     let mut started = Vec::new();
     for (name, configure) in SERVICES {
         let Some(setup) = node.setup(name, &started) else { continue };
         let urls = setup.properties[0].1.clone();
         match configure(setup) {
-            Ok(configured) => {
-                warnings.extend(configured.warnings);
-                started.push((*name, Listening { urls, requires_authentication: configured.requires_authentication }));
+            Ok(mut configured) => {
+                checked.warnings.append(&mut configured.warnings);
+                started.push((
+                    *name,
+                    Listening { urls, requires_authentication: configured.http.requires_authentication() },
+                ));
+                checked.services.push(configured);
             }
-            Err(failure) => warnings.push(format!("the node would run without its {name} service: {failure}")),
+            Err(failure) => checked.warnings.push(format!("the node would run without its {name} service: {failure}")),
         }
     }
-    warnings
+    checked
+}
+
+/// Whether the operator has chosen the brokers of a service. They may belong to another cluster.
+pub(super) fn has_own_servers(settings: &Settings, http: &HttpSettings) -> bool {
+    let keys = settings.with_prefix(&exposure::prefix_in_node(http));
+    keys.iter().any(|(key, _)| is_servers_key(key) || key == "client.bootstrap.servers")
+}
+
+fn is_servers_key(key: &str) -> bool {
+    matches!(key, "bootstrap.servers" | "kafkastore.bootstrap.servers")
 }
 
 /// The services that run.
@@ -134,7 +156,8 @@ impl Services {
             let link = Link { listening, stop: stopped };
             let (raiser, is_requested) = (services.raiser.clone(), is_requested(&format!("vltava.{name}.listener")));
             let thread = runtime::spawn_thread(name, move || {
-                let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, *configure, setup, link)));
+                let outcome =
+                    catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, *configure, setup, link, &raiser)));
                 if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
                     report(&raiser, name, &failure.to_string(), is_requested);
                 }
@@ -180,13 +203,41 @@ fn report(raiser: &Raiser, name: &str, cause: &str, is_requested: bool) {
     }
 }
 
-fn run_on_own_threads(name: &str, configure: Configure, setup: Setup, link: Link) -> Result<(), Failure> {
+fn run_on_own_threads(
+    name: &str,
+    configure: Configure,
+    setup: Setup,
+    link: Link,
+    raiser: &Arc<Raiser>,
+) -> Result<(), Failure> {
+    let node = setup.node.clone();
     let configured = configure(setup)?;
     configured.warnings.iter().for_each(|warning| terminal::warn(warning));
     let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
+
+    let http = configured.http;
+    let has_own_servers = has_own_servers(&node, &http);
+    match exposure::in_node(&http, &node) {
+        Some(problem) if !has_own_servers && has_never_started(&http, &node) => return Err(Failure::new(problem)),
+        Some(problem) => exposure::raise(raiser, &http, &problem),
+        None if has_own_servers && http.accidental_listener().is_some() => {
+            let raiser = raiser.clone();
+            runtime.spawn(async move {
+                let problem = exposure::until_found(&http, &exposure::prefix_in_node(&http)).await;
+                exposure::raise(&raiser, &http, &problem);
+            });
+        }
+        None => {}
+    }
+
     let result = runtime.block_on((configured.run)(link));
     runtime.shutdown_background();
     result
+}
+
+/// A configuration that started an open service once must still start. This one has always been refused.
+fn has_never_started(http: &HttpSettings, node: &Settings) -> bool {
+    http.service() == Service::Proxy && exposure::authenticating_listener(&|key| node.explicit(key)).is_some()
 }
 
 /// What the services are told about their node.
@@ -218,7 +269,7 @@ impl Node<'_> {
         own.retain(|(key, _)| key != "listener");
         let mut pairs = vec![("listeners".to_owned(), url)];
         if let Some((address, protocol)) = self.own_listener()
-            && !own.iter().any(|(key, _)| matches!(key.as_str(), "bootstrap.servers" | "kafkastore.bootstrap.servers"))
+            && !own.iter().any(|(key, _)| is_servers_key(key))
         {
             pairs.push(("bootstrap.servers".to_owned(), address));
             pairs.push(("security.protocol".to_owned(), protocol.to_string()));
@@ -246,7 +297,7 @@ mod tests {
             SERVICES.iter().map(|(name, _)| format!("vltava.{name}.listener=localhost:1")).collect();
         keys.push("vltava.tables.store.url=file:///lake".to_owned());
         keys.extend(further.iter().map(|key| format!("vltava.{key}")));
-        check(&terminal::config_file::load(None, &keys).unwrap().0, None)
+        check(&terminal::config_file::load(None, &keys).unwrap().0, None).warnings
     }
 
     #[test]
@@ -262,6 +313,72 @@ mod tests {
             let warnings = checked(&[&format!("{service}.{key}=x")]);
             assert!(matches!(&warnings[..], [warning] if warning.contains(key)), "{key}: {warnings:?}");
         }
+    }
+
+    #[derive(Debug, PartialEq, Eq)]
+    enum Door {
+        Closed,
+        Open,
+        OpenByAccident,
+        Refused,
+    }
+
+    /// `keys` are the service's, separated by spaces. `CLIENT.` stands for the prefix of its own connection.
+    fn door(service: Service, keys: &str) -> Door {
+        let name = service.name();
+        let mut all = vec!["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned()];
+        all.push("vltava.store.url=file:///lake".to_owned());
+        let own = ["listener=0.0.0.0:1"].into_iter().chain(keys.split_whitespace());
+        all.extend(own.map(|key| format!("vltava.{name}.{}", key.replace("CLIENT.", service.client_prefix()))));
+        let (node, _) = terminal::config_file::load(None, &all).unwrap();
+
+        match &check(&node, None).services[..] {
+            [] => Door::Refused,
+            [it, ..] if it.http.requires_authentication() => Door::Closed,
+            [it, ..] if exposure::in_node(&it.http, &node).is_some() => Door::OpenByAccident,
+            _ => Door::Open,
+        }
+    }
+
+    #[test]
+    fn all_services_have_the_same_door() {
+        const SASL: &str = "CLIENT.security.protocol=SASL_PLAINTEXT CLIENT.sasl.mechanism=PLAIN CLIENT.sasl.username=a \
+                            CLIENT.sasl.password=b";
+        const VERIFIER: &str = "http.authentication.security.protocol=SASL_PLAINTEXT";
+        for service in [Service::Connect, Service::Registry, Service::Proxy, Service::Tables, Service::Console] {
+            for (keys, expected) in [
+                ("", Door::OpenByAccident),
+                ("http.authentication=auto", Door::OpenByAccident),
+                ("listeners=http://localhost:1,http://[::]:2", Door::OpenByAccident),
+                ("listener=localhost:1", Door::Open),
+                ("listener=[::1]:1", Door::Open),
+                ("http.authentication=NONE", Door::Open),
+                (SASL, Door::Closed),
+                (&format!("{VERIFIER} http.authentication=required"), Door::Closed),
+                (&format!("{VERIFIER} authentication.method=BASIC"), Door::Closed),
+                (&format!("{VERIFIER} listener.name.http.authentication.method=BASIC"), Door::Closed),
+                (&format!("{VERIFIER} rest.extension.classes=a.BasicAuthSecurityRestExtension"), Door::Closed),
+                (&format!("{SASL} authentication.method=BASIC authentication.roles=admin"), Door::Refused),
+                ("http.authentication=perhaps", Door::Refused),
+                ("resource.extension.classes=com.example.RequireApiKey", Door::Refused),
+                ("schema.registry.resource.extension.class=com.example.RequireApiKey", Door::Refused),
+                ("rest.extension.classes=com.example.RequireApiKey", Door::Refused),
+                ("listener.name.outside.ssl.client.authentication=REQUIRED", Door::Refused),
+                ("http.consumer.enabled=false", Door::Refused),
+            ] {
+                assert_eq!(door(service, keys), expected, "{service:?}: {keys}");
+            }
+        }
+    }
+
+    #[test]
+    fn proxy_beside_an_authenticating_listener_has_never_started() {
+        let listeners = "listeners=PLAINTEXT://localhost:1,SASL_PLAINTEXT://localhost:2,CONTROLLER://localhost:3";
+        let keys =
+            [listeners, "sasl.enabled.mechanisms=PLAIN", "vltava.proxy.listener=:4", "vltava.registry.listener=:5"];
+        let (node, _) = terminal::config_file::load(None, &keys.map(str::to_owned)).unwrap();
+        let refused = check(&node, None).services.into_iter().map(|it| has_never_started(&it.http, &node));
+        assert_eq!(Vec::from_iter(refused), [false, true]);
     }
 
     #[test]

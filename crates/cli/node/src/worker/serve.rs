@@ -14,7 +14,7 @@ use vltava_connect::{Mode, Worker, WorkerConfig};
 
 use super::connector_file;
 use super::rest::without_validation_route;
-use crate::service::{Configured, Link, Listening, READY_LINE, Running, Setup, StopSignals};
+use crate::service::{self, Configured, Link, Listening, READY_LINE, Running, Setup, StopSignals, exposure};
 
 /// The most threads that run tasks.
 pub(super) const MAX_THREADS: usize = 16;
@@ -41,12 +41,15 @@ pub struct Serve {
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,vltava_connect=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
+    /// Check the configuration, try its login to the cluster, and exit. Nothing is changed.
+    #[arg(long)]
+    check: bool,
 }
 
 impl Serve {
     /// A worker for one of Kafka's scripts.
     pub fn of(file: PathBuf, standalone: bool, connectors: Vec<PathBuf>) -> Serve {
-        Serve { file: Some(file), set: Vec::new(), standalone, connectors, log: "info".to_owned() }
+        Serve { file: Some(file), set: Vec::new(), standalone, connectors, log: "info".to_owned(), check: false }
     }
 
     /// Runs the command.
@@ -55,12 +58,19 @@ impl Serve {
         let mut config = load(mode, self.file.clone(), &self.set)?;
         let connectors = self.connectors.iter().map(|file| Ok((file.as_path(), connector_file::read(file)?)));
         let connectors = connectors.collect::<Result<Vec<_>, Failure>>()?;
+        let warnings = service::java_warnings(None);
+        warnings.iter().for_each(|warning| terminal::warn(warning));
+        if self.check {
+            return Ok(service::check(config.http(), None, warnings)?.print(as_json)?);
+        }
+
         // They may contain secrets.
         config.denied_paths.extend(self.connectors.iter().cloned());
         config.loggers = Loggers::start(&self.log)?;
         let runtime = runtime::serving_threads("connect", MAX_THREADS, Duration::ZERO)?;
         let outcome = runtime.block_on(async {
             let mut signals = StopSignals::listen()?;
+            tokio::spawn(exposure::watch(config.http().clone()));
             let worker = tokio::select! {
                 worker = Worker::start(config, super::plugins()) => worker?,
                 () = signals.any() => return Ok(()),
@@ -144,10 +154,10 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     config.denied_paths = denied;
     // The terminal stops a background process that reads from it, and that would stop the broker.
     config.allows_standard_streams = false;
-    let requires_authentication = config.requires_authentication();
+    let http = config.http().clone();
     let run = Box::new(move |link| -> Running { Box::pin(run_in_node(config, link)) });
     let warnings = warnings.iter().map(|warning| format!("Connect: {warning}")).collect();
-    Ok(Configured { warnings, requires_authentication, run })
+    Ok(Configured { warnings, http, store: None, run })
 }
 
 async fn run_in_node(config: WorkerConfig, link: Link) -> Result<(), Failure> {

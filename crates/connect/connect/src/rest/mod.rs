@@ -93,12 +93,21 @@ fn empty(status: StatusCode) -> Reply {
     Ok(status.into_response())
 }
 
-pub(crate) fn router(service: Arc<Service>) -> Router {
-    Router::new().fallback(serve).with_state(service)
+/// The routes of one server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Routes {
+    All,
+    /// Those below `/admin`.
+    Admin,
+    NotAdmin,
 }
 
-async fn serve(State(service): State<Arc<Service>>, request: Request) -> Response {
-    let reply = timeout(REQUEST_TIMEOUT, respond(service, request)).await;
+pub(crate) fn router(service: Arc<Service>, routes: Routes) -> Router {
+    Router::new().fallback(serve).with_state((service, routes))
+}
+
+async fn serve(State((service, routes)): State<(Arc<Service>, Routes)>, request: Request) -> Response {
+    let reply = timeout(REQUEST_TIMEOUT, respond(service, routes, request)).await;
     let reply = reply.unwrap_or_else(|_| Err(ApiError::internal("Request timed out")));
     reply.unwrap_or_else(|error| HttpError::new(error.status.as_u16().into(), error.message).into_response())
 }
@@ -115,8 +124,13 @@ fn segments(uri: &Uri) -> ApiResult<Vec<String>> {
     Ok(segments)
 }
 
-async fn respond(service: Arc<Service>, request: Request) -> Reply {
+async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Reply {
     let segments = segments(request.uri())?;
+    let needed = if segments.first().is_some_and(|it| it == "admin") { Routes::Admin } else { Routes::NotAdmin };
+    if routes != Routes::All && routes != needed {
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "HTTP 404 Not Found; see the worker's key admin.listeners"));
+    }
+
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (method, uri, headers) = (request.method().clone(), request.uri().clone(), request.headers().clone());
     match (method.as_str(), &path[..]) {

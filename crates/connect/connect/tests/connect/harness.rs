@@ -58,7 +58,12 @@ pub struct Api {
 impl Api {
     pub async fn start(config: WorkerConfig) -> Api {
         let worker = Worker::start(config, Plugins::new(vec![Arc::new(Counter)])).await.unwrap();
-        let settings = access::HttpSettings::from_properties(&[].into(), "localhost:0", &ClientConfig::default());
+        let settings = access::HttpSettings::from_properties(
+            access::Service::Connect,
+            &[].into(),
+            "localhost:0",
+            &ClientConfig::default(),
+        );
         Api { worker, user: None, client: settings.unwrap().peer_client().unwrap() }
     }
 

@@ -68,7 +68,7 @@ async fn workers_password_for_another_server_is_a_warning_or_with_a_list_an_erro
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn validation_rejects_more_replicas_than_brokers_unless_the_topic_exists() {
+async fn more_replicas_than_brokers_get_a_warning() {
     let broker = broker().await;
     let api = Api::joined(broker.address(), &[]).await;
     let (own, queue) = ("topic.creation.default.replication.factor", "errors.deadletterqueue.topic.replication.factor");
@@ -79,13 +79,26 @@ async fn validation_rejects_more_replicas_than_brokers_unless_the_topic_exists()
         config[key] = factor.into();
         config
     };
+    assert!(api.expect(201, "PUT /connectors/c/config", config(own, 1)).await["warnings"][own].is_null());
     for key in [own, queue] {
-        let rejection = api.expect(400, "PUT /connectors/c/config", config(key, 3)).await.to_string();
-        assert!(rejection.contains(key) && rejection.contains("the cluster has 1"), "{rejection}");
+        let mut config = config(key, 3);
+        config["topic"] = "missing".into();
+        let warning = api.expect(200, "PUT /connectors/c/config", config).await["warnings"][key].to_string();
+        assert!(warning.contains("the cluster has 1"), "{warning}");
     }
-    api.expect(201, "PUT /connectors/c/config", config(own, 1)).await;
-    api.until_offsets(1, 1).await;
-    for key in [own, queue] {
-        api.expect(200, "PUT /connectors/c/config", config(key, 3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn admin_listeners_move_or_remove_the_routes_of_loggers() {
+    let broker = broker().await;
+    for urls in ["", "http://127.0.0.1:0"] {
+        let api = Api::joined(broker.address(), &[("admin.listeners", urls)]).await;
+        api.send(404, "GET /admin/loggers").await;
+        assert_eq!(api.worker.admin_address().is_none(), urls.is_empty());
+        if let Some(address) = api.worker.admin_address() {
+            let status = async |path| api.client.get(format!("http://{address}{path}")).send().await.unwrap().status();
+            assert_eq!([status("/admin/loggers").await, status("/connectors").await], [200, 404]);
+        }
+        api.worker.stop().await;
     }
 }

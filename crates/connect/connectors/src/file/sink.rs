@@ -28,9 +28,11 @@ impl Connector for FileSink {
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
-        let mut errors = super::validate(context).await;
-        errors.extend(missing_directory(context).await);
-        errors
+        super::validate(context).await
+    }
+
+    async fn advice(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        Vec::from_iter(missing_directory(context).await)
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
@@ -59,7 +61,9 @@ async fn missing_directory(context: &ConnectorContext) -> Option<ConfigError> {
     let path = context.files.resolve(FILE, file).ok()?;
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty())?;
     let exists = tokio::fs::metadata(directory).await.is_ok_and(|it| it.is_dir());
-    (!exists).then(|| ConfigError::new(FILE, format!("the directory of {file} does not exist; create it first")))
+    (!exists).then(|| {
+        ConfigError::new(FILE, format!("the directory of {file} does not exist; create it, or the task fails"))
+    })
 }
 
 #[allow(clippy::disallowed_methods, reason = "tasks that share a file need one append per batch, which tokio splits")]

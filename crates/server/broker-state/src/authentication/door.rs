@@ -186,7 +186,7 @@ impl Door {
     }
 
     /// Verifies Kerberos tickets, where GSSAPI is enabled.
-    pub(super) fn acceptor(&self) -> Option<Arc<kerberos::Acceptor>> {
+    pub fn acceptor(&self) -> Option<Arc<kerberos::Acceptor>> {
         self.gssapi.as_ref().map(Gssapi::acceptor)
     }
 

@@ -6,10 +6,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use broker_state::authentication::Door;
 use controller::kraft;
 use metadata_link::format::directories;
+use replicas::peers::{Role, client_config};
 use runtime::Space;
 use storage::{DirectoryError, LogDirectory};
+use vltava_client::ClientConfig;
 
 use super::advertised;
 use super::identity::{Survey, survey};
@@ -29,6 +32,12 @@ pub struct Preview {
     pub directories: Vec<(PathBuf, DirectoryPreview)>,
     /// What does not keep the node from starting, but somebody should know.
     pub warnings: Vec<String>,
+    /// The security settings of each listener. Nothing has been requested from an identity provider or a KDC.
+    pub security: Arc<[Arc<Door>]>,
+    /// How the node would connect to controllers, if its settings allow that.
+    pub to_controllers: Option<ClientConfig>,
+    /// The same for other brokers.
+    pub to_brokers: Option<ClientConfig>,
 }
 
 /// What a start would find in the place of a log directory.
@@ -83,7 +92,16 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
         (path, found)
     });
     let directories = found.collect();
-    Ok(Preview { cluster_id: survey.cluster_id, listeners, metrics, directories, warnings })
+    Ok(Preview {
+        cluster_id: survey.cluster_id,
+        listeners,
+        metrics,
+        directories,
+        warnings,
+        security: doors,
+        to_controllers: client_config(settings, Role::Controller).ok(),
+        to_brokers: client_config(settings, Role::Broker).ok(),
+    })
 }
 
 fn survey_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Survey, StartError> {

@@ -16,6 +16,7 @@ pub use brokers::BrokerClient;
 pub use connection::Connection;
 pub use lost::LostBrokers;
 pub use pool::Pool;
+pub use security::client_config;
 pub use tcp::Tcp;
 
 use std::fmt::{self, Debug};

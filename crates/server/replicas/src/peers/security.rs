@@ -70,7 +70,7 @@ pub(super) fn mechanism_key(role: Role) -> &'static str {
 }
 
 /// The configuration for connections to nodes of this role. The error names the key to correct.
-pub(super) fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, String> {
+pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, String> {
     let name = listener(settings, role);
     let protocol = settings
         .listeners()

@@ -1,12 +1,12 @@
 //! The console's keys. In a node they have the prefix `vltava.console.`.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use ::config::service::console::KEYS;
+use access::{HttpSettings, Service};
 use security::sasl::Mechanism;
 use vltava_client::{AdminConfig, ClientConfig, SecurityProtocol};
-use vltava_http::{ConfigError, Properties, ServerConfig};
+use vltava_http::{ConfigError, Properties};
 
 use super::oidc;
 use crate::records::MaskingRules;
@@ -22,7 +22,7 @@ const SERVICE_TOPICS: [&str; 5] =
 /// The settings of a console.
 #[derive(Clone)]
 pub struct ConsoleConfig {
-    pub(crate) server: ServerConfig,
+    pub(crate) http: HttpSettings,
     /// The connection to the cluster, without credentials.
     pub(crate) client: ClientConfig,
     pub(crate) login: Login,
@@ -61,6 +61,11 @@ pub(crate) enum Login {
 }
 
 impl ConsoleConfig {
+    /// The listeners, and who may call them.
+    pub fn http(&self) -> &HttpSettings {
+        &self.http
+    }
+
     /// Whether users must log in.
     pub fn requires_authentication(&self) -> bool {
         self.login != Login::None
@@ -74,9 +79,7 @@ impl ConsoleConfig {
     /// Without `connect.url`, uses the worker at this URL whenever one of the same cluster runs there. This has no effect
     /// with a login, whose credentials must go only where the operator has chosen, or on other addresses than loopback.
     pub fn look_for_connect_at(&mut self, url: &str) {
-        let is_loopback = |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
-        let is_local = self.server.listeners.iter().all(|listener| is_loopback(&listener.host));
-        if is_local && self.login == Login::None && self.connect_url.is_none() {
+        if self.http.is_local() && self.login == Login::None && self.connect_url.is_none() {
             self.default_connect_url = Some(url.to_owned());
         }
     }
@@ -91,11 +94,13 @@ impl ConsoleConfig {
 
 fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> {
     let client = client(keys)?;
-    let mut server = ServerConfig::from_properties(keys, DEFAULT_LISTENER)?;
-    server.allowed_origins.clear();
+    let mut http = HttpSettings::from_properties(Service::Console, keys, DEFAULT_LISTENER, &client)?;
+    http.server.allowed_origins.clear();
+    // A page has a session's token beside text that others choose, and its compressed size would reveal the token.
+    http.server.compresses = false;
     let config = ConsoleConfig {
-        server,
-        login: login(keys, client.security_protocol)?,
+        login: login(keys, &http),
+        http,
         client,
         is_read_only: match get_or_default(keys, "read.only") {
             text if text.eq_ignore_ascii_case("true") => true,
@@ -125,7 +130,7 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
 }
 
 fn warning(key: &str) -> Option<String> {
-    if KEYS.contains(key) {
+    if KEYS.contains(key) || key.starts_with("listener.name.https.ssl.") {
         None
     } else if key.starts_with("sasl.") {
         Some(format!("`{key}` has no effect: the console connects with the credentials of its users"))
@@ -155,20 +160,15 @@ fn client(keys: &Properties) -> Result<ClientConfig, ConfigError> {
     Ok(client)
 }
 
-fn login(keys: &Properties, protocol: SecurityProtocol) -> Result<Login, ConfigError> {
-    let is_required = match get_or_default(keys, "http.authentication") {
-        "auto" => false,
-        "required" => true,
-        text => return Err(invalid("http.authentication", text, "auto or required")),
-    };
-    if matches!(protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl) {
-        return Ok(if is_required { Login::Impossible } else { Login::None });
+fn login(keys: &Properties, http: &HttpSettings) -> Login {
+    if matches!(http.cluster().security_protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl) {
+        return if http.requires_authentication() { Login::Impossible } else { Login::None };
     }
     let names = get(keys, "sasl.enabled.mechanisms").unwrap_or(DEFAULT_MECHANISMS);
     let mechanisms = names.split(',').filter_map(|name| Mechanism::parse(name.trim()));
     // A browser has no ticket to pass on.
     let mechanisms: Vec<Mechanism> = mechanisms.filter(|it| *it != Mechanism::Gssapi).collect();
-    Ok(if mechanisms.is_empty() { Login::Impossible } else { Login::Sasl(mechanisms) })
+    if mechanisms.is_empty() { Login::Impossible } else { Login::Sasl(mechanisms) }
 }
 
 fn prefix(text: &str) -> Result<String, ConfigError> {
@@ -226,6 +226,8 @@ pub(crate) fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
 
 #[cfg(test)]
 mod tests {
+    use vltava_http::ServerConfig;
+
     use super::*;
 
     fn with(set: &[(&str, &str)]) -> Result<(ConsoleConfig, Vec<String>), ConfigError> {

@@ -10,7 +10,6 @@ use wire::activity_tags::{self, PRINCIPAL};
 
 use super::Error;
 
-/// The time that one broker gets before the next is tried.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 /// A session ends if no broker has accepted its credentials for this long.
@@ -55,14 +54,10 @@ pub(super) async fn principal(client: &ClientConfig) -> Result<Option<String>, E
 
 pub(super) async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {
     let dialer = RawDialer::for_brokers(client.clone(), "vltava-console");
-    for server in &client.bootstrap_servers {
-        let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
-        match tokio::time::timeout(BROKER_TIMEOUT, dialer.connect(address, BROKER_TIMEOUT)).await {
-            Ok(Ok(_)) => return Ok(true),
-            Ok(Err(error)) if matches!(error.reason, ConnectFailure::Authentication(_)) => return Ok(false),
-            Ok(Err(error)) => tracing::warn!(%error, "the console cannot verify a login"),
-            Err(_) => tracing::warn!(broker = address, "the console cannot verify a login: the broker timed out"),
-        }
+    match access::log_in(&dialer, &client.bootstrap_servers).await {
+        Ok(_) => return Ok(true),
+        Err(error) if matches!(error.reason, ConnectFailure::Authentication(_)) => return Ok(false),
+        Err(error) => tracing::warn!(%error, "the console cannot verify a login"),
     }
     Err(Error::unavailable(
         "The console cannot reach a broker to verify the credentials. The node's log has the cause. If it is an \

@@ -232,7 +232,7 @@ async fn read(parts: Parts, body: axum::body::Body) -> Result<Body, Error> {
 fn check_source(visit: &Visit) -> Result<(), Error> {
     // Without a login, no cookie stops a site that points its own host name at this address (DNS rebinding).
     if visit.shared.config.login == Login::None {
-        vltava_http::check_host(&visit.headers, &visit.shared.config.server)?;
+        vltava_http::check_host(&visit.headers, &visit.shared.config.http.server)?;
     }
     let is_foreign = matches!(visit.header("sec-fetch-site"), "cross-site" | "same-site");
     let follows_link = visit.is_get && visit.header("sec-fetch-dest") == "document";

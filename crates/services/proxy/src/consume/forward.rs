@@ -30,6 +30,8 @@ use crate::shared::Shared;
 
 /// The header of a forwarded read whose outcome the instance needs. It holds the response's cursor.
 pub(super) const NEEDS_REPORT: &str = "vltava-read";
+/// The header of a forwarded read with the size of a page that the forwarding proxy can hold.
+pub(super) const PAGE_BYTES: &str = "vltava-page-bytes";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest read, and time for a commit or a lookup.
 const FORWARD_TIMEOUT: Duration = MAX_WAIT.saturating_mul(2);
@@ -88,11 +90,14 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
             request = request.header(name, value);
         }
     }
-    call.shared.budget.check()?;
+    if call.parts.method == Method::GET {
+        call.shared.budget.check()?;
+        request = request.header(PAGE_BYTES, call.shared.budget.page_bytes());
+    }
     let Ok(mut received) = request.body(call.body.clone()).timeout(FORWARD_TIMEOUT).send().await else {
         return Ok(None);
     };
-    let mut charge = call.shared.budget.charge();
+    let mut charge = call.shared.budget.reader_charge();
     charge.set(received.content_length().unwrap_or(0).min(call.shared.config.memory_bytes as u64) as usize);
     let body = http_client::read_body(&mut received, call.shared.config.memory_bytes).await;
     let body = body.map_err(|error| Code::Retriable.with(format_args!("the instance's proxy has failed: {error}")))?;
@@ -138,8 +143,12 @@ async fn report(shared: Arc<Shared>, who: Who, peer: Peer, path: String, deliver
 
 /// A peer asks whether this proxy has an instance, waits until the outcome of a read is needed, or reports it.
 pub(crate) async fn internal(call: Call) -> Result<Response> {
-    let instance = call.shared.instances.find(&Key::of(&call)).filter(|_| call.is_forwarded).ok_or_else(not_found)?;
-    let Some(cursor) = call.query.number::<u64>("read")? else { return no_content() };
+    let instance = call.shared.instances.own.lock().get(&Key::of(&call)).cloned();
+    let instance = instance.filter(|_| call.is_forwarded).ok_or_else(not_found)?;
+    // An instance that is closing cannot be found, but still needs the outcome of its last read.
+    let Some(cursor) = call.query.number::<u64>("read")? else {
+        return if instance.closing.is_cancelled() { Err(not_found()) } else { no_content() };
+    };
     let find = |sent: &Sent| (sent.cursor == cursor).then(|| (sent.delivery.clone(), sent.is_due.clone()));
     let found = instance.last_response.lock().as_ref().and_then(find);
     let (delivery, is_due) = found.ok_or_else(|| Code::NotFound.with("the read has been settled"))?;

@@ -37,7 +37,8 @@ impl Ledger {
     /// Lowers the consumer's positions to the commit points.
     pub(super) fn commit_points(&self, mut positions: Offsets) -> Offsets {
         positions.retain(|partition, _| !self.revoked.contains(partition));
-        for (partition, offset) in lowest_offsets(&self.buffer).iter().chain(&self.unconfirmed) {
+        let unconfirmed = self.unconfirmed.iter().filter(|_| !types::canary::planted("proxy-commits-unconfirmed"));
+        for (partition, offset) in lowest_offsets(&self.buffer).iter().chain(unconfirmed) {
             if let Some(position) = positions.get_mut(partition).filter(|position| *offset < position.offset) {
                 *position = CommittedOffset::new(*offset);
             }

@@ -23,12 +23,13 @@ use vltava_client::{CommittedOffset, ConsumerConfig, OffsetSpec, TopicPartition}
 use vltava_http::{Operation, Resource, encode_segment};
 
 use self::sent::{Arrival, LastResponse};
-use self::task::{Action, Command, Mode, Page, Read, Target, Task};
+use self::task::{Action, Command, Farewell, Mode, Page, Read, Target, Task};
 use crate::call::{Call, JSON, V2, check_name, check_topic, no_content, response};
 use crate::callers::Owner;
 use crate::error::{Code, Error, Result};
 use crate::format::{Format, Printer};
 use crate::json::Loose;
+use crate::login::Login;
 use crate::peers::Peer;
 use crate::produce::v3::parse_time;
 
@@ -57,8 +58,10 @@ struct Instance {
     format: Format,
     read_timeout: Duration,
     min_bytes: usize,
+    login: Login,
     commands: mpsc::Sender<Command>,
     last_response: LastResponse,
+    farewell: Farewell,
     /// Cancels the newest read.
     newest_read: Mutex<CancellationToken>,
     closing: CancellationToken,
@@ -155,8 +158,10 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
         read_timeout: positive(creation.timeout)
             .map_or(shared.config.read_timeout, |it| Duration::from_millis(it.into())),
         min_bytes: positive(creation.min_bytes).unwrap_or(0) as usize,
+        login: Login::new(&mut config.client, &call.who),
         commands,
         last_response: LastResponse::default(),
+        farewell: Farewell::default(),
         newest_read: Mutex::default(),
         closing: shared.stopping.child_token(),
         closed: CancellationToken::new(),
@@ -171,8 +176,14 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
         if own.len() >= shared.config.max_instances {
             return Err(shared.monitor.at_limit("instances.max"));
         }
-        let task =
-            Task::new(shared.clone(), config, printer, instance.last_response.clone(), instance.closing.clone())?;
+        let task = Task::new(
+            shared.clone(),
+            config,
+            printer,
+            instance.last_response.clone(),
+            instance.farewell.clone(),
+            instance.closing.clone(),
+        )?;
         own.insert(key.clone(), instance.clone());
         let held = (shared.clone(), key.clone(), instance.closed.clone().drop_guard(), membership);
         shared.spawn(async move {
@@ -192,19 +203,27 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
     call.ok(&json!({"instance_id": key.name, "base_uri": url}))
 }
 
-/// Returns the instance of the request's path, or else the response of the proxy that has it.
+/// Returns the instance of the request's path with the request's credentials, or else the response of the proxy that has it.
 macro_rules! own_instance {
     ($call:ident) => {{
         let key = Key::of(&$call);
         $call.who.require(Operation::Read, Resource::group(&key.group))?;
         match $call.shared.instances.find(&key) {
-            Some(instance) => instance,
+            Some(instance) => instance.for_request(&$call).await?,
             None => return Box::pin(forward::forward(&$call, &key)).await,
         }
     }};
 }
 
 impl Instance {
+    async fn for_request(self: Arc<Self>, call: &Call) -> Result<Arc<Instance>> {
+        let Err(error) = self.login.renew(&call.shared, &call.who).await else { return Ok(self) };
+        // A 401 would blame the request's credentials, which are valid.
+        self.closing.cancel();
+        Err(Code::NoInstance
+            .with(format_args!("the instance's credentials have expired; create it again: {}", error.message)))
+    }
+
     async fn request<T>(&self, command: impl FnOnce(oneshot::Sender<Result<T>>) -> Command) -> Result<T> {
         let (reply, result) = oneshot::channel();
         if let Err(mpsc::error::TrySendError::Full(_)) = self.commands.try_send(command(reply)) {
@@ -223,6 +242,7 @@ async fn act(call: Call, parse: fn(&Call) -> Result<Action>) -> Result<Response>
 
 pub(crate) async fn delete(call: Call) -> Result<Response> {
     let instance = own_instance!(call);
+    *instance.farewell.lock() = Some(arrival(&call)?);
     instance.closing.cancel();
     instance.closed.cancelled().await;
     no_content()
@@ -239,6 +259,12 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
         timeout: positive("timeout")?.map_or(instance.read_timeout, Duration::from_millis).min(MAX_WAIT),
         min_bytes: instance.min_bytes,
         max_bytes: positive("max_bytes")?.map_or(usize::MAX, |it| it as usize).min(call.shared.config.max_read_bytes),
+        max_page_bytes: call.header(forward::PAGE_BYTES).and_then(|it| it.parse().ok()).unwrap_or(usize::MAX),
+        // The registry must get the caller's newest credentials too.
+        schemas: match (instance.format, call.who.authorization()) {
+            (Format::Schema(_), Some(_)) => Some(call.clients()?.schemas()?.clone()),
+            _ => None,
+        },
         is_forwarded: call.is_forwarded,
         arrival,
         superseded: CancellationToken::new(),
@@ -253,6 +279,9 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
             Page { body: "[]".into(), cursor: None, tracker: None }
         }
     };
+    if let Some(error) = instance.login.rejection().filter(|_| page.cursor.is_none()) {
+        return Err(error);
+    }
     let mut response = response(StatusCode::OK, media_type, page.body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().insert(CURSOR, page.cursor.or(arrival.cursor).unwrap_or(0).into());
@@ -355,7 +384,7 @@ pub(crate) async fn subscribe(call: Call) -> Result<Response> {
             }
             Subscription { topics: None, topic_pattern: None } => return Ok(Action::Nothing),
         };
-        Ok(Action::Subscribe(mode))
+        Ok(Action::Subscribe(mode, arrival(call)?))
     })
     .await
 }
@@ -365,13 +394,14 @@ pub(crate) async fn subscription(call: Call) -> Result<Response> {
 }
 
 pub(crate) async fn unsubscribe(call: Call) -> Result<Response> {
-    act(call, |_| Ok(Action::Subscribe(Mode::Nothing))).await
+    act(call, |call| Ok(Action::Subscribe(Mode::Nothing, arrival(call)?))).await
 }
 
 pub(crate) async fn assign(call: Call) -> Result<Response> {
     act(call, |call| {
         let partitions: std::collections::BTreeSet<_> = partitions(call)?;
-        Ok(Action::Subscribe(if partitions.is_empty() { Mode::Nothing } else { Mode::Partitions(partitions) }))
+        let mode = if partitions.is_empty() { Mode::Nothing } else { Mode::Partitions(partitions) };
+        Ok(Action::Subscribe(mode, arrival(call)?))
     })
     .await
 }

@@ -18,7 +18,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(super) type LastResponse = Arc<Mutex<Option<Sent>>>;
 
-/// What a read or a commit shows about earlier responses.
+/// What a request shows about earlier responses.
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
     pub(super) at: Instant,
@@ -30,7 +30,7 @@ pub(super) struct Sent {
     pub(super) delivery: Delivery,
     /// Cancelled when the outcome is needed, or will never be. The peer waits for this before it reports.
     pub(super) is_due: CancellationToken,
-    at: Instant,
+    pub(super) at: Instant,
     timeout: Duration,
 }
 

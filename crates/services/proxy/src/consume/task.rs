@@ -22,11 +22,13 @@ use crate::callers::Who;
 use crate::error::{Code, Error, Result};
 use crate::format::Printer;
 use crate::prefetch::{Prefetch, detached, memory, payload, unread};
+use crate::schemas::Schemas;
 use crate::shared::Shared;
 
 /// How long a read that has records waits for those of other partitions.
 const LINGER: Duration = Duration::from_millis(20);
-/// Some load balancers reset every connection. Their callers would never advance, so this many in a row are an error.
+/// Some load balancers reset every connection. With `redeliver.after.reset`, their callers would never advance, so this
+/// many in a row are an error.
 const MAX_RESETS: u32 = 3;
 /// How long an automatic commit may delay requests. It continues in the background.
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,8 +36,13 @@ const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// The least time that a read waits for records which were dropped. Reads that are shorter than a fetch would never get them.
 const REFETCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a rebalance may wait for the confirmation of a response.
+const MAX_REBALANCE_DELAY: Duration = Duration::from_secs(5);
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The DELETE that has closed an instance.
+pub(super) type Farewell = Arc<Mutex<Option<Arrival>>>;
 
 pub(super) enum Command {
     /// The result is `None` if a newer read has taken this one's place.
@@ -49,6 +56,9 @@ pub(super) struct Read {
     pub(super) timeout: Duration,
     pub(super) min_bytes: usize,
     pub(super) max_bytes: usize,
+    /// The limit of a forwarding proxy.
+    pub(super) max_page_bytes: usize,
+    pub(super) schemas: Option<Arc<Schemas>>,
     pub(super) is_forwarded: bool,
     pub(super) arrival: Arrival,
     /// Cancelled by the next read. The caller has probably given up on this one, behind a load balancer that still waits.
@@ -57,7 +67,7 @@ pub(super) struct Read {
 
 pub(super) enum Action {
     Nothing,
-    Subscribe(Mode),
+    Subscribe(Mode, Arrival),
     Subscription,
     Assignment,
     Commit(Offsets),
@@ -74,7 +84,7 @@ pub(super) enum Target {
 }
 
 /// What an instance reads.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum Mode {
     Nothing,
     Topics(Vec<String>),
@@ -98,6 +108,7 @@ pub(super) struct Task {
     mode: Mode,
     ledger: Arc<Mutex<Ledger>>,
     last_response: LastResponse,
+    farewell: Farewell,
     /// Of the last response with records. It starts at a random number, so that another instance's cursor confirms nothing.
     cursor: u64,
     requires_cursor: bool,
@@ -119,6 +130,7 @@ impl Task {
         mut config: ConsumerConfig,
         printer: Printer,
         last_response: LastResponse,
+        farewell: Farewell,
         closing: CancellationToken,
     ) -> Result<Task> {
         let commits = std::mem::take(&mut config.auto_commit);
@@ -135,6 +147,7 @@ impl Task {
             mode: Mode::Nothing,
             ledger,
             last_response,
+            farewell,
             // JavaScript's numbers have 53 bits.
             cursor: Random::system().next_u64() >> 12,
             was_superseded: false,
@@ -172,6 +185,10 @@ impl Task {
             }
         }
         drop(commands);
+        let farewell = self.farewell.lock().take();
+        if let Some(arrival) = farewell {
+            self.confirm_before_leaving(arrival).await;
+        }
         self.until_member_id().await;
         if let Err(error) = self.consumer.close().await {
             tracing::debug!(%error, "a consumer instance has not closed cleanly");
@@ -183,29 +200,15 @@ impl Task {
         match command {
             Command::Read(_, reply) if reply.is_closed() => {}
             Command::Read(read, mut reply) => {
-                let page = self.read(&read, &mut reply).await.map_err(|error| self.end_if_expired(error));
+                let page = self.read(&read, &mut reply).await;
                 self.was_superseded = matches!(page, Ok(None));
                 self.prefetch.renew();
                 if let Err(Ok(Some(Page { cursor: Some(_), .. }))) = reply.send(page) {
                     self.last_response.lock().iter().for_each(|sent| sent.delivery.report(Outcome::Lost));
                 }
             }
-            Command::Change(action, reply) => {
-                let result = Box::pin(self.change(action)).await;
-                drop(reply.send(result.map_err(|error| self.end_if_expired(error))));
-            }
+            Command::Change(action, reply) => drop(reply.send(Box::pin(self.change(action)).await)),
         }
-    }
-
-    /// The consumer keeps the password or token of the request that created it. When the brokers reject that, the caller
-    /// must create the instance again. A 401 would blame its current credentials, which are valid.
-    fn end_if_expired(&self, error: Error) -> Error {
-        if !error.is(Code::Unauthenticated) {
-            return error;
-        }
-        self.closing.cancel();
-        Code::NoInstance
-            .with(format_args!("the instance's credentials have expired; create it again: {}", error.message))
     }
 
     /// Polls with all partitions paused. A new partition is not paused yet, so it can add one poll to the buffer.
@@ -218,6 +221,14 @@ impl Task {
         };
         if let Mode::Nothing = self.mode {
             return sleep(poll_timeout).await;
+        }
+        // A rebalance would hand the records of an unconfirmed response to another member, so it waits for the caller a while.
+        let sent_at = self.last_response.lock().as_ref().map(|sent| sent.at);
+        let grace = sent_at
+            .zip(self.commit_interval)
+            .map(|(at, interval)| interval.min(MAX_REBALANCE_DELAY).saturating_sub(at.elapsed()));
+        if let Some(grace) = grace.filter(|grace| !grace.is_zero()) {
+            return sleep(grace.min(poll_timeout)).await;
         }
         let assignment = Vec::from_iter(self.consumer.assignment());
         // The partitions are assigned.
@@ -236,7 +247,6 @@ impl Task {
                 Some(bytes)
             }
             Err(error) => {
-                self.end_if_expired(error.clone().into());
                 self.failure = Some(error);
                 None
             }
@@ -273,7 +283,8 @@ impl Task {
         let Some(outcome) = self.last_response.lock().as_ref().map(|sent| sent.outcome(arrival)) else { return Ok(()) };
         let outcome = outcome.await;
         *self.last_response.lock() = None;
-        let is_reset = outcome == Outcome::Reset && self.shared.config.redelivers_after_reset;
+        let is_reset = outcome == Outcome::Reset
+            && (self.shared.config.redelivers_after_reset || types::canary::planted("proxy-repeats-after-reset"));
         self.resets = if is_reset { self.resets + 1 } else { 0 };
         let unconfirmed = std::mem::take(&mut self.ledger.lock().unconfirmed);
         if outcome == Outcome::Lost || is_reset {
@@ -292,6 +303,18 @@ impl Task {
         Ok(())
     }
 
+    /// Confirms the last response before the instance gives up partitions, and commits it if commits are automatic.
+    async fn confirm_before_leaving(&mut self, arrival: Arrival) {
+        let has_evidence = arrival.cursor.is_some() || !self.requires_cursor;
+        if has_evidence && self.last_response.lock().as_ref().is_some_and(|sent| sent.may_be_confirmed_by(arrival)) {
+            // After an error the records stay uncommitted, and are delivered again.
+            let _ = self.confirm(arrival).await;
+        }
+        if self.commit_interval.is_some() {
+            self.auto_commit().await;
+        }
+    }
+
     fn seek(&mut self, offsets: BTreeMap<TopicPartition, i64>) -> Result<()> {
         self.ledger.lock().forget(|partition| offsets.contains_key(partition));
         self.failure.take_if(|error| error.partition().is_some_and(|partition| offsets.contains_key(partition)));
@@ -308,6 +331,7 @@ impl Task {
             return Err(Code::IllegalState.with("the instance has no subscription and no assignment"));
         }
         self.consumer.resume(&Vec::from_iter(self.consumer.assignment()))?;
+        self.printer.schemas = read.schemas.clone().or(self.printer.schemas.take());
         let closing = self.closing.clone();
         tokio::select! {
             biased;
@@ -346,12 +370,16 @@ impl Task {
         Ok(Some(page))
     }
 
+    fn page_bytes(&self, read: &Read) -> usize {
+        self.shared.budget.page_bytes().min(read.max_page_bytes)
+    }
+
     async fn fill_buffer(&mut self, read: &Read) {
         let start = Instant::now();
         let first_timeout = if self.prefetch.has_dropped() { read.timeout.max(REFETCH_TIMEOUT) } else { read.timeout };
-        let max_bytes = read.max_bytes.min(self.shared.budget.max_response_bytes());
+        let max_bytes = read.max_bytes.min(self.page_bytes(read));
         let mut bytes: usize = self.ledger.lock().buffer.iter().map(memory).sum();
-        let mut charge = self.shared.budget.charge();
+        let mut charge = self.shared.budget.reader_charge();
         while bytes < max_bytes && self.failure.is_none() {
             // A rebalance may have emptied the buffer.
             let has_records = !self.ledger.lock().buffer.is_empty();
@@ -369,13 +397,14 @@ impl Task {
 
     /// Prints the first record, and then as many as the limits allow. An error ends the page, or fails an empty one.
     async fn print(&mut self, read: &Read, records: &[ConsumerRecord]) -> Result<(Bytes, usize)> {
-        let mut charge = self.shared.budget.charge();
+        let page_bytes = self.page_bytes(read);
+        let mut charge = self.shared.budget.reader_charge();
         let mut out = vec![b'['];
         let mut payload_bytes = 0;
         let mut count = 0;
         for record in records {
             payload_bytes += payload(record);
-            if count > 0 && (payload_bytes > read.max_bytes || out.len() >= self.shared.budget.max_response_bytes()) {
+            if count > 0 && (payload_bytes > read.max_bytes || out.len() >= page_bytes) {
                 break;
             }
             let start = out.len();
@@ -412,7 +441,12 @@ impl Task {
         let name = |it: &TopicPartition| json!({"topic": &*it.topic, "partition": it.partition});
         Ok(match action {
             Action::Nothing => None,
-            Action::Subscribe(mode) => self.subscribe(mode).await.map(|()| None)?,
+            // Subscribing again would start a rebalance, which returns to the committed offsets.
+            Action::Subscribe(mode, _) if mode == self.mode && self.failure.is_none() => None,
+            Action::Subscribe(mode, arrival) => {
+                self.confirm_before_leaving(arrival).await;
+                self.subscribe(mode).await.map(|()| None)?
+            }
             Action::Seek(targets) => self.seek_to(targets).await.map(|()| None)?,
             Action::SeekAll(partitions, spec) => {
                 let partitions = if partitions.is_empty() { self.consumer.assignment() } else { partitions };
@@ -488,9 +522,6 @@ impl Task {
                 self.consumer.subscribe_pattern(pattern).map_err(|it| Code::Invalid.with(it))?
             }
             (_, Mode::Partitions(partitions)) => {
-                if self.commit_interval.is_some() {
-                    self.auto_commit().await;
-                }
                 self.consumer.assign(partitions.clone())?;
                 self.ledger.lock().forget(|partition| !partitions.contains(partition));
             }

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use serde::Deserialize;
 use vltava_client::{Delivery, ProducerRecord, RecordMetadata, SendError};
@@ -22,6 +23,8 @@ use crate::monitor::Monitor;
 /// The memory of a record besides its bytes: its draft, its delivery and its result.
 const RECORD_BYTES: usize = 256;
 const MAX_HEADERS: usize = 1000;
+/// How long a broker may take to learn of new partitions.
+const METADATA_LAG: Duration = Duration::from_millis(500);
 
 /// A record whose key and value are in a buffer.
 #[derive(Default)]
@@ -128,6 +131,13 @@ impl InFlight {
         if let Some(error) = &self.failure {
             return Err(error.clone());
         }
+        if let (Some(partition), None) = (draft.partition, self.partitions) {
+            match self.clients.producer.partitions_for(topic).await {
+                Ok(count) if (partition as usize) < count => {}
+                Ok(_) => self.partitions = Box::pin(self.count_without(topic, partition)).await,
+                Err(error) => return Err(Box::pin(self.not_sent(topic, error)).await),
+            }
+        }
         if let Some((partition, count)) = draft.partition.zip(self.partitions)
             && partition as usize >= count
         {
@@ -139,6 +149,17 @@ impl InFlight {
             Ok(delivery) => Ok(delivery),
             Err(error) => Err(Box::pin(self.not_sent(topic, error)).await),
         }
+    }
+
+    /// The number of the topic's partitions, if this one is not among them. The producer would wait for it to appear.
+    async fn count_without(&self, topic: &str, partition: i32) -> Option<usize> {
+        let count = async || {
+            let described = self.clients.admin.describe_topics([topic]).await.into_values().next()?.ok()?;
+            Some(described.partitions.len()).filter(|count| partition as usize >= *count)
+        };
+        count().await?;
+        tokio::time::sleep(METADATA_LAG).await;
+        count().await
     }
 
     async fn not_sent(&mut self, topic: &str, cause: SendError) -> Error {

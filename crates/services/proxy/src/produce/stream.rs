@@ -60,7 +60,7 @@ pub(crate) async fn produce(call: Call, mut body: Body) -> Result<Response> {
     let call = Arc::new(call);
     // The semaphore bounds the channel.
     let (groups, results) = mpsc::unbounded_channel();
-    let share_bytes = MAX_STREAM_BYTES.min(call.shared.budget.max_response_bytes());
+    let share_bytes = MAX_STREAM_BYTES.min(call.shared.budget.share_bytes());
     let reader = Reader {
         who: call.who.clone(),
         splitter: Splitter::default(),

@@ -12,6 +12,7 @@ use vltava_http::MAX_JSON_DEPTH;
 use super::{Draft, InFlight, RECORD_BYTES, append};
 use crate::budget::Charge;
 use crate::call::{Call, JSON, check_topic, response};
+use crate::callers::Acting;
 use crate::callers::Clients;
 use crate::error::{Code, Error, Result};
 use crate::format::Format;
@@ -41,6 +42,8 @@ pub(crate) async fn produce(mut call: Call) -> Result<Response> {
     let format = match call.media_types(header::CONTENT_TYPE).next().unwrap_or_default() {
         "" => Format::Binary,
         name if name.eq_ignore_ascii_case(JSON) => Format::Json,
+        // `navigator.sendBeacon` sends this type. The server has checked the page's origin.
+        "text/plain" if call.who.acting == Acting::Open && call.header(header::ORIGIN).is_some() => Format::Json,
         name => Format::of_media_type(name).ok_or_else(wrong_media_type)?,
     };
     call.require_endpoint(format)?;

@@ -83,7 +83,7 @@ impl Member {
         }
     }
 
-    /// Returns when the member is unused and holds no job, or when its credentials have expired.
+    /// Returns when the member is unused and holds no job, or when the brokers reject the proxy's own credentials.
     pub(super) async fn serve(&mut self, commands: &mut mpsc::Receiver<Command>) {
         let stopping = self.shared.stopping.clone();
         let mut next_sweep = Instant::now() + SWEEP_INTERVAL;

@@ -1,13 +1,14 @@
-//! Share groups as queues. Callers with the same credentials share one member for each group and topic.
+//! Share groups as queues. The requests of one caller share one member for each group and topic.
 //!
 //! A receipt names the proxy, the member and the job, so any proxy can pass it to the member that holds the lock.
 
 mod member;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -25,6 +26,7 @@ use crate::consume::MAX_WAIT;
 use crate::error::{Code, Error, Result};
 use crate::format::{Format, Printer};
 use crate::json::{Loose, push_number};
+use crate::login::{Login, has_token};
 use crate::metadata::describe_topic;
 
 const MAX_JOBS: usize = 500;
@@ -36,10 +38,18 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(35);
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
     owner: Owner,
-    /// A token expires, so a member never acts for a request with another one.
-    authorization: Option<HeaderValue>,
+    /// A member cannot change between a password and tokens.
+    has_token: bool,
     group: String,
     topic: String,
+}
+
+/// What requests hold of a member.
+#[derive(Clone)]
+struct Handle {
+    id: u64,
+    commands: mpsc::Sender<Command>,
+    login: Arc<Login>,
 }
 
 #[derive(Default)]
@@ -48,7 +58,7 @@ pub(crate) struct Queues(Mutex<Registry>);
 #[derive(Default)]
 struct Registry {
     ids: HashMap<Key, u64>,
-    members: HashMap<u64, (Key, mpsc::Sender<Command>)>,
+    members: HashMap<u64, (Key, Handle)>,
     last_id: u64,
 }
 
@@ -82,8 +92,8 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
     }
     let clients = call.clients()?;
     let printer = clients.printer(request.format.as_deref().map_or(Ok(Format::Json), Format::parse)?)?;
-    let authorization = call.who.authorization().cloned();
-    let key = Key { owner: call.who.owner(), authorization, group: group.to_owned(), topic: request.topic };
+    let key =
+        Key { owner: call.who.owner(), has_token: has_token(&call.who), group: group.to_owned(), topic: request.topic };
     let has_member = call.shared.queues.0.lock().ids.contains_key(&key);
     // A mistyped topic would look like an empty queue.
     if !has_member && !clients.consumer(&call.who).allow_auto_create_topics {
@@ -93,32 +103,40 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
     // Jobs that are acquired must be handed out, so the budget decides before.
     call.shared.budget.check()?;
     while !call.shared.stopping.is_cancelled() {
-        let (id, commands) = member(&call, &clients, &key)?;
+        let Handle { id, commands, login } = member(&call, &clients, &key)?;
+        login.renew(&call.shared, &call.who).await?;
         let (reply, result) = oneshot::channel();
         // A member that is ending drops the request, and the next one takes it.
         let _ = commands.send(Command::Receive(Waiter { max_jobs, deadline, reply })).await;
         if let Ok(jobs) = result.await {
-            return Ok(respond(&call, &printer, id, jobs?).await);
+            let jobs = jobs?;
+            return match login.rejection().filter(|_| jobs.is_empty()) {
+                Some(error) => Err(error),
+                None => Ok(respond(&call, &printer, id, jobs).await),
+            };
         }
     }
     Err(Code::Retriable.with("the proxy is stopping"))
 }
 
-fn member(call: &Call, clients: &Clients, key: &Key) -> Result<(u64, mpsc::Sender<Command>)> {
+fn member(call: &Call, clients: &Clients, key: &Key) -> Result<Handle> {
     let shared = call.shared.clone();
     let mut registry = call.shared.queues.0.lock();
-    if let Some((id, (_, commands))) = registry.ids.get(key).and_then(|id| registry.members.get_key_value(id)) {
-        return Ok((*id, commands.clone()));
+    if let Some((_, handle)) = registry.ids.get(key).and_then(|id| registry.members.get(id)) {
+        return Ok(handle.clone());
     }
     if registry.members.len() >= shared.config.max_queues {
         return Err(shared.monitor.at_limit("queues.max"));
     }
-    let consumer = ShareConsumer::new(ProxyConfig::share_consumer(clients.consumer(&call.who), &key.group))?;
+    let mut config = clients.consumer(&call.who);
+    let login = Arc::new(Login::new(&mut config.client, &call.who));
+    let consumer = ShareConsumer::new(ProxyConfig::share_consumer(config, &key.group))?;
     let (commands, mut received) = mpsc::channel(MAX_WAITING);
     registry.last_id += 1;
     let id = registry.last_id;
     registry.ids.insert(key.clone(), id);
-    registry.members.insert(id, (key.clone(), commands.clone()));
+    let handle = Handle { id, commands, login };
+    registry.members.insert(id, (key.clone(), handle.clone()));
     let key = key.clone();
     call.shared.spawn(async move {
         // Other proxies must be able to find this one before it issues a receipt.
@@ -133,12 +151,12 @@ fn member(call: &Call, clients: &Clients, key: &Key) -> Result<(u64, mpsc::Sende
         drop(received);
         member.close().await;
     });
-    Ok((id, commands))
+    Ok(handle)
 }
 
 async fn respond(call: &Call, printer: &Printer, member: u64, jobs: Vec<Job>) -> Response {
     let mut out = b"{\"jobs\":[".to_vec();
-    let mut charge = call.shared.budget.charge();
+    let mut charge = call.shared.budget.reader_charge();
     for job in &jobs {
         let mut printed =
             Err(Code::AtLimit.with("the decoded jobs exceed the size of a response; receive fewer at once"));
@@ -238,16 +256,22 @@ async fn settle(call: Call, verdict: Verdict) -> Result<Response> {
         json!({"receipt": receipt, "error_code": error.map(|it| it.code), "error": error.map(|it| &*it.message)})
     };
     let body = json!({"results": receipts.iter().zip(&results).map(entry).collect::<Value>()});
-    Ok(response(StatusCode::OK, JSON, call.shared.budget.charge().hold(body.to_string().into_bytes())))
+    Ok(response(StatusCode::OK, JSON, call.shared.budget.reader_charge().hold(body.to_string().into_bytes())))
 }
 
 /// Returns no results if the member has ended or belongs to someone else.
 async fn settle_here(call: &Call, verdict: Verdict, member: u64, jobs: Vec<u64>) -> Vec<Result<()>> {
     let found = call.shared.queues.0.lock().members.get(&member).cloned();
     let is_callers = |key: &Key| key.owner == call.who.owner() && key.group == call.parameter(0);
-    let Some((key, commands)) = found.filter(|(key, _)| is_callers(key)) else { return Vec::new() };
+    let Some((key, Handle { commands, login, .. })) = found.filter(|(key, _)| is_callers(key)) else {
+        return Vec::new();
+    };
     if let Err(error) = call.who.require(Operation::Read, Resource::topic(&key.topic)) {
         return vec![Err(error); jobs.len()];
+    }
+    // If the member's own credentials have expired, so have its locks.
+    if login.renew(&call.shared, &call.who).await.is_err() {
+        return Vec::new();
     }
     let (reply, results) = oneshot::channel();
     // An ended member drops `reply`.

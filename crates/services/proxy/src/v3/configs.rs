@@ -129,7 +129,7 @@ impl Cluster {
     /// Leaves out a topic that the caller may not describe, or that was just deleted.
     async fn list_all(&self, kind: &str, path: &str, mut resources: Vec<ConfigResource>) -> Result<Response> {
         resources.retain(|it| self.call.who.may(Operation::DescribeConfigs, acl_resource(it)));
-        let mut charge = self.call.shared.budget.charge();
+        let mut charge = self.call.shared.budget.reader_charge();
         let mut text = super::list(kind, &format!("{}{path}", self.url), []).to_string().into_bytes();
         let mut data = Vec::new();
         // A cluster can have millions of entries, so each becomes text at once.

@@ -10,9 +10,13 @@ use runtime::Random;
 use serde_json::Value::Null;
 use serde_json::json;
 use testkit::eventually;
+use tokio::io::AsyncWriteExt;
 use vltava_client::Admin;
 
-use crate::harness::{Api, admin, broker, list, start};
+use crate::harness::{Api, admin, broker, list, read_until, start};
+
+/// `lose_response` acknowledges a response before it resets the connection, which only this key counts as a loss.
+const RESET_IS_LOSS: (&str, &str) = ("redeliver.after.reset", "true");
 
 /// The committed offsets of the partitions of `t`.
 async fn committed(admin: &Admin, group: &str) -> Vec<(i64, i64)> {
@@ -46,14 +50,58 @@ async fn automatic_commit_covers_a_response_only_after_the_next_read() {
     assert_eq!(api.read(&instance, 4).await, [10, 11]);
     assert_eq!(api.read(&instance, 4).await, [12, 13]);
     eventually("the first response is committed", async || committed(&admin, "g").await == [(0, 2)]).await;
-    api.ok(&format!("DELETE {instance}"), Null).await;
-    assert_eq!(committed(&admin, "g").await, [(0, 2)]);
+    assert_eq!(api.read(&instance, 4).await, [14, 15]);
+    api.ok(&format!("DELETE {instance}?cursor=0"), Null).await;
+    assert_eq!(committed(&admin, "g").await, [(0, 4)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_that_reads_once_and_leaves_gets_each_record_once() {
+    let broker = broker(1, &[]).await;
+    let (_first, owner) = start(&broker, &[]).await;
+    let (_second, other) = start(&broker, &[]).await;
+    owner.produce(10..40, 1).await;
+    let mut values = 10..;
+    for (reader, closer) in [(&owner, &owner), (&other, &owner), (&owner, &other), (&other, &other)] {
+        let instance = owner.subscriber("g", "a", true).await;
+        assert_eq!(reader.read(&instance, 1).await, [values.next().unwrap()]);
+        closer.ok(&format!("POST {instance}/subscription"), json!({"topics": ["t"]})).await;
+        assert_eq!(reader.read(&instance, 1).await, [values.next().unwrap()]);
+
+        closer.ok(&format!("DELETE {instance}/subscription"), Null).await;
+        closer
+            .ok(&format!("POST {instance}/assignments"), json!({"partitions": [{"topic": "t", "partition": 0}]}))
+            .await;
+        assert_eq!(reader.read(&instance, 1).await, [values.next().unwrap()]);
+        closer.ok(&format!("DELETE {instance}"), Null).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg(target_os = "linux")]
+async fn response_that_has_not_arrived_is_delivered_again() {
+    let broker = broker(1, &[]).await;
+    let (proxy, api) = start(&broker, &[]).await;
+    api.ok("POST /topics/t", json!({"records": [{"value": "x".repeat(200_000)}]})).await;
+    let instance = api.subscriber("g", "a", true).await;
+    for next in [format!("POST {instance}/offsets"), format!("DELETE {instance}")] {
+        // The client's kernel takes only a few KiB of the response.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(2048).unwrap();
+        let mut stream = socket.connect(proxy.address()).await.unwrap();
+        stream.write_all(format!("GET {instance}/records?timeout=60000 HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
+        stream.peek(&mut [0]).await.unwrap();
+        drop(stream);
+        api.ok(&next, Null).await;
+        assert_eq!(committed(&admin(&broker), "g").await, [(0, 0)]);
+    }
+    assert_eq!(api.metric("lost_responses_total").await, 2.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_response_is_returned_again_however_often_the_client_resets() {
     let broker = broker(1, &[]).await;
-    let (_proxy, api) = start(&broker, &[]).await;
+    let (_proxy, api) = start(&broker, &[RESET_IS_LOSS]).await;
     api.produce(10..40, 1).await;
     let instance = api.subscriber("g", "a", true).await;
     let request = format!("GET {instance}/records?timeout=60000&max_bytes=4");
@@ -70,13 +118,15 @@ async fn unread_response_is_returned_again_however_often_the_client_resets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn load_balancer_that_resets_every_connection_can_be_declared() {
+async fn load_balancer_that_resets_every_connection_causes_no_repetition() {
     let broker = broker(1, &[]).await;
-    let (_proxy, api) = start(&broker, &[("redeliver.after.reset", "false")]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
     api.produce(10..40, 1).await;
     let instance = api.subscriber("g", "a", true).await;
     for _ in 0..4 {
-        api.lose_response(&format!("GET {instance}/records?timeout=60000&max_bytes=4")).await;
+        let mut socket = api.raw(&format!("GET {instance}/records?timeout=60000&max_bytes=4"), "\r\n").await;
+        read_until(&mut socket, "}]").await;
+        socket.set_zero_linger().unwrap();
     }
     assert_eq!(api.read(&instance, 4).await, [18, 19]);
 }
@@ -84,7 +134,7 @@ async fn load_balancer_that_resets_every_connection_can_be_declared() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn response_that_is_lost_at_a_forwarding_proxy_is_returned_again() {
     let broker = broker(1, &[]).await;
-    let (_first, owner) = start(&broker, &[]).await;
+    let (_first, owner) = start(&broker, &[RESET_IS_LOSS]).await;
     let (_second, other) = start(&broker, &[]).await;
     owner.produce(10..40, 1).await;
     let instance = owner.subscriber("g", "a", false).await;
@@ -97,7 +147,7 @@ async fn response_that_is_lost_at_a_forwarding_proxy_is_returned_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_that_a_load_balancer_keeps_open_gets_no_records_after_the_next_read() {
     let broker = broker(1, &[]).await;
-    let (_proxy, api) = start(&broker, &[]).await;
+    let (_proxy, api) = start(&broker, &[RESET_IS_LOSS]).await;
     api.produce(10..11, 1).await;
     let instance = api.subscriber("g", "a", false).await;
     let read = format!("GET {instance}/records?timeout=60000");
@@ -253,7 +303,7 @@ async fn run_sequences(rounds: u64, set: &[(&str, &str)]) {
     let heartbeats =
         [("group.consumer.heartbeat.interval.ms", "50"), ("group.consumer.min.heartbeat.interval.ms", "50")];
     let broker = broker(3, &heartbeats).await;
-    let keys = [("consumer.auto.commit.interval.ms", "20"), ("consumer.max.poll.records", "7")];
+    let keys = [("consumer.auto.commit.interval.ms", "20"), ("consumer.max.poll.records", "7"), RESET_IS_LOSS];
     let keys = [&keys, set].concat();
     let (_proxy, api) = start(&broker, &keys).await;
     let (_other, other) = start(&broker, &keys).await;

@@ -69,3 +69,20 @@ async fn unknown_query_parameter_is_rejected_except_on_confluents_routes() {
     api.fails("POST /queues/q/receive?timeout=5", r#"{"topic": "t"}"#, 400).await;
     assert_eq!(api.get("/topics?other=1").await, json!(["t"]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_that_cannot_start_now_lets_a_browser_try_again() {
+    let broker = broker(1, &[]).await;
+    // Nothing listens there once the listener is dropped.
+    let down = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let keys = [
+        ("http.authentication.bootstrap.servers", down.as_str()),
+        ("http.authentication.security.protocol", "SASL_PLAINTEXT"),
+        ("http.authentication.sasl.mechanism", "PLAIN"),
+    ];
+    let (_proxy, api) = start(&broker, &keys).await;
+    let reply = api.user("alice").with("last-event-id", "0:7").call("GET /topics/t/events", "").await;
+    assert_eq!((reply.status, reply.headers["content-type"].as_bytes()), (200, &b"text/event-stream"[..]));
+    assert!(reply.text.starts_with("id: 0:7\nevent: failure\ndata: {\"error_code\":503"), "{reply:?}");
+    api.fails("GET /topics/t/events", "", 401).await;
+}

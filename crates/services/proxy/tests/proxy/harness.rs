@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use access::HttpSettings;
+use access::{HttpSettings, Service};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proxy::{Proxy, ProxyConfig};
@@ -77,7 +77,10 @@ impl Api {
     pub fn new(url: &str, tls_keys: &[(&str, &str)]) -> Api {
         let keys: Properties = tls_keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let own_url = if keys.is_empty() { "http://localhost:0" } else { url };
-        let client = HttpSettings::from_properties(&keys, own_url, &"unused:1".into()).unwrap().peer_client().unwrap();
+        let client = HttpSettings::from_properties(Service::Proxy, &keys, own_url, &"unused:1".into())
+            .unwrap()
+            .peer_client()
+            .unwrap();
         Api { client, url: url.to_owned(), headers: vec![("content-type", "application/json".to_owned())] }
     }
 

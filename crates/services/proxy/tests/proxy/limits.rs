@@ -218,6 +218,8 @@ async fn instances_queues_and_event_streams_have_limits() {
     assert!(api.fails("POST /queues/other/receive", body, 429).await.contains("queues.max"));
     let stream = api.open("GET /topics/t/events", "").await;
     assert!(api.fails("GET /topics/t/events", "", 429).await.contains("event.streams.max"));
+    let browser = api.with("accept", "text/event-stream").call("GET /topics/t/events", "").await;
+    assert!(browser.status == 200 && browser.text.starts_with("event: failure\n"), "{browser:?}");
     drop(stream);
     api.until_metric("event_streams", 0.0).await;
 }
@@ -234,8 +236,9 @@ async fn page_of_another_origin_needs_cors() {
     {
         api.with("origin", "https://evil.example").fails(request, body, 403).await;
         api.with("sec-fetch-site", "cross-site").fails(request, body, 40301).await;
-        api.with("host", "evil.example").fails(request, body, 403).await;
+        api.with("host", "evil.example").with("origin", "http://evil.example").fails(request, body, 403).await;
     }
+    api.with("host", "upstream-of-nginx").get("/topics").await;
     let browser = api.with("user-agent", "Mozilla/5.0").with("accept-language", "en");
     browser.fails(&format!("GET {instance}/records"), "", 40301).await;
     browser.with("referer", &format!("{}/page", api.url)).get(&format!("{instance}/records?timeout=1")).await;
@@ -245,6 +248,8 @@ async fn page_of_another_origin_needs_cors() {
     let reply = shop.call("POST /topics/t", body).await;
     assert_eq!(reply.json["offsets"][0]["offset"], 0);
     assert_eq!(reply.headers["access-control-allow-origin"], "https://shop.example");
+    let beacon = shop.with("content-type", "text/plain;charset=UTF-8").call("POST /topics/t", body).await;
+    assert_eq!(beacon.json["offsets"][0]["offset"], 1);
     shop.fails("GET /topics/t/events", "", 403).await;
 }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use testkit::{AUDIENCE, Authority, ISSUER, IdentityProvider, TestBroker, eventually};
 use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
 
-use crate::harness::{Api, BROKER_KEYS, list, read_until, start};
+use crate::harness::{Api, BROKER_KEYS, configure_queue, list, read_until, start};
 use crate::produce::start_registry;
 use crate::routes::{Sample, samples};
 
@@ -144,7 +144,7 @@ async fn forwarded_request_stays_on_its_route() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn instance_with_expired_credentials_tells_its_caller_to_create_it_again() {
+async fn instance_takes_its_callers_new_password() {
     let broker = TestBroker::secured_with(&[&BROKER_KEYS[..], &[("connections.max.reauth.ms", "1000")]].concat()).await;
     let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
     admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
@@ -161,8 +161,54 @@ async fn instance_with_expired_credentials_tells_its_caller_to_create_it_again()
     };
     let instance = with_password("old").await.subscriber("g", "a", true).await;
     let carol = with_password("new").await;
-    carol.fails(&format!("GET {instance}/records?timeout=60000"), "", 40403).await;
-    until_allowed(&carol, "POST /consumers/g", r#"{"name": "a"}"#).await;
+    broker.allow("carol", Operation::Write, ResourceType::Topic, "t").await;
+    until_allowed(&carol, "POST /topics/t", r#"{"records": [{"value": 7}]}"#).await;
+    // A broker may not know the new password yet.
+    let read = format!("GET {instance}/records?timeout=1000");
+    eventually("the instance reads on", async || carol.call(&read, "").await.json[0]["value"] == 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instance_and_jobs_outlive_the_token_that_got_them() {
+    let provider = IdentityProvider::start().await;
+    let keys = [("sasl.oauthbearer.clock.skew.seconds", "0"), ("connections.max.reauth.ms", "600000")];
+    let broker = provider.broker(&[&BROKER_KEYS[..], &keys].concat()).await;
+    configure_queue(&Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap(), &[]).await;
+    let (_first, owner) = start_secured(&broker, &[("peer.secret", "shared")]).await;
+    let (_second, other) = start_secured(&broker, &[("peer.secret", "shared")]).await;
+    let with_token = |api: &Api, seconds: i64| {
+        let expiry = runtime::Clock::system().now_ms() / 1000 + seconds;
+        let claims = json!({"iss": ISSUER, "aud": AUDIENCE, "sub": "admin", "iat": 1, "exp": expiry});
+        api.with("authorization", &format!("Bearer {}", provider.key().sign(&claims.to_string())))
+    };
+    let writer = owner.user("admin");
+    writer.produce(0..1, 1).await;
+
+    // On a busy machine a token can expire too early, so each attempt has a longer one.
+    let mut seconds = 1;
+    let (first, instance, receipt) = loop {
+        seconds *= 3;
+        let first = with_token(&owner, seconds);
+        let instance = format!("/consumers/g{seconds}/instances/a");
+        first.call(&format!("POST /consumers/g{seconds}"), r#"{"name": "a", "format": "json"}"#).await;
+        first.call(&format!("POST {instance}/subscription"), r#"{"topics": ["t"]}"#).await;
+        let records = first.call(&format!("GET {instance}/records?timeout={seconds}000"), "").await.json;
+        let jobs = first.call("POST /queues/q/receive", &json!({"topic": "t", "timeout": 3000}).to_string()).await.json;
+        match (&records[0]["value"], &jobs["jobs"][0]["receipt"]) {
+            (_, Null) => assert!(seconds < 60, "{jobs}"),
+            (Null, receipt) => {
+                drop(with_token(&owner, 600).ok("POST /queues/q/release", json!({"receipts": [receipt]})).await)
+            }
+            (_, receipt) => break (first, instance, receipt.clone()),
+        }
+    };
+    eventually("the token has expired", async || first.call("GET /brokers", "").await.status == 401).await;
+
+    let renewed = with_token(&other, 600);
+    let results = renewed.ok("POST /queues/q/acknowledge", json!({"receipts": [receipt]})).await;
+    assert_eq!(results["results"][0]["error"], Null);
+    writer.produce(1..2, 1).await;
+    assert_eq!(renewed.read(&instance, 100).await, [1]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
 //! Starts registries and calls them.
 
-use access::HttpSettings;
+use access::{HttpSettings, Service};
 use registry::{Registry, RegistryConfig};
 use serde_json::{Value, json};
 use testkit::TestBroker;
@@ -57,7 +57,8 @@ impl Api {
 
     pub fn with_keys(url: &str, keys: &[(&str, &str)]) -> Api {
         let keys: Properties = keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-        let settings = HttpSettings::from_properties(&keys, url, &"unused:1".into()).expect("valid keys");
+        let settings =
+            HttpSettings::from_properties(Service::Registry, &keys, url, &"unused:1".into()).expect("valid keys");
         Api { client: settings.peer_client().expect("a client"), url: url.to_owned(), authorization: None }
     }
 

@@ -2,6 +2,9 @@
 //!
 //! In a node, reading a service's keys is a step of its own, which `vltava serve --check` runs too.
 
+pub(crate) mod attempts;
+pub(crate) mod exposure;
+
 use std::fmt::Display;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
@@ -11,13 +14,18 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use access::{HttpSettings, Service};
 use config::Settings;
 use observe::Loggers;
+use store::{Store, StoreConfig};
 use terminal::exit::Failure;
+use terminal::output::Report;
 use terminal::pairs::Pairs;
-use terminal::{config_file, pairs};
+use terminal::{config_file, java_options, login_file, pairs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+
+use self::attempts::Attempts;
 
 /// The last line of a start page. `vltava dev cluster` waits for it.
 pub(crate) const READY_LINE: &str = "Stop with Ctrl-C.";
@@ -67,7 +75,9 @@ pub(crate) type Running = Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
 /// A service in a node whose keys are valid. It has bound no port, and has made no connection.
 pub(crate) struct Configured {
     pub(crate) warnings: Vec<String>,
-    pub(crate) requires_authentication: bool,
+    pub(crate) http: HttpSettings,
+    /// The object store that it uses.
+    pub(crate) store: Option<StoreConfig>,
     pub(crate) run: Box<dyn FnOnce(Link) -> Running>,
 }
 
@@ -79,6 +89,10 @@ pub(crate) trait HttpService: Sized + 'static {
     /// What its warnings begin with.
     const LABEL: &str = Self::TITLE;
 
+    fn http(config: &Self::Config) -> &HttpSettings;
+    fn store(_: &Self::Config) -> Option<StoreConfig> {
+        None
+    }
     async fn start(config: Self::Config) -> Result<Self, Failure>;
     fn urls(&self) -> Vec<String>;
     /// What its own process does before it prints the start page. In a node, the first request does that.
@@ -97,11 +111,10 @@ fn labeled<S: HttpService>(warnings: &[impl Display]) -> Vec<String> {
 }
 
 impl Configured {
-    pub(crate) fn of<S: HttpService>(
-        config: S::Config,
-        warnings: &[impl Display],
-        requires_authentication: bool,
-    ) -> Configured {
+    pub(crate) fn of<S: HttpService>(config: S::Config, warnings: &[impl Display]) -> Configured {
+        let http = S::http(&config).clone();
+        let store = S::store(&config);
+        let requires_authentication = http.requires_authentication();
         let run = async move |link: Link| {
             let mut service = S::start(config).await?;
             // The node may have stopped waiting for the URLs.
@@ -115,12 +128,17 @@ impl Configured {
             Ok(())
         };
         let run = Box::new(move |link| -> Running { Box::pin(run(link)) });
-        Configured { warnings: labeled::<S>(warnings), requires_authentication, run }
+        Configured { warnings: labeled::<S>(warnings), http, store, run }
     }
 }
 
 /// The keys of a service's own process. `variables` override the file, and the arguments of `--set` override both.
-pub(crate) fn read_properties(file: Option<&Path>, variables: Pairs, set: &[String]) -> Result<Pairs, Failure> {
+pub(crate) fn read_properties(
+    service: Service,
+    file: Option<&Path>,
+    variables: Pairs,
+    set: &[String],
+) -> Result<Pairs, Failure> {
     let (mut pairs, mut warnings) = file.map(pairs::with_warnings).transpose()?.unwrap_or_default();
     for (key, value) in variables.into_iter().chain(config_file::arguments("--set", set)?) {
         pairs::set(&mut pairs, &key, &value);
@@ -129,7 +147,34 @@ pub(crate) fn read_properties(file: Option<&Path>, variables: Pairs, set: &[Stri
     warnings.extend(pairs::look_up(&mut pairs)?);
     warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
     pairs.retain(|(key, _)| !config::is_about_providers(key));
+    login_file::add_to_prefixed_client(&mut pairs, service.client_prefix(), false)?;
     Ok(config::units::all_plain(pairs))
+}
+
+/// `--check` for a service's own process, whose keys are valid. It has printed its `warnings`.
+pub(crate) fn check(http: &HttpSettings, store: Option<StoreConfig>, warnings: Vec<String>) -> Result<Report, Failure> {
+    let mut attempts = Attempts::default();
+    attempts.add_login(http, http.cluster().bootstrap_servers.clone());
+    attempts.add_exposure(http, String::new());
+    if let Some(store) = store {
+        attempts.add_store(Store::open(&store)?);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let findings = runtime.block_on(attempts.run());
+    // A host name that is still being looked up must not keep the program.
+    runtime.shutdown_background();
+
+    findings.warnings.iter().for_each(|warning| terminal::warn(warning));
+    let mut report = Report::new();
+    report.line(findings.summary());
+    findings.add_to(&mut report, warnings);
+    Ok(report)
+}
+
+/// The warnings about Java's options, for a process with this store.
+pub(crate) fn java_warnings(store: Option<&StoreConfig>) -> Vec<String> {
+    let is_remote = store.is_some_and(|store| !store.url.starts_with("file:"));
+    java_options::warnings().into_iter().chain(java_options::store_warning().filter(|_| is_remote)).collect()
 }
 
 /// The threads and the log filter of a service's own process.
@@ -137,12 +182,20 @@ pub(crate) struct OwnProcess<'a> {
     pub(crate) thread_name: &'static str,
     pub(crate) max_threads: usize,
     pub(crate) log: &'a str,
+    /// `--check`.
+    pub(crate) only_checks: bool,
 }
 
 impl OwnProcess<'_> {
     /// Runs a service until the process gets a signal.
     pub(crate) fn run<S: HttpService>(self, config: S::Config, warnings: &[impl Display]) -> Result<ExitCode, Failure> {
-        labeled::<S>(warnings).iter().for_each(|warning| terminal::warn(warning));
+        let store = S::store(&config);
+        let warnings = [labeled::<S>(warnings), java_warnings(store.as_ref())].concat();
+        warnings.iter().for_each(|warning| terminal::warn(warning));
+        if self.only_checks {
+            return Ok(check(S::http(&config), store, warnings)?.print(false)?);
+        }
+
         terminal::quick_build::note_unoptimized(&[S::TITLE]);
         let _loggers = Loggers::start(self.log)?;
         let runtime = runtime::serving_threads(self.thread_name, self.max_threads, Duration::ZERO)?;
@@ -154,6 +207,7 @@ impl OwnProcess<'_> {
 
 async fn serve_alone<S: HttpService>(config: S::Config) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
+    tokio::spawn(exposure::watch(S::http(&config).clone()));
     let mut service = S::start(config).await?;
     tokio::select! {
         biased;

@@ -1,0 +1,108 @@
+//! What `--check` tries: an unreachable server is a warning, and a rejection is an error.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests run the program and touch real files")]
+
+use std::process::Command;
+
+use testkit::{Authority, IdentityProvider, TestBroker, free_port};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Runs a command with `--check` and these keys. Returns whether it has passed, and all that it has printed.
+fn check(command: &str, keys: &[&str], java_options: &str) -> (bool, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut program = Command::new(env!("CARGO_BIN_EXE_vltava"));
+    program.args(command.split(' ')).arg("--check").args(keys.iter().flat_map(|key| ["--set", key]));
+    program.current_dir(directory.path()).env("KAFKA_OPTS", java_options);
+    let output = tokio::task::block_in_place(|| program.output()).unwrap();
+    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn assert_result((has_passed, text): (bool, String), result: &str) {
+    assert!(text.lines().any(|line| line.trim().starts_with("tried") && line.ends_with(result)), "{result}: {text}");
+    assert_eq!(has_passed, result != "rejected", "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_are_fetched_with_the_trust_store_of_the_jvm() {
+    let authority = Authority::default();
+    let provider = IdentityProvider::encrypted(&authority).await;
+    let store = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&store, authority.certificate()).unwrap();
+    let other = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&other, Authority::default().certificate()).unwrap();
+    let trusting = |file: &tempfile::NamedTempFile| {
+        format!("-Djavax.net.ssl.trustStore={} -Djavax.net.ssl.trustStoreType=PEM", file.path().display())
+    };
+    let with = |command: &str, url: &str, options: &str| {
+        let keys = [
+            "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+            "vltava.metrics.listener=",
+            "sasl.enabled.mechanisms=OAUTHBEARER",
+            "sasl.oauthbearer.expected.issuer=issuer",
+            "sasl.oauthbearer.expected.audience=kafka",
+            &format!("sasl.oauthbearer.jwks.endpoint.url={url}"),
+        ];
+        check(command, &keys, options)
+    };
+
+    assert_result(with("serve", &provider.keys_url(), &trusting(&store)), "ok");
+    assert_result(with("serve", &provider.keys_url(), &trusting(&other)), "rejected");
+    assert_result(with("serve", &format!("http://127.0.0.1:{}/keys", free_port()), ""), "unreachable");
+
+    let asked = provider.asked_for_keys();
+    let (has_passed, text) = with("serve --offline", &provider.keys_url(), "-Djavax.net.ssl.keyStore=/key.p12");
+    assert!(has_passed && text.contains("-Djavax.net.ssl.keyStore in KAFKA_OPTS has no effect"), "{text}");
+    assert_eq!(provider.asked_for_keys(), asked);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_service_tries_its_login_from_the_jaas_file() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let jaas = tempfile::NamedTempFile::new().unwrap();
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    std::fs::write(&jaas, format!(r#"KafkaClient {{ {module} username="admin" password="${{word}}"; }};"#)).unwrap();
+    let down = format!("127.0.0.1:{}", free_port());
+
+    for (service, prefix) in [("connect", ""), ("registry", "kafkastore."), ("proxy", "client."), ("tables", "")] {
+        for (servers, password, result) in [
+            (broker.sasl_address().to_string(), "admin-secret", "ok"),
+            (broker.sasl_address().to_string(), "guess", "rejected"),
+            (down.clone(), "guess", "unreachable"),
+        ] {
+            let keys = [
+                &format!("{prefix}bootstrap.servers={servers}"),
+                &format!("{prefix}security.protocol=SASL_PLAINTEXT"),
+                &format!("{prefix}sasl.mechanism=PLAIN"),
+                "catalog.uri=http://127.0.0.1:1",
+            ];
+            let options = format!("-Djava.security.auth.login.config={} -Dword={password}", jaas.path().display());
+            assert_result(check(&format!("{service} serve"), &keys, &options), result);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn store_is_opened_without_a_change() {
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("vltava.store.endpoint=http://{}", server.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut socket, _)) = server.accept().await {
+            let _ = socket.read(&mut [0; 4096]).await;
+            let _ = socket.write_all(b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await;
+            let _ = socket.read(&mut [0; 4096]).await;
+        }
+    });
+    let node = ["listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", "vltava.metrics.listener="];
+    let bucket = [
+        "vltava.store.url=s3://bucket",
+        "vltava.store.region=us-east-1",
+        "vltava.store.access.key.id=id",
+        "vltava.store.secret.access.key=secret",
+        &endpoint,
+    ];
+    assert_result(check("serve", &[&node[..], &bucket].concat(), ""), "rejected");
+
+    let parent = tempfile::tempdir().unwrap();
+    let directory = format!("vltava.store.url=file://{}/store", parent.path().display());
+    assert_result(check("serve", &[node[0], node[1], &directory], ""), "ok");
+    assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), 0);
+}

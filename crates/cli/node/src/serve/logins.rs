@@ -1,0 +1,113 @@
+//! The logins and requests of a node that `vltava serve --check` tries.
+
+use access::{Service, log_in};
+use broker::Preview;
+use config::Settings;
+use store::Store;
+use terminal::exit::Failure;
+use vltava_client::raw::RawDialer;
+use vltava_client::{ConnectFailure, SecurityProtocol};
+
+use super::{roles, services};
+use crate::service::attempts::{Attempts, SOFTWARE_NAME, Verdict};
+use crate::service::{Configured, exposure};
+
+/// `is_running` says that another process has the node's ports or directories, usually the node itself.
+pub(super) fn attempts(
+    settings: &Settings,
+    preview: &Preview,
+    services: &[Configured],
+    is_running: bool,
+) -> Result<Attempts, Failure> {
+    let mut attempts = Attempts::default();
+    add_listeners(&mut attempts, preview);
+    add_controllers(&mut attempts, settings, preview);
+    add_brokers(&mut attempts, settings, preview, is_running);
+
+    for Configured { http, .. } in services.iter().filter(|it| it.http.service() != Service::Console) {
+        if services::has_own_servers(settings, http) {
+            attempts.add_login(http, http.cluster().bootstrap_servers.clone());
+            if exposure::in_node(http, settings).is_none() {
+                attempts.add_exposure(http, exposure::prefix_in_node(http));
+            }
+        } else if is_running && http.cluster().security_protocol != SecurityProtocol::Plaintext {
+            let listeners = settings.listeners();
+            let first = listeners.all.iter().find(|it| !listeners.is_controller(&it.name));
+            if let Some(address) = first.and_then(|it| own_address(settings, &it.name)) {
+                attempts.add_login(http, vec![address]);
+            }
+        }
+    }
+    for store in settings.store().iter().chain(services.iter().filter_map(|it| it.store.as_ref())) {
+        attempts.add_store(Store::open(store)?);
+    }
+    Ok(attempts)
+}
+
+/// What the listeners need to verify their clients.
+fn add_listeners(attempts: &mut Attempts, preview: &Preview) {
+    for door in preview.security.iter() {
+        if let Some(keys) = door.bearer().and_then(|bearer| bearer.keys()) {
+            attempts.add(format!("the token keys of {} at {}", door.listener(), keys.source()), async move {
+                keys.try_read()
+                    .await
+                    .map_or_else(|it| Verdict::failure(it.message, it.is_retriable), |()| Verdict::Passed)
+            });
+        }
+        if let Some(acceptor) = door.acceptor() {
+            attempts.add(format!("a Kerberos ticket for {}", door.listener()), async move {
+                let result = acceptor.verify_own_ticket().await;
+                result.map_or_else(|it| Verdict::failure(it.message, it.is_retriable), |()| Verdict::Passed)
+            });
+        }
+    }
+}
+
+/// Without TLS or SASL, there is no login that a controller could reject.
+fn add_controllers(attempts: &mut Attempts, settings: &Settings, preview: &Preview) {
+    let client = preview.to_controllers.clone().filter(|it| it.security_protocol != SecurityProtocol::Plaintext);
+    let Some(client) = client.filter(|_| roles::quorum(settings).is_some()) else { return };
+    let own = format!("{}@", settings.node_id());
+    let others = roles::controllers(settings).iter().filter(|it| !it.starts_with(&own));
+    let servers = Vec::from_iter(others.map(|it| it.rsplit('@').next().unwrap_or(it).to_owned()));
+    if servers.is_empty() {
+        return;
+    }
+
+    let dialer = RawDialer::for_controllers(client, SOFTWARE_NAME);
+    let subject = format!("the node's login at the controllers {}", servers.join(","));
+    attempts.add(subject, async move { Verdict::of_login(log_in(&dialer, &servers).await) });
+}
+
+/// The node knows no broker but itself. If it is down, this still gets its token or its ticket, which comes first.
+fn add_brokers(attempts: &mut Attempts, settings: &Settings, preview: &Preview, is_running: bool) {
+    let Some(client) = preview.to_brokers.clone().filter(|_| settings.is_broker()) else { return };
+    let name = &settings.listeners().inter_broker_name;
+    let Some(address) = own_address(settings, name) else { return };
+    let has_sasl = matches!(client.security_protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
+    let has_issuer = has_sasl && matches!(client.sasl_mechanism.as_str(), "OAUTHBEARER" | "GSSAPI");
+    let can_log_in = is_running && client.security_protocol != SecurityProtocol::Plaintext;
+    if !has_issuer && !can_log_in {
+        return;
+    }
+
+    let dialer = RawDialer::for_brokers(client, SOFTWARE_NAME);
+    attempts.add(format!("the node's credentials for {name}"), async move {
+        match log_in(&dialer, &[address]).await {
+            Err(error) if !is_running && error.reason == ConnectFailure::Refused => Verdict::Passed,
+            result => Verdict::of_login(result),
+        }
+    });
+}
+
+/// Where others reach a listener of this node. `None` if the system chooses the port.
+fn own_address(settings: &Settings, name: &str) -> Option<String> {
+    let listeners = settings.listeners();
+    let listener =
+        listeners.advertised.iter().chain(&listeners.all).find(|it| it.name == name).filter(|it| it.port != 0)?;
+    Some(match listener.host.as_str() {
+        "" | "0.0.0.0" | "::" => format!("{}:{}", runtime::host_name()?, listener.port),
+        host if host.contains(':') => format!("[{host}]:{}", listener.port),
+        host => format!("{host}:{}", listener.port),
+    })
+}

@@ -1,0 +1,144 @@
+//! What `--check` tries out, because only a server can judge it. An unreachable server is a warning: it may be started
+//! later. A rejection is an error.
+
+use std::fmt::Display;
+use std::pin::Pin;
+use std::time::Duration;
+
+use access::{HttpSettings, log_in};
+use serde_json::{Value, json};
+use store::{ErrorKind, Store};
+use terminal::output::Report;
+use vltava_client::raw::RawDialer;
+use vltava_client::{ConnectError, ConnectFailure};
+
+use super::exposure;
+
+/// For each attempt. They all run at once.
+const TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const SOFTWARE_NAME: &str = "vltava-check";
+
+pub(crate) enum Verdict {
+    Passed,
+    Unreachable(String),
+    Rejected(String),
+}
+
+impl Verdict {
+    pub(crate) fn failure(cause: impl Display, is_retriable: bool) -> Verdict {
+        if is_retriable { Verdict::Unreachable(cause.to_string()) } else { Verdict::Rejected(cause.to_string()) }
+    }
+
+    pub(crate) fn of_login<T>(result: Result<T, ConnectError>) -> Verdict {
+        let Err(error) = result else { return Verdict::Passed };
+        // A server that closes the connection at once may also be overloaded.
+        Verdict::failure(&error, !error.reason.is_final() || matches!(error.reason, ConnectFailure::NotKafka(_)))
+    }
+}
+
+type Work = Pin<Box<dyn Future<Output = Verdict> + Send>>;
+
+/// The attempts to make, each with what it tries.
+#[derive(Default)]
+pub(crate) struct Attempts(Vec<(String, Work)>);
+
+impl Attempts {
+    pub(crate) fn add(&mut self, subject: String, work: impl Future<Output = Verdict> + Send + 'static) {
+        if self.0.iter().all(|(known, _)| *known != subject) {
+            self.0.push((subject, Box::pin(work)));
+        }
+    }
+
+    /// Logs in as a service does.
+    pub(crate) fn add_login(&mut self, http: &HttpSettings, servers: Vec<String>) {
+        let dialer = RawDialer::for_brokers(http.cluster().clone(), SOFTWARE_NAME);
+        let subject = format!("the login of the {} service at {}", http.service().name(), servers.join(","));
+        self.add(subject, async move { Verdict::of_login(log_in(&dialer, &servers).await) });
+    }
+
+    /// Asks the cluster whether a service may be open.
+    pub(crate) fn add_exposure(&mut self, http: &HttpSettings, prefix: String) {
+        let Some(listener) = http.accidental_listener() else { return };
+        let subject = format!("whether {} may be open", listener.url());
+        let http = http.clone();
+        self.add(subject, async move {
+            match exposure::in_cluster(&http, &prefix).await {
+                Ok(problem) => problem.map_or(Verdict::Passed, Verdict::Rejected),
+                Err(error) => Verdict::failure(error, true),
+            }
+        });
+    }
+
+    /// Lists a directory that has no objects, which changes nothing.
+    pub(crate) fn add_store(&mut self, store: Store) {
+        self.add(format!("the object store {}", store.url()), async move {
+            match store.list(SOFTWARE_NAME).await {
+                Ok(_) => Verdict::Passed,
+                // A start creates the directory of a `file://` store.
+                Err(error) if error.kind() == ErrorKind::NotFound => Verdict::Passed,
+                Err(error) => Verdict::failure(&error, error.kind() == ErrorKind::Unavailable),
+            }
+        });
+    }
+
+    pub(crate) async fn run(self) -> Findings {
+        let spawn = |(subject, work)| (subject, tokio::spawn(tokio::time::timeout(TIMEOUT, work)));
+        let mut findings = Findings::default();
+        for (subject, running) in Vec::from_iter(self.0.into_iter().map(spawn)) {
+            let verdict = running.await.ok().and_then(Result::ok);
+            let verdict = verdict.unwrap_or_else(|| Verdict::Unreachable(format!("no response within {TIMEOUT:?}")));
+            let result = match verdict {
+                Verdict::Passed => "ok",
+                Verdict::Unreachable(cause) => {
+                    findings.warnings.push(format!("cannot try {subject}: {cause}"));
+                    "unreachable"
+                }
+                Verdict::Rejected(cause) => {
+                    findings.add_error(subject.clone(), cause);
+                    "rejected"
+                }
+            };
+            findings.results.push((subject, result));
+        }
+        findings
+    }
+}
+
+/// What a check has found that does not stop a start.
+#[derive(Default)]
+pub(crate) struct Findings {
+    results: Vec<(String, &'static str)>,
+    pub(crate) warnings: Vec<String>,
+    /// Each with its subject.
+    pub(crate) errors: Vec<(String, String)>,
+}
+
+impl Findings {
+    /// The systemd unit runs the check before each start. There it must not stop a node that would start.
+    pub(crate) fn add_error(&mut self, subject: String, message: String) {
+        if std::env::var_os("INVOCATION_ID").is_some() && std::os::unix::process::parent_id() == 1 {
+            self.warnings.push(format!("{subject}: {message}"));
+        } else {
+            self.errors.push((subject, message));
+        }
+    }
+
+    /// One line for each attempt.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
+        self.results.iter().map(|(subject, result)| format!("  tried        {subject}: {result}"))
+    }
+
+    /// The first words of a report.
+    pub(crate) fn summary(&self) -> &'static str {
+        if self.errors.is_empty() { "The configuration is valid." } else { "The configuration has errors." }
+    }
+
+    /// `warnings` are the others of the check.
+    pub(crate) fn add_to(self, report: &mut Report, warnings: Vec<String>) {
+        self.lines().for_each(|line| report.line(line));
+        let attempts = self.results.iter().map(|(subject, result)| json!({ "name": subject, "result": result }));
+        report.set("attempts", attempts.collect::<Value>());
+        report.set("warnings", [warnings, self.warnings].concat());
+        self.errors.into_iter().for_each(|(subject, message)| report.refuse("check", subject, message));
+    }
+}

@@ -1,0 +1,146 @@
+//! Finds a service that lends its permissions by accident: it is open to the network, in a cluster that is not.
+//!
+//! A node's first listener may be an open one that only other nodes can reach, often with a super user's permissions. A
+//! service that connects there would pass those on to anyone.
+
+use std::time::Duration;
+
+use access::{HttpSettings, Service};
+use conditions::table::services::SERVICE_OPEN;
+use conditions::{Conditions, Owner, Raiser};
+use config::Settings;
+use runtime::{Clock, Random};
+use vltava_client::{Admin, AdminConfig, AdminError, ConfigResource, DescribeConfigs, ErrorCode};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after the cluster has not responded.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// An open cluster may be secured while the service runs.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
+const HAS_ACLS: &str = "the cluster has ACLs";
+
+/// How a broker with these settings restricts its clients, if it does.
+fn restriction<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Option<String> {
+    let acls = value("authorizer.class.name").filter(|class| !class.trim().is_empty()).map(|_| HAS_ACLS.to_owned());
+    authenticating_listener(value).map(|name| format!("the listener {name} authenticates its clients")).or(acls)
+}
+
+/// The name of the first listener for clients that authenticates them.
+pub(crate) fn authenticating_listener<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Option<String> {
+    let items = |key| value(key).unwrap_or_default().split(',').map(|item| item.trim().to_uppercase());
+    for listener in items("listeners") {
+        let name = listener.split("://").next().unwrap_or_default();
+        let mapped = |entry: String| Some(entry.strip_prefix(name)?.trim_start().strip_prefix(':')?.trim().to_owned());
+        let protocol = items("listener.security.protocol.map").find_map(mapped).unwrap_or_else(|| name.to_owned());
+        let client_auth = value(&format!("listener.name.{}.ssl.client.auth", name.to_lowercase()));
+        let client_auth = client_auth.or_else(|| value("ssl.client.auth")).unwrap_or("none");
+
+        let wants_certificate = protocol == "SSL" && !client_auth.trim().eq_ignore_ascii_case("none");
+        if (protocol.starts_with("SASL_") || wants_certificate)
+            && !items("controller.listener.names").any(|it| it == name)
+        {
+            return Some(name.to_owned());
+        }
+    }
+    None
+}
+
+/// The problem and its remedies. `prefix` is the start of the service's keys.
+fn problem(http: &HttpSettings, restriction: &str, prefix: &str) -> Option<String> {
+    let url = http.accidental_listener()?.url();
+    let client = http.service().client_prefix();
+    // The proxy's servers have no prefix of their own.
+    let servers = if http.service() == Service::Proxy { "" } else { client };
+    Some(format!(
+        "{restriction}, but the {} service admits anyone at {url}, as User:ANONYMOUS. Point \
+         `{prefix}{servers}bootstrap.servers` and `{prefix}{client}security.protocol` at a listener with authentication, \
+         listen on localhost, or set `{prefix}http.authentication=none` to accept this",
+        http.service().name()
+    ))
+}
+
+pub(crate) fn prefix_in_node(http: &HttpSettings) -> String {
+    format!("vltava.{}.", http.service().name())
+}
+
+/// The problem that the settings of the service's own node show.
+pub(crate) fn in_node(http: &HttpSettings, node: &Settings) -> Option<String> {
+    problem(http, &restriction(&|key| node.explicit(key))?, &prefix_in_node(http))
+}
+
+/// The problem that the settings of the cluster's brokers show. A closed service does not connect for this.
+pub(crate) async fn in_cluster(http: &HttpSettings, prefix: &str) -> Result<Option<String>, AdminError> {
+    if http.accidental_listener().is_none() {
+        return Ok(None);
+    }
+
+    let admin = Admin::new(AdminConfig::new(http.cluster().clone()));
+    let admin = admin.map_err(|error| AdminError::Invalid(error.to_string()))?.within(REQUEST_TIMEOUT);
+    let mut failure = AdminError::Unanswered("describe_configs");
+    for node in admin.nodes().await? {
+        let described = admin.describe_configs([ConfigResource::broker(node.id)], DescribeConfigs::default()).await;
+        let found = match described.into_values().next() {
+            Some(Ok(entries)) => restriction(&|key| entries.iter().find(|it| it.name == key)?.value.as_deref()),
+            Some(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                Some(HAS_ACLS.to_owned())
+            }
+            Some(Err(error)) => {
+                failure = error;
+                continue;
+            }
+            None => continue,
+        };
+        return Ok(found.and_then(|restriction| problem(http, &restriction, prefix)));
+    }
+    Err(failure)
+}
+
+pub(crate) fn raise(raiser: &Raiser, http: &HttpSettings, problem: &str) {
+    raiser.raise_now(SERVICE_OPEN.because(problem).key(http.service().name()));
+}
+
+/// Asks the cluster until it shows a problem, and returns that.
+pub(crate) async fn until_found(http: &HttpSettings, prefix: &str) -> String {
+    loop {
+        match in_cluster(http, prefix).await {
+            Ok(Some(problem)) => return problem,
+            Ok(None) => tokio::time::sleep(RECHECK_INTERVAL).await,
+            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+        }
+    }
+}
+
+/// Reports the problem of a service that runs as its own process, for as long as that runs.
+pub(crate) async fn watch(http: HttpSettings) {
+    let Some(listener) = http.accidental_listener() else { return };
+    let problem = until_found(&http, "").await;
+
+    let conditions = Conditions::new(&listener.advertised(None).url(), Clock::system(), Random::system());
+    let raiser = conditions.raiser();
+    raise(&raiser, &http, &problem);
+    if let Ok(admin) = Admin::new(AdminConfig::new(http.cluster().clone())) {
+        health::conditions::keep_reported(admin, conditions, Owner::Group(http.group().to_owned())).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn authentication_of_clients_and_acls_are_restrictions() {
+        for (lines, expected) in [
+            ("listeners=PLAINTEXT://:1,SSL://:2", None),
+            ("listeners=PLAINTEXT://:1,SASL_SSL://:2", Some("SASL_SSL")),
+            ("listeners=a://:1,ab://:2 listener.security.protocol.map=ab:SASL_SSL,a:SSL", Some("listener AB ")),
+            ("listeners=SSL://:2 ssl.client.auth=requested", Some("listener SSL ")),
+            ("listeners=SSL://:2 ssl.client.auth=required listener.name.ssl.ssl.client.auth=none", None),
+            ("listeners=C://:2 listener.security.protocol.map=C:SASL_SSL controller.listener.names=C", None),
+            ("listeners=PLAINTEXT://:1 authorizer.class.name=A", Some("ACLs")),
+        ] {
+            let found = restriction(&|key| lines.split(' ').find_map(|line| line.strip_prefix(key)?.strip_prefix('=')));
+            assert_eq!(found.is_some(), expected.is_some(), "{lines}");
+            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()), "{lines}");
+        }
+    }
+}
