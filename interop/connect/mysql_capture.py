@@ -5,6 +5,8 @@ import os
 import shlex
 import subprocess
 from collections.abc import Callable
+from contextlib import closing
+from typing import Any
 
 from connect import mysql_ddl, mysql_edges, mysql_failures, mysql_history, mysql_pipelines
 from connect.crashes import QUICK_RECOVERY
@@ -13,6 +15,7 @@ from connect.mysql_servers import Pipeline, Session, manual, numbers
 from connect.mysql_tables import LOSSLESS, Generator, Table
 from harness.environment import IS_LONG, VLTAVA
 from harness.expectations import expect
+from harness.topics import consumer, position
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 SEED = int(os.environ.get("SEED") or 1)
@@ -114,6 +117,12 @@ def behind(it: Pipeline) -> None:
     expect(rows == [{"id": 1, "n": -1, "note": "a"}, {"e": "y", "id": 2, "n": 2}, None,
                     {"e": "y", "id": 3, "m": 4294967295}, {"id": 4}], str(rows))
     it.shows("behind.t (DDL)")
+
+    with closing(consumer(it.node)) as reader:
+        reader.assign([position(it.reader("t").topic, 0, 0)])
+        headers: list[Any] = [message.headers() or [] for message in reader.consume(len(rows), TIMEOUT_SECONDS)]
+    former_names = [dict(pairs).get("__vltava.former.names") for pairs in headers]
+    expect(former_names == [None, None, None, b'{"m":["n"]}', None], str(former_names))
 
 
 def settings(it: Pipeline) -> None:
