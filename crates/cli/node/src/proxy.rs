@@ -68,11 +68,17 @@ impl Serve {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let variables = if self.from_env { keys_of_environment()? } else { Vec::new() };
         let pairs = read_properties(Service::Proxy, self.file.as_deref(), variables, &self.set)?;
-        let (config, warnings) = ProxyConfig::from_properties(pairs).map_err(Failure::new)?;
+        let (config, warnings) = configure(pairs)?;
         let process =
             OwnProcess { thread_name: "proxy", max_threads: MAX_THREADS, log: &self.log, only_checks: self.check };
         process.run::<::proxy::Proxy>(config, &warnings)
     }
+}
+
+fn configure(pairs: Vec<(String, String)>) -> Result<(ProxyConfig, Vec<String>), Failure> {
+    let (config, mut warnings) = ProxyConfig::from_properties(pairs).map_err(Failure::new)?;
+    warnings.extend(config.peer_warning());
+    Ok((config, warnings))
 }
 
 fn keys_of_environment() -> Result<Vec<(String, String)>, Failure> {
@@ -124,7 +130,7 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         "security.protocol" => (format!("client.{key}"), value),
         _ => (key, value),
     });
-    let (config, warnings) = ProxyConfig::from_properties(registry.into_iter().chain(own)).map_err(Failure::new)?;
+    let (config, warnings) = configure(registry.into_iter().chain(own).collect())?;
     Ok(Configured::of::<::proxy::Proxy>(config, &warnings))
 }
 

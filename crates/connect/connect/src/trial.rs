@@ -20,7 +20,7 @@ use crate::catalog::Catalog;
 use crate::stores::log::partition_count;
 use crate::tasks::pipeline::{Failure, Pipeline, to_json};
 use crate::tasks::{Client, TaskSettings, catch_panic, joined};
-use crate::{Plugins, WorkerConfig};
+use crate::{Plugins, WorkerConfig, first_record};
 
 /// Once there are samples, the trial waits this long for more.
 const QUIET_TIMEOUT: Duration = Duration::from_millis(300);
@@ -56,9 +56,9 @@ pub async fn try_connector(
     let mut secrets = catalog.masker(&properties).secrets(&properties);
     let (connector, context) = catalog.prepare(&name, &properties, &mut secrets).await?;
     // A trial writes nothing, so it would not meet these errors.
-    if let Some(error) =
-        crate::first_record::check(&catalog.plugins, connector.connector_type(), context.config.properties()).pop()
-    {
+    let mut advice = first_record::check(&catalog.plugins, connector.connector_type(), context.config.properties());
+    advice.extend(connector.advice(&context).await);
+    if let Some(error) = advice.first() {
         return Err(Error::fatal(secrets.scrub(&error.to_string())));
     }
     let outcome = catch_panic(sample(&catalog, &*connector, context, count, wait)).await;

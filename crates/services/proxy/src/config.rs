@@ -14,8 +14,6 @@ use vltava_http::{ConfigError, Credentials, Listener, Properties};
 use crate::format::Format;
 use crate::routes::ROUTES;
 
-const NO_PEER_SECRET: &str = "without `peer.secret`, other proxies cannot serve this one's consumers and jobs. Give all \
-                              proxies the same secret, or set `peer.group.id` to nothing if this is the only one";
 const MIN_MEMORY_BYTES: usize = 128 << 10;
 
 /// The settings of a proxy.
@@ -67,6 +65,14 @@ impl ProxyConfig {
     /// Whether callers must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
+    }
+
+    /// The warning for a proxy that would not work beside a second one.
+    pub fn peer_warning(&self) -> Option<String> {
+        let text = "without `peer.secret`, other proxies cannot serve this one's consumers and jobs. Give all proxies \
+                    the same secret, or set `peer.group.id` to nothing if this is the only one";
+        let lacks_secret = self.requires_authentication() && self.peer_secret.is_none();
+        (lacks_secret && !self.peer_group.is_empty()).then(|| text.to_owned())
     }
 
     /// The settings of a caller's registry client. The default URL gets no credentials, because any local user can
@@ -229,11 +235,6 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     config.http.server.leaves_host_to_service = true;
     config.http.server.allowed_hosts.extend(advertised_host.into_iter().chain(config.host_name.clone()));
     keys.warnings.extend(config.endpoints.warnings());
-    // A proxy that only this machine reaches usually has no peers.
-    let may_have_peers = !config.peer_group.is_empty() && !config.http.is_local();
-    if may_have_peers && config.requires_authentication() && config.peer_secret.is_none() {
-        keys.warnings.push(NO_PEER_SECRET.to_owned());
-    }
     let unknown = keys.unread.keys().map(|key| format!("the key `{key}` is unknown or not supported, and is ignored"));
     Ok((config, keys.warnings.iter().cloned().chain(unknown).collect()))
 }
@@ -372,14 +373,11 @@ mod tests {
 
     #[test]
     fn missing_peer_secret_gets_a_warning() {
-        let keys = [
-            ("listeners", "http://0.0.0.0:0"),
-            ("http.authentication.security.protocol", "SASL_PLAINTEXT"),
-            ("http.authentication", "required"),
-        ];
-        let warnings = |more| ProxyConfig::from_properties(keys.into_iter().chain([more])).unwrap().1;
-        assert_eq!(warnings(("peer.secret", "")), [NO_PEER_SECRET]);
-        assert!(warnings(("peer.secret", "s")).is_empty() && warnings(("peer.group.id", "")).is_empty());
+        let keys = [("http.authentication.security.protocol", "SASL_PLAINTEXT"), ("http.authentication", "required")];
+        let warns =
+            |more| ProxyConfig::from_properties(keys.into_iter().chain([more])).unwrap().0.peer_warning().is_some();
+        assert!(warns(("peer.secret", "")));
+        assert!(![("peer.secret", "s"), ("peer.group.id", ""), ("http.authentication", "none")].into_iter().any(warns));
     }
 
     #[test]

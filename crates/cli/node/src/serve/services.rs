@@ -216,11 +216,10 @@ fn run_on_own_threads(
     let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
 
     let http = configured.http;
-    let has_own_servers = has_own_servers(&node, &http);
     match exposure::in_node(&http, &node) {
-        Some(problem) if !has_own_servers && has_never_started(&http, &node) => return Err(Failure::new(problem)),
+        Some(problem) if has_never_started(&http, &node) => return Err(Failure::new(problem)),
         Some(problem) => exposure::raise(raiser, &http, &problem),
-        None if has_own_servers && http.accidental_listener().is_some() => {
+        None if has_own_servers(&node, &http) && http.accidental_listener().is_some() => {
             let raiser = raiser.clone();
             runtime.spawn(async move {
                 let problem = exposure::until_found(&http, &exposure::prefix_in_node(&http)).await;
@@ -237,7 +236,8 @@ fn run_on_own_threads(
 
 /// A configuration that started an open service once must still start. This one has always been refused.
 fn has_never_started(http: &HttpSettings, node: &Settings) -> bool {
-    http.service() == Service::Proxy && exposure::authenticating_listener(&|key| node.explicit(key)).is_some()
+    let uses_own_node = http.service() == Service::Proxy && node.explicit("vltava.proxy.bootstrap.servers").is_none();
+    uses_own_node && exposure::authenticating_listener(&|key| node.explicit(key)).is_some()
 }
 
 /// What the services are told about their node.

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use vltava_connect::{Mode, Worker, WorkerConfig, WorkerError};
 
 use super::serve::{MAX_THREADS, parse};
-use crate::service::{READY_LINE, StopSignals};
+use crate::service::{READY_LINE, StopSignals, exposure, java_warnings};
 
 /// Runs the flows into `targets`, or all flows, until a signal arrives or a worker fails.
 pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
@@ -27,6 +27,7 @@ pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
     if flows.is_empty() {
         return Err(Failure::new(format!("no flow writes to {}; change --clusters", targets.join(" or "))));
     }
+    java_warnings(None).iter().for_each(|warning| terminal::warn(warning));
     let loggers = Loggers::start("info")?;
     let flows = flows.into_iter().map(|flow| Ok((configure(file, &flow, &loggers)?, flow)));
     let flows = flows.collect::<Result<Vec<_>, Failure>>()?;
@@ -52,6 +53,7 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
     let mut started = Vec::new();
     let mut lines = String::new();
     for (config, flow) in flows {
+        tokio::spawn(exposure::watch(config.http().clone()));
         let worker = Worker::start(config, super::plugins()).await;
         let worker = worker.map_err(|error| Failure::new(error).about(&flow.name))?;
         lines += &format!("  {}  {}\n", flow.name, worker.url());

@@ -32,6 +32,8 @@ const LINGER: Duration = Duration::from_millis(20);
 const MAX_RESETS: u32 = 3;
 /// How long an automatic commit may delay requests. It continues in the background.
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same before partitions are given up, when no later commit would make up for it.
+const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an idle instance waits for a fetch in flight before it looks at its group.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// The least time that a read waits for records which were dropped. Reads that are shorter than a fetch would never get them.
@@ -172,7 +174,7 @@ impl Task {
                 biased;
                 () = closing.cancelled() => break,
                 () = sleep_until(next_commit), if commits => {
-                    self.auto_commit().await;
+                    self.auto_commit(AUTO_COMMIT_TIMEOUT).await;
                     next_commit = Instant::now() + self.commit_interval.unwrap_or_default();
                 }
                 Some(command) = commands.recv() => {
@@ -253,7 +255,7 @@ impl Task {
         }
     }
 
-    async fn auto_commit(&mut self) {
+    async fn auto_commit(&mut self, limit: Duration) {
         let points = self.ledger.lock().commit_points(self.consumer.positions());
         let changed = points.iter().filter(|(partition, point)| self.committed.get(partition) != Some(point));
         let changed: Offsets = changed.map(|(partition, point)| (partition.clone(), point.clone())).collect();
@@ -261,7 +263,7 @@ impl Task {
             return;
         }
         // After a failure, the next interval tries again.
-        if let Ok(Ok(())) = timeout(AUTO_COMMIT_TIMEOUT, self.consumer.commit_offsets(changed)).await {
+        if let Ok(Ok(())) = timeout(limit, self.consumer.commit_offsets(changed)).await {
             self.committed = points;
         }
     }
@@ -311,7 +313,7 @@ impl Task {
             let _ = self.confirm(arrival).await;
         }
         if self.commit_interval.is_some() {
-            self.auto_commit().await;
+            self.auto_commit(LAST_COMMIT_TIMEOUT).await;
         }
     }
 

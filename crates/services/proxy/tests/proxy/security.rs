@@ -246,7 +246,8 @@ async fn deleted_user_loses_its_requests_and_streams() {
     read_until(&mut events, "id: 0:0").await;
     change(ScramChange::Delete(ScramMechanism::Sha256)).await;
     assert!(read_until(&mut events, "\r\n0\r\n\r\n").await.contains("event: failure\ndata: {\"error_code\":401"));
-    carol.fails("GET /topics", "", 401).await;
+    // A broker may have rejected the stream's consumer while the proxy still remembers the password.
+    eventually("requests are rejected", async || carol.call("GET /topics", "").await.status == 401).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
