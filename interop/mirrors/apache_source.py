@@ -4,6 +4,7 @@ import contextlib
 import os
 import struct
 import threading
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +14,7 @@ from confluent_kafka import Consumer, KafkaException, Producer
 
 from harness.cluster import Cluster, cluster
 from harness.environment import KAFKA_LIBS, Kind
-from harness.expectations import expect_equal, expect_in
+from harness.expectations import CheckError, expect_equal, expect_in
 from harness.java import QUICK_JVM
 from harness.node import SLOW_FAILOVER, Node
 from harness.server import Server, write_properties
@@ -101,10 +102,20 @@ def read_with_librdkafka(nodes: Cluster, count: int) -> list[str]:
 
 
 def read_with_java(nodes: Cluster, count: int) -> list[str]:
+    # With its own timeout, it prints what it has read before `run` gives up.
+    timeout_ms = TIMEOUT_SECONDS * 1000 * 2 // 3
     return run(nodes.folder, "java", *QUICK_JVM, "-Dlog4j2.level=OFF", "-cp", f"{KAFKA_LIBS}/*",
                "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", nodes.bootstrap, "--topic",
                "orders", "--group", "java", "--from-beginning", "--isolation-level", "read_committed",
-               "--max-messages", count).splitlines()
+               "--timeout-ms", timeout_ms, "--max-messages", count).splitlines()
+
+
+def expect_each_once(nodes: Cluster, reader: str, read: list[str], committed: list[str]) -> None:
+    missing, extra = Counter(committed) - Counter(read), Counter(read) - Counter(committed)
+    if missing or extra:
+        labels = [[value.rpartition("-")[0] for value in values] for values in (missing, extra)]
+        state = vltava(nodes, "groups describe") + vltava(nodes, "transactions list")
+        raise CheckError(f"{reader} has missed {labels[0]}, and has read {labels[1]} too often\n{state}")
 
 
 def compact(source: Cluster) -> None:
@@ -184,7 +195,7 @@ def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
 
     keep_writing(target, committed, stop)
     for reader, values in read.items():
-        expect_equal(reader.__name__, sorted(values + reader(target, len(committed) - len(values))), sorted(committed))
+        expect_each_once(target, reader.__name__, values + reader(target, len(committed) - len(values)), committed)
     yield f"Java and librdkafka groups move in mid-stream and read each of {len(committed)} records once"
 
 
