@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 use types::{NodeId, TopicPartition};
 
 use super::commit::Offsets;
@@ -189,7 +189,8 @@ impl Consumer {
         if self.auto_commit_time().is_none_or(|due| now < due) {
             return;
         }
-        self.next_auto_commit = now + self.config.auto_commit_interval;
+        // With an interval of zero, the next commit would be due again before any time has passed.
+        self.next_auto_commit = now + self.config.auto_commit_interval.max(Duration::from_millis(1));
         let offsets = self.uncommitted();
         if offsets.is_empty() || matches!(self.subscribed, Subscribed::Nothing) {
             return;
