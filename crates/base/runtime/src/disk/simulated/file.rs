@@ -34,7 +34,8 @@ impl SimulatedFile {
 
     pub(crate) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         self.disk.1.pass(&self.path);
-        let mut bytes: Vec<u8> = pieces.iter().flat_map(|piece| piece.iter().copied()).collect();
+        let mut bytes = Vec::new();
+        pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
         let length = bytes.len();
         let what = || format!("write {} bytes at {offset} of {}", length, self.path.display());
         self.disk.operate(what, Room::Needed, |state, fault| {
