@@ -13,9 +13,6 @@ use tokio::net::TcpStream;
 
 use crate::Host;
 
-/// How long a start may take before the test gives up.
-const START_PATIENCE: Duration = Duration::from_secs(60);
-
 /// A broker process with a directory of its own.
 #[derive(Debug)]
 pub struct BrokerProcess {
@@ -43,6 +40,20 @@ impl BrokerProcess {
     pub fn prepare_with(program: &Path, listeners: &[&str], set: &[(&str, &str)]) -> BrokerProcess {
         let listeners = listeners.iter().map(|name| ((*name).to_owned(), free_port())).collect();
         BrokerProcess::configure(program, Ipv4Addr::LOCALHOST, listeners, set)
+    }
+
+    /// Prepares combined nodes with a static quorum. Their ids are their indexes.
+    pub fn prepare_cluster(program: &Path, nodes: usize, set: &[(&str, &str)]) -> Vec<BrokerProcess> {
+        let controllers: Vec<u16> = (0..nodes).map(|_| free_port()).collect();
+        let voters: Vec<String> = (0..nodes).map(|id| format!("{id}@127.0.0.1:{}", controllers[id])).collect();
+        let voters = voters.join(",");
+
+        let prepare = |id: usize| {
+            let listeners = vec![("PLAINTEXT".to_owned(), free_port()), ("CONTROLLER".to_owned(), controllers[id])];
+            let own = [("node.id", &*id.to_string()), ("controller.quorum.voters", &voters)];
+            BrokerProcess::configure(program, Ipv4Addr::LOCALHOST, listeners, &[&own, set].concat())
+        };
+        (0..nodes).map(prepare).collect()
     }
 
     /// Prepares a node that runs on a host of a private network. Clients use port 9092, and controllers port 9093.
@@ -243,7 +254,8 @@ impl BrokerProcess {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(START_PATIENCE, answers).await.expect("the broker takes connections");
+        let is_listening = tokio::time::timeout(crate::DEADLINE, answers).await.is_ok();
+        assert!(is_listening, "nothing listens at {address}; the node has logged:\n{}", self.log());
     }
 
     /// Stops the process as an operator does, with SIGTERM, and returns when it has ended well.

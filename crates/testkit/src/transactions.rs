@@ -15,7 +15,7 @@ use wire::{
 
 use crate::Client;
 
-const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const LOAD_TIMEOUT: Duration = crate::DEADLINE;
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The coordinator delays a request for a second while the markers of the previous transaction are written. Only then
 /// may it return CONCURRENT_TRANSACTIONS.

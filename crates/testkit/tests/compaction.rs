@@ -21,7 +21,7 @@ const SETTINGS: [(&str, &str); 4] = [
     ("log.cleaner.backoff.ms", "20"),
     ("log.cleaner.min.cleanable.ratio", "0.3"),
 ];
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = testkit::DEADLINE;
 
 /// Bytes of a partition's segments, those that wait for their removal left out.
 fn size(broker: &TestBroker, partition: &str) -> u64 {

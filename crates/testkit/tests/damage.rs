@@ -180,7 +180,7 @@ async fn power_cut_does_not_cut_off_what_was_synced_and_has_rotted() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), synced).await.expect("a checkpoint is taken");
+    testkit::in_time("a checkpoint is taken", synced).await;
     drop(broker);
     simulated.restore_power();
     let damaged = rot(&disk, &path);
@@ -290,7 +290,7 @@ async fn failed_directory_does_not_stop_the_others_and_the_last_one_stops_the_no
     assert_eq!((write(0).await, write(1).await), (ErrorCode::KafkaStorageError, ErrorCode::None));
     simulated.fail_next_on("/t-1/", Fault::Io);
     assert_eq!(write(1).await, ErrorCode::KafkaStorageError);
-    let reason = tokio::time::timeout(Duration::from_secs(30), broker.server().failed()).await;
+    let reason = tokio::time::timeout(testkit::DEADLINE, broker.server().failed()).await;
     assert_eq!(reason.expect("the node ends"), "all log directories are offline");
 }
 

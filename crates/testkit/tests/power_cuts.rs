@@ -79,7 +79,7 @@ async fn committed(client: &mut Client) -> i64 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), asked).await.expect("the coordinator is there")
+    testkit::in_time("the coordinator is there", asked).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -29,7 +29,7 @@ const TOPIC: &str = "t";
 const COPY: &str = "copy";
 const PARTITIONS: i32 = 3;
 /// After the last fault nobody may stand still for so long.
-const PATIENCE: Duration = Duration::from_secs(90);
+const PATIENCE: Duration = testkit::DEADLINE;
 
 async fn survive(durability: &str, seed: u64, time: Duration, python: Option<&Path>) {
     let proxy = Proxy::start().await;

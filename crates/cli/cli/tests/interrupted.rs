@@ -192,7 +192,7 @@ async fn a_writer_whose_cluster_is_silent_can_be_stopped() {
     command.args(["produce", "orders"]).args(patient).stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut writer = Printing::start(command, usize::MAX);
     writer.child.stdin.take().expect("a pipe").write_all(b"x\n").expect("it reads");
-    let accepted = tokio::time::timeout(Duration::from_secs(60), listener.accept()).await;
+    let accepted = tokio::time::timeout(testkit::DEADLINE, listener.accept()).await;
     let _silent = accepted.expect("the writer connects").expect("a connection");
     writer.signal("-INT");
     assert_eq!(writer.ended().await, Some(1));

@@ -59,7 +59,7 @@ impl Load {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), enough).await.expect("the load gets on");
+        testkit::in_time("the load gets on", enough).await;
         self.stop.store(true, Ordering::Relaxed);
     }
 }
@@ -206,7 +206,7 @@ async fn settled(address: SocketAddr, topic: &str, partition: i32) -> Vec<String
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), settling).await.expect("no transaction hangs");
+    testkit::in_time("no transaction hangs", settling).await;
     committed_values(&mut client, topic, partition).await
 }
 

@@ -9,6 +9,7 @@ mod certificates;
 mod check;
 mod deploy;
 mod disk_full;
+mod failover;
 mod first_lines;
 mod first_start;
 mod hanging;

@@ -116,7 +116,7 @@ async fn every_acknowledged_record_survives_the_loss_of_all_disks() {
             tokio::time::sleep(Duration::from_millis(3)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), enough).await.expect("records are acknowledged");
+    testkit::in_time("records are acknowledged", enough).await;
     nodes.iter_mut().for_each(BrokerProcess::kill);
     producers.iter().for_each(|it| it.abort());
     nodes.iter().for_each(|node| std::fs::remove_dir_all(node.data()).unwrap());

@@ -19,7 +19,7 @@ fn frame<R: Request>(correlation: i32, version: i16, request: &R) -> Vec<u8> {
 
 fn transactional_write((id, epoch): (i64, i16), sequence: i32) -> ProduceRequest {
     let mut builder = BatchBuilder::new(0).producer(id, epoch, sequence).transactional();
-    builder.append(runtime::Clock::system().now_ms(), None, Some(b"value"), &[]);
+    builder.append(testkit::now_ms(), None, Some(b"value"), &[]);
     let data =
         PartitionData { index: 0, records: Some(builder.build().expect("a batch").into()), ..Default::default() };
     let topic_data = vec![TopicData { name: "t".into(), partition_data: vec![data], ..Default::default() }];

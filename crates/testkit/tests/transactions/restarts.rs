@@ -78,7 +78,7 @@ async fn retention_may_take_an_open_transaction_and_aborted_ones_are_still_known
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), moved).await.expect("retention goes on");
+    testkit::in_time("retention goes on", moved).await;
     open.end(true).await.expect("a commit");
     let end = async |client: &mut Client| end_of(client, 0, 0).await;
     let last = end(&mut client).await;

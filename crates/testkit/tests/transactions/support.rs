@@ -1,7 +1,5 @@
 //! What the tests of transactions share.
 
-use std::time::Duration;
-
 use testkit::{Client, TestBroker, Trouble, committed_values};
 use types::ErrorCode;
 use wire::create_topics_request::Topic as NewTopic;
@@ -28,21 +26,8 @@ pub fn refused(code: ErrorCode) -> Result<(), Trouble> {
 }
 
 /// Asks until the answer is the expected one: markers are written behind the answer to EndTxn.
-pub async fn eventually<T: PartialEq + std::fmt::Debug>(wanted: T, mut ask: impl AsyncFnMut() -> T) {
-    let mut last = None;
-    let asking = async {
-        loop {
-            let answer = ask().await;
-            if answer == wanted {
-                return;
-            }
-            last = Some(answer);
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    if tokio::time::timeout(Duration::from_secs(30), asking).await.is_err() {
-        panic!("never {wanted:?}, but {last:?}");
-    }
+pub async fn eventually<T: PartialEq + std::fmt::Debug>(wanted: T, ask: impl AsyncFnMut() -> T) {
+    testkit::wait_until(&format!("the response is {wanted:?}"), ask, |response| *response == wanted).await;
 }
 
 /// Waits until a reader of committed records sees exactly this.
