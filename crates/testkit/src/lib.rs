@@ -52,4 +52,4 @@ pub use small_disk::SmallDisk;
 pub use sockets::{Listener, Socket, connect};
 pub use terminal::on_terminal;
 pub use transactions::{MARKER_WAIT, TransactionalProducer, Trouble, Versions};
-pub use virtual_time::{now_ms, simulate, unique};
+pub use virtual_time::{external_cluster, now_ms, simulate, unique};

@@ -73,7 +73,7 @@ async fn topics(client: &mut Client, names: &[&str]) {
     assert!(answer.topics.iter().all(|topic| topic.error_code == 0), "{answer:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn entries_decide_from_the_moment_they_are_answered_and_after_a_restart() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -131,7 +131,7 @@ async fn entries_decide_from_the_moment_they_are_answered_and_after_a_restart() 
     assert_eq!(write(&mut alice, "orders").await, ErrorCode::TopicAuthorizationFailed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -161,7 +161,7 @@ async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ranges_of_addresses_allow_and_deny_who_comes_from_them() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -181,7 +181,7 @@ async fn ranges_of_addresses_allow_and_deny_who_comes_from_them() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn entries_that_do_not_fit_are_refused_one_by_one() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -203,7 +203,7 @@ async fn entries_that_do_not_fit_are_refused_one_by_one() {
     assert_eq!(described(&mut admin, &everything()).await.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_may_not_alter_the_cluster_neither_sees_nor_changes_entries() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -215,7 +215,7 @@ async fn who_may_not_alter_the_cluster_neither_sees_nor_changes_entries() {
     assert_eq!(code(alice.ask(3, &request).await.filter_results[0].error_code), denied);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_an_authorizer_there_are_no_entries() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;

@@ -65,7 +65,7 @@ async fn scram(client: &mut Client, mechanism: &str, user: &str, password: &str)
     answer
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn plain_opens_with_the_right_password_only() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
@@ -89,7 +89,7 @@ async fn gets_in(broker: &TestBroker, user: &str) -> bool {
     token(&mut client, plain_token(user, &format!("{user}-secret"))).await.error_code == 0
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn users_of_plain_come_and_go_at_run_time() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
@@ -111,7 +111,7 @@ async fn users_of_plain_come_and_go_at_run_time() {
     assert!(gets_in(&broker, "carol").await && !gets_in(&broker, "alice").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn scram_credentials_come_work_and_go() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
@@ -158,7 +158,7 @@ async fn salt_and_iterations(broker: &TestBroker, user: &str) -> String {
     challenge.split_once(",s=").expect("a salt").1.to_owned()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restart_does_not_show_which_users_there_are() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
@@ -175,7 +175,7 @@ async fn a_restart_does_not_show_which_users_there_are() {
     assert_eq!(after, before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn credentials_that_do_not_fit_are_refused_one_by_one() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -219,7 +219,7 @@ async fn credentials_that_do_not_fit_are_refused_one_by_one() {
     assert_eq!((code(described.error_code), described.results.len()), (ErrorCode::ClusterAuthorizationFailed, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_but_authentication_is_served_before_it() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
@@ -266,7 +266,7 @@ async fn requests_sent_along_with_a_failing_token_are_not_served() {
     assert!(is_closed(&mut client).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_mechanism_that_is_not_enabled_is_answered_with_those_that_are() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK]).await;
@@ -297,7 +297,7 @@ async fn tokens_without_headers_follow_handshake_0() {
     assert!(is_closed(&mut client).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_ends_unless_it_is_renewed_by_the_same_user() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK, ("connections.max.reauth.ms", "1500")]).await;

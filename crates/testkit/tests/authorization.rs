@@ -8,7 +8,7 @@ fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn whoever_may_do_nothing_sees_nothing() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -63,7 +63,7 @@ async fn whoever_may_do_nothing_sees_nothing() {
     assert_eq!(code(answer.error_code), ErrorCode::ClusterAuthorizationFailed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_opens_one_door() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -88,7 +88,7 @@ async fn a_rule_opens_one_door() {
     assert_eq!(all.topics.len(), 1, "writing implies describing, and nothing else is shown");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_has_no_rule_can_be_open_to_everybody() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[("allow.everyone.if.no.acl.found", "true")]).await;
@@ -101,7 +101,7 @@ async fn what_has_no_rule_can_be_open_to_everybody() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -127,7 +127,7 @@ async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
 }
 
 /// CVE-2018-1288: whoever said that he was a replica got records, and could make a broker lose some.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nobody_reads_as_a_replica_who_may_not_act_for_the_cluster() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -247,7 +247,7 @@ async fn transaction_codes(client: &mut Client) -> Vec<(&'static str, ErrorCode)
     told.into_iter().map(|(name, number)| (name, code(number))).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_need_rules_for_ids_topics_and_groups() {
     testkit::simulate();
     use ErrorCode::*;

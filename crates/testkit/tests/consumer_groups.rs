@@ -36,7 +36,7 @@ async fn topic_id(client: &mut Client) -> Uuid {
     client.ask(12, &MetadataRequest { topics, ..Default::default() }).await.topics[0].topic_id
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_is_given_partitions_by_topic_id_and_is_described() {
     testkit::simulate();
     let (_broker, mut client) = broker_with_topic().await;
@@ -52,7 +52,7 @@ async fn a_member_is_given_partitions_by_topic_id_and_is_described() {
     assert_eq!(described[0].members[0].subscribed_topic_regex.as_deref(), Some(""));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offset_fetch_lists_unknown_topic_ids_last() {
     testkit::simulate();
     use wire::offset_fetch_request::{Group, GroupTopic};
@@ -65,7 +65,7 @@ async fn offset_fetch_lists_unknown_topic_ids_last() {
     assert_eq!(Vec::from_iter(topics), [(known, 0), (unknown, ErrorCode::UnknownTopicId.code())]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn metadata_by_id_takes_an_empty_name_for_none() {
     testkit::simulate();
     let (_broker, mut client) = broker_with_topic().await;
@@ -76,7 +76,7 @@ async fn metadata_by_id_takes_an_empty_name_for_none() {
     assert_eq!(answer.topics[0].name.as_deref(), Some("t"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn streams_member_gets_internal_topics_and_tasks_and_is_described() {
     testkit::simulate();
     use wire::streams_group_heartbeat_request::{StateChangelogTopic, Subtopology, Topology};
@@ -124,7 +124,7 @@ async fn streams_member_gets_internal_topics_and_tasks_and_is_described() {
     assert_eq!(client.ask(1, &joins(&["t"])).await.error_code, ErrorCode::GroupIdNotFound.code());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn streams_member_without_the_rack_tags_gets_a_status() {
     testkit::simulate();
     use wire::incremental_alter_configs_request::{Config, Resource};

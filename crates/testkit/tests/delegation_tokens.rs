@@ -53,7 +53,7 @@ async fn login(broker: &TestBroker, id: &str, hmac: &[u8]) -> (Client, SaslAuthe
     (client, answer)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_stands_for_its_owner_until_it_ends() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[KEY]).await;
@@ -83,7 +83,7 @@ async fn a_token_stands_for_its_owner_until_it_ends() {
     assert_eq!(code(answer.error_code), ErrorCode::SaslAuthenticationFailed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tokens_for_others_need_a_right_and_are_seen_with_one() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[KEY]).await;
@@ -102,7 +102,7 @@ async fn tokens_for_others_need_a_right_and_are_seen_with_one() {
     assert_eq!(answer.error_code, 0, "a token outlives the node");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_has_not_shown_who_he_is_gets_no_token_and_a_node_without_key_has_none() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;

@@ -48,7 +48,7 @@ async fn look_up(client: &mut Client, version: i16, timestamp: i64) -> (ErrorCod
     (ErrorCode::from_code(told.error_code), told.offset, told.timestamp)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_special_timestamp_has_its_place_from_its_version_on() {
     testkit::simulate();
     let (_broker, mut client) = broker_with_records(&[TIME, TIME + 1, TIME + 10, TIME + 5]).await;

@@ -29,7 +29,7 @@ async fn write(client: &mut Client) -> ErrorCode {
     ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_nearest_setting_counts_from_its_answer_on() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;
@@ -56,7 +56,7 @@ async fn the_nearest_setting_counts_from_its_answer_on() {
     assert_eq!(write(&mut client).await, ErrorCode::None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_creates_a_topic_is_told_what_holds_for_it() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;
@@ -75,7 +75,7 @@ async fn who_creates_a_topic_is_told_what_holds_for_it() {
     assert_eq!(told("after").await, (Some("7200000".to_owned()), 3), "set for all brokers");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tiered_storage_is_rejected_without_a_store() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;

@@ -5,7 +5,7 @@ use testkit::{Client, TestBroker};
 use types::ErrorCode;
 use wire::{ApiVersionsRequest, UnregisterControllerRequest, UnregisterControllerResponse};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn misrouted_client_must_bootstrap_again() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;
@@ -30,7 +30,7 @@ async fn misrouted_client_must_bootstrap_again() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unregistering_a_controller_needs_alter_and_an_inactive_registration() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;

@@ -23,7 +23,7 @@ use types::ErrorCode;
 use wire::metadata_request::Topic;
 use wire::{Api, ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_row_holds() {
     testkit::simulate();
     let mut stage = Stage::open().await;
@@ -49,7 +49,7 @@ async fn every_row_holds() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_served_api_has_a_row_or_a_reason_to_have_none() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;
@@ -92,7 +92,7 @@ fn between_nodes() -> Vec<(Api, question::Question)> {
     ]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn apis_between_nodes_need_cluster_action() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -106,7 +106,7 @@ async fn apis_between_nodes_need_cluster_action() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -121,7 +121,7 @@ async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() 
     assert_eq!(bob.ask(9, &metadata).await.cluster_authorized_operations, both);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_topic_is_made_by_asking_for_it_only_where_it_could_be_created() {
     testkit::simulate();
     for kind in [ResourceType::Topic, ResourceType::Cluster] {

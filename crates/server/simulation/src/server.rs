@@ -151,6 +151,8 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
     let session = router.connected(info);
     let mut in_flight: VecDeque<InFlight> = VecDeque::new();
     let (mut is_open, mut stopped) = (true, pin!(stop.cancelled()));
+    // A throttled connection is not read until this ends.
+    let mut pause: Option<BoxFuture<'static, ()>> = None;
     poll_fn(|context| {
         if is_open && stopped.as_mut().poll(context).is_ready() {
             is_open = false;
@@ -163,12 +165,16 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
                 let answer = in_flight.pop_front().and_then(|request| request.answer);
                 let closes = matches!(answer, Some(Answer::Close));
                 assert!(may_close || !closes, "S4: a broker closed a connection after a valid request");
+                if let Some(Answer::Pause(_, time)) = &answer {
+                    pause = Some(Box::pin(tasks::sleep(*time)));
+                }
                 if !answer.is_some_and(|answer| send(answer, &end.outbound)) {
                     return Poll::Ready(());
                 }
             }
+            pause.take_if(|pause| pause.as_mut().poll(context).is_ready());
             let (mut started, mut has_closed) = (0, false);
-            while is_open && !router.is_behind(&session) {
+            while is_open && pause.is_none() && !router.is_behind(&session) {
                 match end.inbound.poll_recv(context) {
                     Poll::Ready(Some(frame)) => {
                         let mut reply = router.call(&session, frame);

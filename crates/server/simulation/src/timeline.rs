@@ -36,9 +36,9 @@ pub struct Simulation {
 }
 
 impl Simulation {
-    /// Pauses the time of the caller's runtime, which must have one thread, and simulates until that runtime ends.
+    /// Simulates until the caller's runtime ends. That runtime must have started with paused time: after a later
+    /// pause, its timers would round by a fraction of a millisecond that differs in each run.
     pub fn start(seed: u64) {
-        tokio::time::pause();
         let clock = Clock::manual(BEGINNING_MS);
         let executor = Executor::new(seed, clock.clone());
         let network = Network::new(seed, executor.clone(), clock.clone());

@@ -35,7 +35,7 @@ async fn commit(client: &mut Client, group: &str, topics: &[&str]) {
     assert_eq!(client.ask(8, &request).await.topics[0].partitions[0].error_code, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn topics_and_groups_are_paged_with_their_rates_offsets_and_rebalances() {
     testkit::simulate();
     let cluster = combined(1).start().await;
@@ -76,7 +76,7 @@ async fn topics_and_groups_are_paged_with_their_rates_offsets_and_rebalances() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_is_listed_with_its_throttle_time_until_it_disconnects() {
     testkit::simulate();
     let cluster = combined(1).start().await;
@@ -109,7 +109,7 @@ async fn a_client_is_listed_with_its_throttle_time_until_it_disconnects() {
     eventually("the closed connection is not counted", has_one).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_broker_reports_a_failover_with_its_cause() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -134,7 +134,7 @@ async fn every_broker_reports_a_failover_with_its_cause() {
     assert!(events.iter().any(|it| it.summary == "Broker 1 joined the ISR"), "{events:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_section_needs_describe_and_denials_name_the_acl() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;

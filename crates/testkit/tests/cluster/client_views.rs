@@ -7,7 +7,7 @@ use wire::{describe_producers_request, metadata_request};
 
 use crate::cluster::support::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_librdkafkas_topic_lookups_list_a_broker_that_has_just_left() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -35,7 +35,7 @@ async fn only_librdkafkas_topic_lookups_list_a_broker_that_has_just_left() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_follower_describes_its_open_transactions() {
     testkit::simulate();
     let cluster = brokers(3).set("transaction.state.log.num.partitions", "1").start().await;

@@ -16,7 +16,7 @@ use crate::cluster::support::*;
 /// The first version of Fetch with `NodeEndpoints`.
 const FETCH: i16 = 16;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn brokers_that_do_not_lead_return_the_leader_and_its_address() {
     testkit::simulate();
     let cluster = brokers(3).start().await;
@@ -48,7 +48,7 @@ async fn brokers_that_do_not_lead_return_the_leader_and_its_address() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clients_follow_a_leader_hint_without_their_retry_backoff() {
     testkit::simulate();
     let cluster = brokers(2).start().await;
@@ -73,7 +73,7 @@ async fn clients_follow_a_leader_hint_without_their_retry_backoff() {
     assert_eq!(poll(&mut consumer, 2).await, ["c", "d"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_arrive_once_and_in_order_through_a_kill_and_a_rolling_restart() {
     testkit::simulate();
     let mut cluster = combined(3).set("min.insync.replicas", "2").start().await;

@@ -87,19 +87,19 @@ async fn group_survives_its_coordinator(protocol: GroupProtocol) {
     assert_eq!(committed(&cluster, "g", "t").await, Some(3));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_classic_group_survives_its_coordinator() {
     testkit::simulate();
     group_survives_its_coordinator(GroupProtocol::Classic).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_consumer_group_survives_its_coordinator() {
     testkit::simulate();
     group_survives_its_coordinator(GroupProtocol::Consumer).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_span_all_brokers() {
     testkit::simulate();
     let cluster = with_topics().await;
@@ -124,7 +124,7 @@ async fn transactions_span_all_brokers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_open_transaction_commits_after_its_coordinator_is_killed() {
     testkit::simulate();
     let mut cluster = with_topics().await;
@@ -140,7 +140,7 @@ async fn an_open_transaction_commits_after_its_coordinator_is_killed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_coordinator_fences_the_old_producer_and_aborts_its_transaction() {
     testkit::simulate();
     let mut cluster = with_topics().await;
@@ -160,7 +160,7 @@ async fn a_new_coordinator_fences_the_old_producer_and_aborts_its_transaction() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn members_share_partitions_and_groups_are_listed_from_all_brokers() {
     testkit::simulate();
     let cluster = brokers(3).start().await;

@@ -62,7 +62,7 @@ async fn wait_for_replacement(cluster: &TestCluster) {
     assert_eq!(cluster.metric(1, "vltava_log_damaged"), Some(0.0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn corrupt_replica_is_not_elected_and_is_fetched_when_a_leader_appears() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -81,7 +81,7 @@ async fn corrupt_replica_is_not_elected_and_is_fetched_when_a_leader_appears() {
     wait_for_replacement(&cluster).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn last_replica_with_a_corrupt_batch_keeps_leading_and_is_repaired_when_another_returns() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -100,7 +100,7 @@ async fn last_replica_with_a_corrupt_batch_keeps_leading_and_is_repaired_when_an
     assert_eq!(read(&cluster, "t", 3).await, VALUES);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn replaced_disk_is_filled_when_a_leader_appears_and_a_last_replica_stays_offline() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -120,7 +120,7 @@ async fn replaced_disk_is_filled_when_a_leader_appears_and_a_last_replica_stays_
     assert_eq!(state(&cluster, 1, "single").await.expect("the topic is known").leader, -1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn broker_without_one_of_its_directories_is_no_eligible_leader() {
     testkit::simulate();
     let mut cluster = brokers(2)
@@ -142,7 +142,7 @@ async fn broker_without_one_of_its_directories_is_no_eligible_leader() {
     assert_eq!(stored(&cluster, 2, "t"), VALUES);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_that_lost_its_metadata_log_keeps_its_partitions() {
     testkit::simulate();
     for builder in [brokers(2), combined(3)] {

@@ -27,7 +27,7 @@ async fn every_leader_in_turn_is_killed_and_nothing_is_lost() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn controlled_shutdown_moves_leadership_and_a_preferred_election_returns_it() {
     testkit::simulate();
     // With this session timeout only the controlled shutdown can move the leader.
@@ -46,7 +46,7 @@ async fn controlled_shutdown_moves_leadership_and_a_preferred_election_returns_i
     assert_eq!(read(&cluster, "t", 3).await, ["a", "b", "c"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_controller_restores_preferred_leaders_periodically() {
     testkit::simulate();
     let mut cluster = brokers(2).set("leader.imbalance.check.interval.seconds", "1").start().await;
@@ -58,7 +58,7 @@ async fn the_controller_restores_preferred_leaders_periodically() {
         .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_eligible_leader_replica_is_elected_when_the_isr_is_empty() {
     testkit::simulate();
     let mut cluster = brokers(4).start().await;
@@ -79,7 +79,7 @@ async fn an_eligible_leader_replica_is_elected_when_the_isr_is_empty() {
     assert_eq!(read(&cluster, "t", 2).await, ["a", "b"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unclean_election_happens_only_on_request_or_by_configuration() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;

@@ -89,7 +89,7 @@ async fn administer_through(cluster: &TestCluster, broker: NodeId) {
     assert_eq!((quorum.error_code, quorum.leader_id), (0, active_controller(cluster).await));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_broker_forwards_admin_requests() {
     testkit::simulate();
     for cluster in [combined(3), brokers(3)] {
@@ -100,7 +100,7 @@ async fn every_broker_forwards_admin_requests() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn producer_ids_are_unique_across_brokers_and_restarts() {
     testkit::simulate();
     let mut cluster = brokers(3).start().await;

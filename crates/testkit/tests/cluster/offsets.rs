@@ -26,7 +26,7 @@ async fn look_up(
     (ErrorCode::from_code(found.error_code), found.offset)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn follower_serves_only_the_debugging_replica_id() {
     testkit::simulate();
     let cluster = brokers(2).start().await;
@@ -36,7 +36,7 @@ async fn follower_serves_only_the_debugging_replica_id() {
     assert_eq!(look_up(&cluster, 2, 7, -1, LATEST).await, (ErrorCode::NotLeaderOrFollower, -1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_leader_with_an_uncommitted_end_makes_consumers_retry() {
     testkit::simulate();
     // Below `min.insync.replicas` the high watermark stands still, so the record stays uncommitted in the next epoch.

@@ -46,19 +46,19 @@ async fn survives_a_minority(builder: ClusterBuilder, kills: usize) {
     assert_eq!(describe(&cluster).await.observers.iter().map(|observer| observer.id).collect::<Vec<_>>(), [1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn three_static_voters_survive_one_kill() {
     testkit::simulate();
     survives_a_minority(separate(3, 1), 1).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn five_dynamic_voters_survive_two_kills() {
     testkit::simulate();
     survives_a_minority(separate(5, 1).dynamic(), 2).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stopping_controller_hands_over_without_a_timeout() {
     testkit::simulate();
     let mut cluster = separate(3, 1).format().await;
@@ -72,7 +72,7 @@ async fn a_stopping_controller_hands_over_without_a_timeout() {
     assert_eq!(describe(&cluster).await.leader, new);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_admin_that_starts_at_a_standby_reaches_the_active_controller() {
     testkit::simulate();
     let cluster = separate(3, 0).start().await;
@@ -91,7 +91,7 @@ async fn an_admin_that_starts_at_a_standby_reaches_the_active_controller() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn brokers_serve_records_while_no_controller_runs() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -106,7 +106,7 @@ async fn brokers_serve_records_while_no_controller_runs() {
     assert_eq!((state.leader, state.epoch), (1, 0), "the restart of the controller fenced no broker");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn late_nodes_download_a_snapshot() {
     testkit::simulate();
     const TOPICS: usize = 20;
@@ -145,7 +145,7 @@ async fn late_nodes_download_a_snapshot() {
     wait_for_topics(&cluster, late, TOPICS + 1).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_standalone_voter_is_replaced_by_added_voters() {
     testkit::simulate();
     let mut cluster = brokers(1).dynamic().start().await;
@@ -184,7 +184,7 @@ async fn a_standalone_voter_is_replaced_by_added_voters() {
     wait_for_topics(&cluster, added[1], 2).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_is_formatted_as_standalone_stops_instead_of_joining() {
     testkit::simulate();
     let mut cluster = TestCluster::combined(3).dynamic().start().await;

@@ -6,7 +6,7 @@ use crate::cluster::support::*;
 
 const BYTES_OUT: &str = "kafka_server_brokertopicmetrics_bytesout_total";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn consumer_reads_from_its_rack_and_returns_to_the_leader() {
     testkit::simulate();
     let mut cluster = brokers(2)

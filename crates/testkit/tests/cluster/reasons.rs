@@ -14,7 +14,7 @@ async fn wait_for_line(parts: &[&str]) {
     eventually(&format!("a log line has {parts:?}"), async || has_line(parts)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rebalances_of_both_protocols_are_logged() {
     if testkit::ran_in_own_process() {
         return;
@@ -52,7 +52,7 @@ async fn rebalances_of_both_protocols_are_logged() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn quorum_role_changes_are_logged() {
     if testkit::ran_in_own_process() {
         return;

@@ -63,7 +63,7 @@ async fn lagging_followers_leave_the_isr_and_return() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn acks_all_is_rejected_below_min_insync_replicas() {
     testkit::simulate();
     let mut cluster = brokers(3).start().await;
@@ -125,7 +125,7 @@ async fn delete_records_waits_for_the_followers() {
     assert_eq!(read(&cluster, "t", 1).await, ["c"], "the new leader has the same log start offset");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_follower_behind_the_log_start_restarts_there() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -145,7 +145,7 @@ async fn a_follower_behind_the_log_start_restarts_there() {
     assert_eq!(read(&cluster, "t", 2).await, ["d", "e"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_with_an_empty_disk_replicates_everything_again() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
@@ -159,7 +159,7 @@ async fn a_broker_with_an_empty_disk_replicates_everything_again() {
     assert_eq!(stored(&cluster, 1, "t"), ["a", "b"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reassignment_and_deletion_remove_the_files_of_old_replicas() {
     testkit::simulate();
     let cluster = brokers(3).set("log.segment.delete.delay.ms", "0").start().await;
@@ -183,7 +183,7 @@ async fn reassignment_and_deletion_remove_the_files_of_old_replicas() {
     eventually("the topic's files are deleted", async || !(1..=3).any(has_files)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reassignment_to_a_new_leader_is_no_unclean_election() {
     testkit::simulate();
     let cluster = brokers(2).start().await;
@@ -194,7 +194,7 @@ async fn reassignment_to_a_new_leader_is_no_unclean_election() {
     assert_eq!(cluster.metric(2, "kafka_controller_controllerstats_uncleanleaderelections_total"), Some(0.0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn replicas_are_spread_over_racks() {
     testkit::simulate();
     let rack_of = |broker: NodeId| if broker <= 2 { "east" } else { "west" };

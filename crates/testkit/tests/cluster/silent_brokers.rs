@@ -72,13 +72,13 @@ async fn write_and_read_through_silence(seed: u64) {
     assert_eq!(poll(&mut consumer, 1).await, ["last"], "seed {seed}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_arrive_once_and_in_order_when_the_leader_goes_silent() {
     testkit::simulate();
     tokio::join!(write_and_read_through_silence(0), write_and_read_through_silence(1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 #[ignore = "takes minutes"]
 async fn records_arrive_once_and_in_order_with_many_seeds() {
     testkit::simulate();
@@ -87,7 +87,7 @@ async fn records_arrive_once_and_in_order_with_many_seeds() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_and_a_group_member_follow_their_coordinators() {
     testkit::simulate();
     let (cluster, proxy, client) = start(&[CONSUMER_OFFSETS, TRANSACTION_STATE]).await;
@@ -110,7 +110,7 @@ async fn a_transaction_and_a_group_member_follow_their_coordinators() {
     assert_eq!(read(&cluster, "t", 1).await, ["a"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_admin_call_abandons_its_connection_attempt() {
     testkit::simulate();
     let (mut cluster, proxy, _) = start(&["t"]).await;
@@ -126,7 +126,7 @@ async fn an_admin_call_abandons_its_connection_attempt() {
     assert_eq!(listed[&partition("t")].as_ref().expect("listed").offset, Some(1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_leader_gets_no_request_twice() {
     testkit::simulate();
     let (cluster, proxy, client) = start(&["t"]).await;

@@ -51,13 +51,13 @@ async fn throttled_reassignment(side: &str, replicas: &str) {
     assert!(bytes(1, "reassignmentbytesout") < bytes(1, "replicationbytesout"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leader_throttle_delays_only_the_new_replica() {
     testkit::simulate();
     throttled_reassignment("leader", "0:1,0:2").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn follower_throttle_delays_only_the_new_replica() {
     testkit::simulate();
     throttled_reassignment("follower", "*").await;

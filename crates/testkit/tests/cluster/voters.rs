@@ -31,7 +31,7 @@ fn assert_rejected(result: Result<(), String>, reason: &str) {
     assert!(result.as_ref().is_err_and(|error| error.contains(reason)), "{result:?} should say: {reason}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rejected_removal_of_a_voter_gives_the_reason() {
     testkit::simulate();
     let mut cluster = separate(3, 1).dynamic().format().await;
@@ -47,7 +47,7 @@ async fn rejected_removal_of_a_voter_gives_the_reason() {
     assert_rejected(remove(&cluster, running[0], first).await, "is the last voter");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn static_quorum_is_upgraded_while_it_runs_and_a_controller_joins_by_itself() {
     testkit::simulate();
     let mut cluster = combined(3).set(FETCH_TIMEOUT.0, FETCH_TIMEOUT.1).format().await;

@@ -93,7 +93,7 @@ impl Partition {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lookups_after_delete_records() {
     testkit::simulate();
     let mut partition = Partition::new(&[]).await;
@@ -128,7 +128,7 @@ async fn lookups_after_delete_records() {
     assert_eq!(partition.end_of(third + 1).await, (-1, -1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lookups_after_compaction() {
     testkit::simulate();
     let configs =
@@ -151,7 +151,7 @@ async fn lookups_after_compaction() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn open_transaction_limits_only_read_committed_consumers() {
     testkit::simulate();
     let mut partition = Partition::new(&[]).await;

@@ -5,7 +5,7 @@ use types::ErrorCode;
 
 use super::support::{broker_with_topic, eventually, eventually_committed, refused};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_code_of_a_fenced_producer_follows_the_version() {
     testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
@@ -31,7 +31,7 @@ async fn the_code_of_a_fenced_producer_follows_the_version() {
     assert_eq!(written, Err(Trouble::Refused(ErrorCode::InvalidProducerEpoch)), "what producers expect of a write");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_producer_aborts_what_the_one_before_left_open() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
@@ -46,7 +46,7 @@ async fn a_new_producer_aborts_what_the_one_before_left_open() {
     eventually_committed(&mut reader, 0, &[]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_past_its_timeout_is_aborted() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
@@ -66,7 +66,7 @@ async fn a_transaction_past_its_timeout_is_aborted() {
     assert_eq!(producer.producer, (fenced.0, fenced.1 + 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn timeouts_outside_of_the_bounds_are_refused() {
     testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
@@ -79,7 +79,7 @@ async fn timeouts_outside_of_the_bounds_are_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_end_that_comes_again_is_answered_the_same() {
     testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;

@@ -31,7 +31,7 @@ async fn codes(client: &mut Client, version: i16, request: &WriteTxnMarkersReque
     partitions.map(|partition| ErrorCode::from_code(partition.error_code)).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_marker_of_an_administrator_ends_what_hangs_in_a_partition() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(2).await;
@@ -52,7 +52,7 @@ async fn a_marker_of_an_administrator_ends_what_hangs_in_a_partition() {
     eventually_committed(&mut client, 0, &[]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_verification_a_transaction_can_hang_and_is_found_and_ended() {
     testkit::simulate();
     let set = [("transaction.partition.verification.enable", "false")];
@@ -74,7 +74,7 @@ async fn without_verification_a_transaction_can_hang_and_is_found_and_ended() {
     eventually_committed(&mut client, 0, &["plain"]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_broker_may_ask_whether_partitions_are_part_of_a_transaction() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(2).await;
@@ -111,7 +111,7 @@ async fn another_broker_may_ask_whether_partitions_are_part_of_a_transaction() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_and_their_producers_are_described_and_listed() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(2).await;
@@ -196,7 +196,7 @@ async fn newest_version(client: &mut Client) -> i16 {
     newest.1
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_level_of_the_feature_says_how_records_are_written() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
@@ -212,7 +212,7 @@ async fn the_level_of_the_feature_says_how_records_are_written() {
     eventually(10, async || end_of(&mut client, 0, 1).await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_right_behind_an_end_is_taken_though_the_markers_are_still_on_their_way() {
     testkit::simulate();
     const PARTITIONS: i32 = 8;

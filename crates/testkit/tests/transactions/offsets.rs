@@ -25,7 +25,7 @@ async fn find_group(client: &mut Client) {
     assert_eq!(client.ask(3, &request).await.error_code, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_take_effect_with_their_transaction() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
@@ -51,7 +51,7 @@ async fn offsets_take_effect_with_their_transaction() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_outside_of_a_transaction_are_refused() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
@@ -65,7 +65,7 @@ async fn offsets_outside_of_a_transaction_are_refused() {
     assert_eq!(offset(&mut client, true).await, Ok(-1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fenced_producer_commits_no_offsets_and_groups_go_on() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
@@ -84,7 +84,7 @@ async fn a_fenced_producer_commits_no_offsets_and_groups_go_on() {
     eventually(Ok(7), async || offset(&mut client, true).await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn add_offsets_succeeds_before_any_group_was_used() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
@@ -96,7 +96,7 @@ async fn add_offsets_succeeds_before_any_group_was_used() {
     eventually(Ok(5), async || offset(&mut client, true).await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn add_offsets_succeeds_when_the_offsets_topic_cannot_be_created() {
     testkit::simulate();
     let broker = testkit::TestBroker::in_memory_with(&[("offsets.topic.replication.factor", "3")]).await;
@@ -106,7 +106,7 @@ async fn add_offsets_succeeds_when_the_offsets_topic_cannot_be_created() {
     eventually(Ok(()), async || producer.init().await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn version_6_commits_by_topic_id() {
     testkit::simulate();
     use wire::txn_offset_commit_request::{Partition, Topic};

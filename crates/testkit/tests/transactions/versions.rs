@@ -5,7 +5,7 @@ use types::ErrorCode;
 
 use super::support::{broker_with_topic, end_of, eventually_committed, refused};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn committed_is_seen_and_aborted_is_not_in_every_version() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(2).await;
@@ -42,7 +42,7 @@ async fn committed_is_seen_and_aborted_is_not_in_every_version() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_outside_of_a_transaction_is_refused_in_words_that_the_client_knows() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
@@ -58,7 +58,7 @@ async fn a_write_outside_of_a_transaction_is_refused_in_words_that_the_client_kn
     assert_eq!(producer.write("t", 0, &["added"]).await, Ok(0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_record_that_is_late_opens_no_transaction() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
@@ -81,7 +81,7 @@ async fn a_record_that_is_late_opens_no_transaction() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_of_committed_records_stops_at_the_first_open_transaction() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
@@ -97,7 +97,7 @@ async fn a_reader_of_committed_records_stops_at_the_first_open_transaction() {
     eventually_committed(&mut reader, 0, &["b", "plain"]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn partitions_that_cannot_be_added_keep_the_others_out() {
     testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;

@@ -85,7 +85,7 @@ pub(super) struct Sender {
     pub(super) leaders: BTreeMap<NodeId, Leader>,
     /// Partitions with something to send and no leader.
     homeless: Vec<usize>,
-    pub(super) requests: HashMap<u64, InFlight>,
+    pub(super) requests: BTreeMap<u64, InFlight>,
     pub(super) next_tag: u64,
     pub(super) answers: mpsc::UnboundedSender<(u64, Outcome)>,
     events: mpsc::UnboundedSender<Event>,
@@ -120,7 +120,7 @@ impl Sender {
             places: HashMap::default(),
             leaders: BTreeMap::new(),
             homeless: Vec::new(),
-            requests: HashMap::default(),
+            requests: BTreeMap::new(),
             next_tag: 0,
             answers,
             events,

@@ -10,7 +10,7 @@ use vltava_client::{
 
 use crate::subject::{Subject, eventually, unique};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn topics_are_created_described_grown_and_deleted() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -54,7 +54,7 @@ async fn topics_are_created_described_grown_and_deleted() {
     assert_eq!(again[&two].as_ref().expect_err("gone").code(), Some(ErrorCode::UnknownTopicOrPartition));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_description_of_many_partitions_is_complete() {
     let subject = Subject::start().await;
     let (wide, narrow) = (subject.topic(120).await, subject.topic(1).await);
@@ -65,7 +65,7 @@ async fn a_description_of_many_partitions_is_complete() {
     assert_eq!(described[&narrow].as_ref().expect("described").partitions.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_of_an_empty_partition_are_its_ends() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -96,7 +96,7 @@ async fn offsets_of_an_empty_partition_are_its_ends() {
     assert_eq!(beyond.code(), Some(ErrorCode::OffsetOutOfRange));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn configurations_are_described_and_changed() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -134,7 +134,7 @@ async fn configurations_are_described_and_changed() {
     assert!(listed.contains(&topic), "{listed:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_of_a_group_without_members_are_set_listed_and_deleted() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -176,7 +176,7 @@ async fn offsets_of_a_group_without_members_are_set_listed_and_deleted() {
     assert_eq!(again[&group].as_ref().expect_err("gone").code(), Some(ErrorCode::GroupIdNotFound));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_cluster_describes_itself() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -205,7 +205,7 @@ async fn the_cluster_describes_itself() {
     assert_eq!(refused.code(), Some(ErrorCode::BrokerIdNotRegistered));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn replicas_directories_and_leaders_are_described() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -232,7 +232,7 @@ async fn replicas_directories_and_leaders_are_described() {
     assert!(missing[&(node + 1_000)].as_ref().expect_err("no such node").to_string().contains("not in the cluster"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_the_server_does_not_serve_is_said() {
     let subject = Subject::start().await;
     let admin = subject.admin();

@@ -35,7 +35,7 @@ async fn rebalance(member: &ClassicMember) -> JoinGroupResponse {
     joined
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn heartbeats_report_that_a_member_joins_or_leaves() {
     let (subject, group) = (Subject::start().await, unique("group"));
     let (first, second) = (member(&subject, &group, "test"), member(&subject, &group, "test"));
@@ -53,7 +53,7 @@ async fn heartbeats_report_that_a_member_joins_or_leaves() {
     assert!(matches!(error, MemberError::Rejected(ErrorCode::InconsistentGroupProtocol)), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_unknown_member_id_clears_the_member_id() {
     let (subject, group) = (Subject::start().await, unique("group"));
     let member = member(&subject, &group, "test");
@@ -66,7 +66,7 @@ async fn only_unknown_member_id_clears_the_member_id() {
     assert_eq!(member.identity().member_id, "");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn fenced_member_is_rejected_and_does_not_remove_its_successor() {
     let (subject, group) = (Subject::start().await, unique("group"));
     let [old, new] = [(); 2].map(|()| member(&subject, &group, "test").with_instance_id("a"));
@@ -79,7 +79,7 @@ async fn fenced_member_is_rejected_and_does_not_remove_its_successor() {
     assert!(matches!(new.sync(&joined, Vec::new()).await, Err(MemberError::Lost(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn consumer_retries_a_heartbeat_after_an_unexpected_error() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;

@@ -27,10 +27,10 @@ fn reason(error: &AdminError) -> &ConnectFailure {
 
 /// A port at which every connection gets these bytes.
 async fn port_that_says(bytes: &'static [u8]) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-    let address = listener.local_addr().expect("bound").to_string();
+    let mut listener = testkit::Listener::bind().await;
+    let address = listener.address().to_string();
     tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
+        while let Ok(mut stream) = listener.accept().await {
             let mut asked = [0; 64];
             // Whatever the client sent, and whether it still listens, does not matter.
             let _ = stream.read(&mut asked).await;
@@ -85,7 +85,7 @@ async fn controllers_and_brokers_are_told_apart() {
     assert_eq!(quorum.voters.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_good_address_among_bad_ones_is_enough() {
     let subject = Subject::start().await;
     let http = port_that_says(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;

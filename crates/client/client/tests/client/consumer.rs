@@ -57,7 +57,7 @@ pub(crate) fn value(record: &ConsumerRecord) -> String {
     String::from_utf8_lossy(record.value.as_deref().unwrap_or_default()).into_owned()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn everything_is_read_once_and_in_the_order_of_its_partition() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
@@ -81,7 +81,7 @@ async fn everything_is_read_once_and_in_the_order_of_its_partition() {
     assert_eq!(consumer.current_lag(&first), Some(0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
     let subject = Subject::start().await;
     let partition = TopicPartition::new(subject.topic(1).await.as_str(), 0);
@@ -98,7 +98,7 @@ async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_are_whole_with_every_codec() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -128,7 +128,7 @@ async fn records_are_whole_with_every_codec() {
     assert!(records.iter().all(|record| record.headers.len() == 2 && record.headers[1].value.is_none()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_consumer_that_knows_its_partitions_already_finds_where_to_begin() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -142,7 +142,7 @@ async fn a_consumer_that_knows_its_partitions_already_finds_where_to_begin() {
     assert_eq!(consumer.position(&partition).await, Ok(0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reading_begins_where_the_configuration_says() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -161,7 +161,7 @@ async fn reading_begins_where_the_configuration_says() {
     assert_eq!(first(OffsetReset::None).await, Err(nowhere));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
@@ -179,7 +179,7 @@ async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
     assert_eq!(poll_records(&mut consumer, 3).await.len(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_partition_without_a_leader_does_not_keep_back_the_others() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
@@ -190,7 +190,7 @@ async fn a_partition_without_a_leader_does_not_keep_back_the_others() {
     assert_eq!(value(&poll_records(&mut consumer, 1).await[0]), "v");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
     testkit::simulate();
     const SESSIONS: &str = "kafka_server_fetchsessioncache_numincrementalfetchsessions";
@@ -208,7 +208,7 @@ async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
     eventually("its session has ended", async || broker.metric(SESSIONS) == Some(0.0)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_offset_that_was_deleted_is_gone_over_or_named() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -234,7 +234,7 @@ async fn an_offset_that_was_deleted_is_gone_over_or_named() {
     assert_eq!(refused, ConsumerError::OffsetOutOfRange { partition, offset: 2 });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn seeking_and_pausing_take_effect_at_once() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -268,7 +268,7 @@ async fn seeking_and_pausing_take_effect_at_once() {
     assert_eq!((found[&one].map(|it| it.offset), found[&two]), (Some(Some(0)), None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_gives_one_record_after_the_other() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -284,7 +284,7 @@ async fn a_stream_gives_one_record_after_the_other() {
     assert_eq!(consumer.position(&partition).await, Ok(650), "what the stream did not give out was not read");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_poll_that_is_given_up_loses_nothing() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -295,7 +295,7 @@ async fn a_poll_that_is_given_up_loses_nothing() {
     let all = async {
         while next < 2_000 {
             // Every other poll is given up as soon as it would have to wait.
-            let polled = tokio::time::timeout(Duration::from_micros(next as u64 % 300), consumer.poll(POLL));
+            let polled = tokio::time::timeout(Duration::from_micros(1 + next as u64 % 300), consumer.poll(POLL));
             for record in polled.await.unwrap_or(Ok(Default::default())).expect("polled") {
                 assert_eq!(record.offset, next);
                 next += 1;
@@ -305,7 +305,7 @@ async fn a_poll_that_is_given_up_loses_nothing() {
     tokio::time::timeout(PATIENCE, all).await.expect("the records come");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_lost_or_doubled_when_connections_break() {
     testkit::simulate();
     let proxy = Proxy::to("127.0.0.1:1").await;
@@ -331,7 +331,7 @@ async fn nothing_is_lost_or_doubled_when_connections_break() {
     assert!(proxy.broken() > 5, "only {} connections were broken", proxy.broken());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn committed_transactions_are_read_and_aborted_ones_are_not() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
@@ -373,7 +373,7 @@ async fn committed_transactions_are_read_and_aborted_ones_are_not() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn partitions_are_changed_without_a_group() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -391,7 +391,7 @@ async fn partitions_are_changed_without_a_group() {
     assert_eq!(consumer.assignment(), BTreeSet::from([one, two]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_partition_that_was_refused_is_asked_for_again() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
@@ -405,7 +405,7 @@ async fn a_partition_that_was_refused_is_asked_for_again() {
     assert_eq!(consumer.poll(Duration::from_secs(20)).await.expect("it passes").len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_partition_does_not_delay_a_busy_one() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;

@@ -40,7 +40,7 @@ async fn failure(consumer: &mut Consumer) -> ConsumerError {
     failed.await.expect("it is refused")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn partitions_move_one_by_one_when_members_come_and_go() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
@@ -61,7 +61,7 @@ async fn partitions_move_one_by_one_when_members_come_and_go() {
     one.close().await.expect("left");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_record_is_read_once_while_partitions_move() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
@@ -91,7 +91,7 @@ async fn every_record_is_read_once_while_partitions_move() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_static_member_comes_back_to_its_partitions_and_nobody_takes_its_name() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -109,7 +109,7 @@ async fn a_static_member_comes_back_to_its_partitions_and_nobody_takes_its_name(
     assert_eq!((refused.code(), refused.is_fatal()), (Some(ErrorCode::UnreleasedInstanceId), true), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_was_sent_away_joins_again() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -129,7 +129,7 @@ async fn a_member_that_was_sent_away_joins_again() {
     settle("it has all again", &mut [&mut one], |assigned| sizes(assigned) == [2] && ear.moved() == came_back).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_gives_up_waiting_for_records_leaves_in_time_and_comes_back() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -145,7 +145,7 @@ async fn a_member_that_gives_up_waiting_for_records_leaves_in_time_and_comes_bac
     settle("both have one again", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_of_classic_members_is_taken_over_one_by_one() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
@@ -160,7 +160,7 @@ async fn a_group_of_classic_members_is_taken_over_one_by_one() {
     assert_eq!(described[&group].as_ref().expect("described").kind, GroupKind::Consumer);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_of_others_than_consumers_is_refused_for_good() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;

@@ -91,7 +91,7 @@ impl RebalanceListener for Ear {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn members_share_the_partitions_with_every_strategy() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
@@ -117,7 +117,7 @@ async fn members_share_the_partitions_with_every_strategy() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cooperative_members_keep_what_they_keep() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
@@ -135,7 +135,7 @@ async fn cooperative_members_keep_what_they_keep() {
     assert_eq!(moved, [&("assigned", 4), &("revoked", 2)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_dies_is_replaced_after_its_session() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -148,7 +148,7 @@ async fn a_member_that_dies_is_replaced_after_its_session() {
     settle("one has all", &mut [&mut one], |assigned| sizes(assigned) == [2]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_does_not_poll_leaves_and_comes_back() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -165,7 +165,7 @@ async fn a_member_that_does_not_poll_leaves_and_comes_back() {
     assert!(ear.0.lock().contains(&("lost", 1)), "{:?}", ear.0.lock());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
     let subject = Subject::start().await;
     let (topic, admin) = (subject.topic(1).await, subject.admin());
@@ -184,7 +184,7 @@ async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
     consumer.commit_sync().await.expect("the new position is committed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_static_member_comes_back_to_its_partitions_without_a_rebalance() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -216,7 +216,7 @@ async fn a_static_member_comes_back_to_its_partitions_without_a_rebalance() {
     assert!(fenced.is_fatal(), "{fenced}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reading_goes_on_where_it_was_committed() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -247,7 +247,7 @@ async fn reading_goes_on_where_it_was_committed() {
     assert_eq!(value(&poll_records(&mut four, 1).await[0]), "70");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_are_committed_by_themselves_while_polling() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -267,7 +267,7 @@ async fn offsets_are_committed_by_themselves_while_polling() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_the_program_still_works_on_is_not_committed() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -282,7 +282,7 @@ async fn what_the_program_still_works_on_is_not_committed() {
     assert_ne!(committed.get(&partition).map(|committed| committed.offset), Some(10));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn automatic_commits_do_not_pile_up_behind_a_slow_one() {
     testkit::simulate();
     let silent = testkit::Listener::bind().await;
@@ -296,7 +296,7 @@ async fn automatic_commits_do_not_pile_up_behind_a_slow_one() {
     consumer.commit_async().expect("the queue of commits has room");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_for_a_topic_that_is_gone_is_refused_soon_and_the_others_are_made() {
     let subject = Subject::start().await;
     let (topic, gone) = (subject.topic(1).await, unique("gone"));
@@ -309,7 +309,7 @@ async fn a_commit_for_a_topic_that_is_gone_is_refused_soon_and_the_others_are_ma
     assert!(consumer.committed(std::slice::from_ref(&there)).await.expect("known").contains_key(&there));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_listener_commits_is_where_the_next_owner_begins() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -327,7 +327,7 @@ async fn what_a_listener_commits_is_where_the_next_owner_begins() {
     assert!(ear.0.lock().contains(&("revoked", 2)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_pattern_finds_topics_that_come_later_and_topics_that_grow() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -353,7 +353,7 @@ async fn a_pattern_finds_topics_that_come_later_and_topics_that_grow() {
     consumer.close().await.expect("left");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_subscription_may_change() {
     let subject = Subject::start().await;
     let (first, second) = (subject.topic(1).await, subject.topic(2).await);
@@ -368,7 +368,7 @@ async fn a_subscription_may_change() {
     consumer.assign([TopicPartition::new(first.as_str(), 0)]).expect("no subscription any more");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_has_lost_its_place_does_not_rewind_an_empty_group() {
     let subject = Subject::start().await;
     let (topic, group) = (subject.topic(1).await, unique("group"));
@@ -381,7 +381,7 @@ async fn who_has_lost_its_place_does_not_rewind_an_empty_group() {
     assert!(matches!(late, Err(CommitError::Fenced(_))), "{late:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commits_that_wait_are_made_before_a_member_leaves() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -396,7 +396,7 @@ async fn commits_that_wait_are_made_before_a_member_leaves() {
     assert_eq!(one.committed(std::slice::from_ref(&partition)).await.expect("known")[&partition].offset, 50);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_leader_notices_that_a_topic_of_another_member_grows() {
     let subject = Subject::start().await;
     let (own, other) = (subject.topic(1).await, subject.topic(1).await);
@@ -413,7 +413,7 @@ async fn the_leader_notices_that_a_topic_of_another_member_grows() {
     settle("the new partitions", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 3]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_does_not_wait_behind_a_delayed_fetch() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -427,7 +427,7 @@ async fn a_commit_does_not_wait_behind_a_delayed_fetch() {
     assert_eq!(committed, Ok(Ok(())));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_that_exceed_one_batch_are_committed_and_deleted() {
     let subject = Subject::start().await;
     // Each offset record contains the group id, so 60 of them exceed 1 MiB.

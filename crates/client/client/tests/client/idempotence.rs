@@ -37,7 +37,7 @@ fn numbers(range: impl Iterator<Item = usize>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_passes_is_tried_again_and_stays_in_order() {
     testkit::simulate();
     let passing = [
@@ -54,7 +54,7 @@ async fn what_passes_is_tried_again_and_stays_in_order() {
     assert_eq!(broker.epochs(), [0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_has_forgotten_the_producer_gets_a_new_epoch() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[Fate::Written, Fate::Written, Fate::Forgotten]).await;
@@ -63,7 +63,7 @@ async fn a_broker_that_has_forgotten_the_producer_gets_a_new_epoch() {
     assert_eq!(broker.values(), numbers(0..30));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_batch_that_is_refused_for_good_leaves_no_gap_in_the_numbers() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[Fate::Written, Fate::Refused(ErrorCode::InvalidRecord)]).await;
@@ -75,7 +75,7 @@ async fn a_batch_that_is_refused_for_good_leaves_no_gap_in_the_numbers() {
     assert_eq!(broker.epochs(), [0, 1], "the numbers begin anew under the next epoch (KIP-360)");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn batches_that_run_out_of_time_do_not_keep_back_what_follows() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
@@ -94,7 +94,7 @@ async fn batches_that_run_out_of_time_do_not_keep_back_what_follows() {
     assert_eq!(broker.epochs(), [0, 1], "the late numbers leave a gap, so that a new epoch begins");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_duplicate_counts_as_written() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[Fate::WrittenBut(ErrorCode::DuplicateSequenceNumber)]).await;
@@ -103,7 +103,7 @@ async fn a_duplicate_counts_as_written() {
     assert_eq!(broker.values(), numbers(0..5));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_renumbered_batch_that_is_out_of_order_again_gets_another_epoch() {
     testkit::simulate();
     let out_of_order = Fate::Refused(ErrorCode::OutOfOrderSequenceNumber);
@@ -113,7 +113,7 @@ async fn a_renumbered_batch_that_is_out_of_order_again_gets_another_epoch() {
     assert_eq!((broker.values(), broker.epochs()), (numbers(0..2), vec![0, 2]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_negative_timestamp_is_rejected() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;

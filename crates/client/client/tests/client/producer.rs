@@ -30,7 +30,7 @@ async fn write_eventually(producer: &Producer, topic: &str, value: &str) {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_come_back_as_they_were_with_every_codec() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -72,7 +72,7 @@ async fn records_come_back_as_they_were_with_every_codec() {
     assert_eq!(found, expected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_small_batches_keep_their_order() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -90,7 +90,7 @@ async fn many_small_batches_keep_their_order() {
     assert_eq!(values(&subject.servers, &topic, 0).await, expected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn keys_decide_the_partition_and_records_without_one_are_spread() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
@@ -113,7 +113,7 @@ async fn keys_decide_the_partition_and_records_without_one_are_spread() {
     assert_eq!(chosen.await.expect("written").partition.partition, 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn partitions_take_turns_where_that_is_asked_for() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
@@ -126,7 +126,7 @@ async fn partitions_take_turns_where_that_is_asked_for() {
     assert_eq!(partitions, [0, 1, 2, 0, 1, 2]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn fewer_acknowledgements_write_as_well() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -141,7 +141,7 @@ async fn fewer_acknowledgements_write_as_well() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_cannot_be_written_is_said() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -160,7 +160,7 @@ async fn what_cannot_be_written_is_said() {
     assert_eq!(refused.code(), Some(ErrorCode::UnknownTopicOrPartition), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn record_above_max_request_size_is_rejected_although_an_open_batch_has_room() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -174,7 +174,7 @@ async fn record_above_max_request_size_is_rejected_although_an_open_batch_has_ro
     first.await.expect("written");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     let subject = Subject::start().await;
     let topic = unique("topic");
@@ -202,7 +202,7 @@ async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     assert_eq!(after.await.expect("a failed batch does not keep the next one back").offset, Some(60));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
     testkit::simulate();
     let topic = unique("topic");
@@ -240,7 +240,7 @@ async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
     write_eventually(&producer, &topic, "back").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
     testkit::simulate();
     let proxy = Proxy::to("127.0.0.1:1").await;
@@ -274,7 +274,7 @@ async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
 
 /// CVE-2026-35554: Java's producer gave the memory of a batch that had run out of time to the next one while it was still being sent, and records came
 /// into other topics.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
     testkit::simulate();
     const TOPICS: [&str; 2] = ["one", "two"];
@@ -321,7 +321,7 @@ async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -336,7 +336,7 @@ async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     assert_eq!(kept.await.expect("written").offset, Some(0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn send_all_keeps_the_order_across_batches_and_partitions() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -351,7 +351,7 @@ async fn send_all_keeps_the_order_across_batches_and_partitions() {
     assert_eq!(values(&subject.servers, &topic, 1).await, texts[200..]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn try_send_each_fills_open_batches_and_gives_each_record_its_position() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;

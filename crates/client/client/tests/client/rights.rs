@@ -12,7 +12,7 @@ use vltava_client::{
 
 use crate::subject::{Subject, eventually, unique};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn credentials_come_change_and_go() {
     let subject = Subject::start().await;
     let admin = subject.admin();
@@ -32,7 +32,7 @@ async fn credentials_come_change_and_go() {
     eventually("none is there", async || mechanisms().await == Err(Some(ErrorCode::ResourceNotFound))).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     let subject = Subject::start().await;
     let (admin, topic, id) = (subject.admin(), subject.topic(1).await, unique("client"));
@@ -65,7 +65,7 @@ async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_logs_in_for_its_owner() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[("delegation.token.secret.key", "the-key-of-the-nodes")]).await;

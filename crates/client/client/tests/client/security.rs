@@ -48,7 +48,7 @@ async fn failure(admin: &Admin) -> ConnectFailure {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_forgets_to_log_in_is_told_so() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
@@ -132,7 +132,7 @@ async fn who_shows_a_certificate_that_has_expired_is_refused() {
     assert!(matches!(refused, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{refused:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_outlives_its_sessions() {
     testkit::simulate();
     let authority = Authority::default();

@@ -57,7 +57,7 @@ async fn take(consumer: &mut ShareConsumer, limit: usize) -> Vec<ShareRecord> {
     records
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_record_returns_with_the_next_count_until_it_is_finished() {
     testkit::simulate();
     let (queue, random) = (Queue::new(300).await, Random::seeded(1));
@@ -90,7 +90,7 @@ async fn a_record_returns_with_the_next_count_until_it_is_finished() {
     assert_eq!(offsets[&queue.partition].as_ref().unwrap().lag, Some(0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_acknowledgement_fails_after_the_connection_has_closed() {
     testkit::simulate();
     let queue = Queue::new(1).await;
@@ -107,7 +107,7 @@ async fn an_acknowledgement_fails_after_the_connection_has_closed() {
     second.close().await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_change_only_while_the_share_group_is_empty() {
     testkit::simulate();
     let queue = Queue::new(10).await;

@@ -15,8 +15,7 @@ pub(crate) struct Subject {
 impl Subject {
     /// The broker that `BOOTSTRAP` names, or else one of this test's own, in virtual time.
     pub(crate) async fn start() -> Subject {
-        #[expect(clippy::disallowed_methods, reason = "the broker to test against is told by the environment")]
-        if let Ok(servers) = std::env::var("BOOTSTRAP") {
+        if let Some(servers) = testkit::external_cluster() {
             return Subject { servers, _broker: None };
         }
         testkit::simulate();

@@ -24,7 +24,7 @@ async fn last_stable(subject: &Subject, topic: &str) -> i64 {
     listed[&partition].as_ref().expect("listed").offset.expect("every log has an end")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_is_seen_as_a_whole_after_its_commit() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
@@ -52,7 +52,7 @@ async fn a_transaction_is_seen_as_a_whole_after_its_commit() {
     producer.commit_transaction().await.expect("an empty transaction is one as well");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_aborted_transaction_leaves_nothing_and_the_next_one_goes_on() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
@@ -84,7 +84,7 @@ async fn an_aborted_transaction_leaves_nothing_and_the_next_one_goes_on() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_newer_producer_with_an_id_fences_the_older_one() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
@@ -108,7 +108,7 @@ async fn the_newer_producer_with_an_id_fences_the_older_one() {
     sent.await.expect("written");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
@@ -140,7 +140,7 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     assert_eq!(committed().await, Some(7));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_goes_on_after_an_answer_with_nothing_but_a_marker() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -167,7 +167,7 @@ async fn a_stream_goes_on_after_an_answer_with_nothing_but_a_marker() {
     reader.await.expect("in their order");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_abort_that_was_not_waited_for_cannot_become_a_commit() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
@@ -184,7 +184,7 @@ async fn an_abort_that_was_not_waited_for_cannot_become_a_commit() {
     producer.abort_transaction().await.expect("aborted");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_record_that_the_sender_has_not_seen_yet_is_aborted_too() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;

@@ -32,7 +32,7 @@ async fn read(consumer: &mut Consumer, count: usize) -> Vec<String> {
     poll_records(consumer, count).await.iter().map(|record| format!("{} {}", record.offset, value(record))).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reading_goes_on_where_the_log_parts_from_what_was_read() {
     testkit::simulate();
     let (broker, mut consumer) = reader(OffsetReset::Latest).await;
@@ -42,7 +42,7 @@ async fn reading_goes_on_where_the_log_parts_from_what_was_read() {
     assert_eq!(read(&mut consumer, 3).await, ["2 C", "3 D", "4 E"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_wants_no_rule_is_told_and_decides() {
     testkit::simulate();
     let (broker, mut consumer) = reader(OffsetReset::None).await;
@@ -60,7 +60,7 @@ async fn who_wants_no_rule_is_told_and_decides() {
     assert_eq!(read(&mut consumer, 3).await, ["1 B", "2 C", "3 D"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn list_offsets_carries_the_leader_epoch() {
     testkit::simulate();
     let (broker, consumer) = reader(OffsetReset::Latest).await;

@@ -57,6 +57,7 @@ use crate::publish::{MirrorGuard, Publisher, ReplicaPublisher};
 
 /// A node that is put together, and the parts that its start sets running.
 pub struct Assembled {
+    /// The node.
     pub node: Arc<Node>,
     pub(super) driver: Driver,
     pub(super) publisher: Publisher,

@@ -151,6 +151,7 @@ fn usable(node: &Node) -> impl Iterator<Item = (Arc<LogDirectory>, Vec<Arc<Log>>
     grouped.into_iter().filter(|(directory, _)| directory.failure().is_none())
 }
 
+/// Deletes the segments that retention no longer keeps.
 pub fn retain(node: &Node) {
     let now_ms = node.clock.now_ms();
     let starts: Vec<_> = node.all_partitions().into_iter().map(|it| (it.log_start(), it)).collect();

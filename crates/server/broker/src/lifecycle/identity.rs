@@ -27,7 +27,7 @@ pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<
     let survey = survey(disk, settings, |path| LogDirectory::identity(disk, path))?;
     if survey.would_be_formatted(*formats_itself)? {
         let format = initial_format.clone().unwrap_or_else(|| {
-            let cluster_id = Uuid::from_random(runtime::random_bytes()).to_string();
+            let cluster_id = Uuid::from_random(options.random.next_16()).to_string();
             Format { cluster_id, standalone: true, ..Format::default() }
         });
         format.run(disk, settings, clock)?;

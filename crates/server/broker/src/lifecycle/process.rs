@@ -38,6 +38,7 @@ pub trait Listeners: Send + Sync + std::fmt::Debug {
 /// A node that runs.
 #[derive(Debug)]
 pub struct Process {
+    /// The node.
     pub node: Arc<Node>,
     /// Coordinators, fetchers and all periodic work.
     pub(crate) background: Group,

@@ -1,6 +1,7 @@
 //! One coordinator: the ledger of one partition of an internal topic, its log, and those who wait for answers.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -73,7 +74,8 @@ struct State<L: Hosted> {
     options: L::Options,
     next_ticket: Ticket,
     /// Who waits, by ticket.
-    waiting: HashMap<Ticket, Waiter<L>>,
+    /// The hasher is fixed, so that a simulation wakes the waiters of a cleared map in the same order each time.
+    waiting: HashMap<Ticket, Waiter<L>, BuildHasherDefault<DefaultHasher>>,
     uncommitted: Uncommitted,
     /// Answers that are known but wait for the log to be committed up to an offset.
     held_back: VecDeque<(Offset, Ticket, L::Answer)>,
@@ -138,7 +140,7 @@ impl<L: Hosted> Host<L> {
             phase: Phase::Loading,
             options,
             next_ticket: DRIVER + 1,
-            waiting: HashMap::new(),
+            waiting: HashMap::default(),
             uncommitted: Uncommitted::default(),
             held_back: VecDeque::new(),
             releasing: false,

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use foldhash::HashMap;
+use foldhash::fast::FixedState;
 use tokio::sync::Mutex;
 use vltava_client::watch;
 use vltava_client::{
@@ -59,6 +60,7 @@ pub(super) fn overflow(output: Arc<Mutex<Output>>, stop: watch::Receiver<Signal>
             // After an error, the task is dropped with its uncommitted work, so the records are not needed.
             let Ok(earlier) = output.overflowed else { return };
             output.overflowed = tokio::select! {
+                biased;
                 sent = output.send_records(cx) => sent.map(|count| earlier + count),
                 _ = stop.wait_for(|signal| *signal == Signal::Abort) => Err(Fault::Retry("aborted".to_owned())),
             };
@@ -124,7 +126,9 @@ impl Output {
         let headers = task.output().flat_map(|(_, record)| record.headers);
         let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or("\u{fffd}"), value)).collect();
         let mut unused_headers = &headers[..];
-        let (mut counts, mut runs) = (Vec::new(), HashMap::<(TopicId, i32), Vec<ProducerRecord<'_>>>::default());
+        let mut counts = Vec::new();
+        // The hasher is fixed, so that a simulation sends the runs in the same order each time.
+        let mut runs = std::collections::HashMap::<(TopicId, i32), Vec<ProducerRecord<'_>>, FixedState>::default();
         self.turn = self.turn.wrapping_add(1);
         for (destination, record) in task.output() {
             let (id, topic) = (destination.topic, task.topic_name(destination.topic));

@@ -29,6 +29,12 @@ pub(super) struct Observations {
     /// The topics whose creation or deletion was acknowledged. One whose deletion has no known outcome is in neither.
     pub(super) created: BTreeSet<String>,
     pub(super) deleted: BTreeSet<String>,
+    /// The topics whose CreateTopics was not repeated, so that no late copy of it can create them again.
+    pub(super) deletable: BTreeSet<String>,
+    /// The instances that must still have a successful call after the faults.
+    pub(super) unproven: BTreeSet<String>,
+    /// From then on, a close must succeed too.
+    pub(super) has_caught_up: bool,
     /// What the final check waits for.
     pub(super) last_obstacle: String,
 }
@@ -47,6 +53,16 @@ impl Observations {
             violated(format!("A2: {group} has read {earlier:?} and {value} at {position:?}"));
         }
         earlier.is_some()
+    }
+}
+
+/// Waits until each of these instances has had a further successful call.
+pub(super) async fn await_successes(context: Rc<Context>, instances: BTreeSet<String>) {
+    context.observed.borrow_mut().unproven = instances;
+    loop {
+        let Some(name) = context.observed.borrow().unproven.first().cloned() else { return };
+        context.observed.borrow_mut().last_obstacle = format!("no call of {name} succeeds");
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 

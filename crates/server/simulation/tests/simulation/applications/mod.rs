@@ -161,7 +161,7 @@ impl Run {
     async fn step(&mut self, step: &Step) {
         self.pass(step.pause_ms).await;
         match step.deed {
-            Deed::Consume { .. } | Deed::Join { .. } => self.disturb_instance(&Random::seeded(step.seed)),
+            Deed::Consume { .. } | Deed::Join { .. } | Deed::Watch => self.disturb_instance(&Random::seeded(step.seed)),
             // It checks the cluster with scripted clients.
             Deed::StepAside(_) => {}
             deed if deed.is_fault() => self.world.inject(step.seed, deed),
@@ -234,8 +234,12 @@ fn play(shape: &Shape, steps: &[Step]) -> SharedHistory {
         }
 
         run.world.end_faults();
-        run.close_instances(|program| matches!(program, Program::Producer | Program::Administrator)).await;
+        let is_writer = |program| matches!(program, Program::Producer | Program::Administrator);
+        let writers = run.instances.iter().filter(|it| is_writer(it.program)).map(|it| it.name.clone()).collect();
+        run.finish("the recovery", spawn_local(checks::await_successes(context.clone(), writers))).await;
+        run.close_instances(is_writer).await;
         run.finish("the final check", spawn_local(checks::await_results(context.clone()))).await;
+        context.observed.borrow_mut().has_caught_up = true;
         run.close_instances(|_| true).await;
         run.world.settle();
     }));
@@ -262,20 +266,23 @@ fn shape_of(seed: u64) -> Shape {
     with_short_sessions(if seed.is_multiple_of(3) { Shape::single(seed) } else { Shape::cluster(seed) })
 }
 
-/// Runs the seeds, and returns the required situations that never occurred.
-fn run_all(seeds: impl Iterator<Item = u64>, length: usize) -> Vec<&'static str> {
-    let mut never = SOMETIMES.to_vec();
-    for shape in seeds.map(shape_of) {
+/// Runs `least` seeds, and further ones until every required situation has occurred.
+fn run_all(seeds: impl Iterator<Item = u64>, least: usize, length: usize, sometimes: &[&str]) {
+    let mut never = sometimes.to_vec();
+    for (index, shape) in seeds.map(shape_of).enumerate() {
+        if index >= least && never.is_empty() {
+            break;
+        }
         let history = play(&shape, &first_steps(&shape, length));
         never.retain(|what| !history.lock().seen().contains_key(what));
     }
-    never
+    assert!(never.is_empty(), "this has never happened: {never:?}");
 }
 
 #[test]
 fn applications_keep_their_guarantees_under_faults() {
-    let never = if is_short() { run_all(1..2, LENGTH / 2) } else { run_all(0..6, LENGTH) };
-    assert!(never.is_empty(), "this has never happened: {never:?}");
+    let (least, length) = if is_short() { (1, LENGTH / 2) } else { (6, LENGTH) };
+    run_all(2..16, least, length, SOMETIMES);
 }
 
 #[test]
@@ -292,5 +299,5 @@ fn same_seed_gives_the_same_trace() {
 #[test]
 #[ignore = "takes minutes"]
 fn applications_keep_their_guarantees_for_a_long_time() {
-    run_all(seeds_for_minutes(), LENGTH);
+    run_all(seeds_for_minutes(), usize::MAX, LENGTH, &[]);
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use vltava_client::{
     Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecords, ElectionType, Execution, GroupProtocol,
@@ -19,6 +19,8 @@ use crate::history::violated;
 
 const KEYS: u64 = 7;
 const POLL: Duration = Duration::from_secs(1);
+/// A call that is faster than this has not given up a request that is still on its way.
+const WITHOUT_RETRY: Duration = Duration::from_millis(300);
 const SESSION: Duration = Duration::from_secs(10);
 /// The open transaction of a crashed instance blocks readers for this long.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -81,6 +83,10 @@ impl Process {
         self.context.note(&self.name, what);
     }
 
+    fn note_success(&self) {
+        self.context.observed.borrow_mut().unproven.remove(&self.name);
+    }
+
     async fn produce(&self) {
         let producer = Producer::new(ProducerConfig::new(self.context.client(&self.name))).unwrap();
         let run = self.context.observed.borrow_mut().next_run();
@@ -101,7 +107,10 @@ impl Process {
             for (value, delivery) in deliveries {
                 let written = delivery.await.map(|it| (it.partition.partition, it.offset.expect("acks=all")));
                 self.note(format!("{value}: {written:?}"));
-                self.context.observed.borrow_mut().acknowledged.extend(written.map(|position| (position, value)));
+                if let Ok(position) = written {
+                    self.context.observed.borrow_mut().acknowledged.push((position, value));
+                    self.note_success();
+                }
             }
             sleep(Duration::from_millis(below(2_000))).await;
         }
@@ -145,7 +154,8 @@ impl Process {
                 }
             }
             process().await;
-            let committed = consumer.commit_sync().await;
+            // Without a commit, the partition's next owner gets these records again.
+            let committed = if below(3) == 0 { Some(consumer.commit_sync().await) } else { None };
             self.note(format!("{} records: {committed:?}", records.len()));
         }
         self.note(format!("closed: {:?}", consumer.close().await));
@@ -201,8 +211,11 @@ impl Process {
         };
 
         self.note("started");
-        match streams.run_until(self.sigterm.cancelled()).await {
-            Err(error) if !self.sigterm.is_cancelled() => violated(format!("A6: {} has failed: {error}", self.name)),
+        let closed = streams.run_until(self.sigterm.cancelled()).await;
+        // A fault can make the last commit of a close time out.
+        let may_fail = self.sigterm.is_cancelled() && !self.context.observed.borrow().has_caught_up;
+        match closed {
+            Err(error) if !may_fail => violated(format!("A6: {} has failed: {error}", self.name)),
             closed => self.note(format!("closed after {} commits: {closed:?}", streams.metrics().commits)),
         }
     }
@@ -210,7 +223,10 @@ impl Process {
     async fn administer(&self) {
         let admin = Admin::new(AdminConfig::new(self.context.client(&self.name))).unwrap();
         while !self.sigterm.is_cancelled() {
-            sleep(Duration::from_millis(below(6_000))).await;
+            sleep(Duration::from_millis(below(4_000))).await;
+            if admin.list_topics().await.is_ok() {
+                self.note_success();
+            }
             match below(4) {
                 0 => self.create_topic(&admin).await,
                 1 => self.delete_topic(&admin).await,
@@ -222,15 +238,19 @@ impl Process {
 
     async fn create_topic(&self, admin: &Admin) {
         let name = format!("topic-{}", self.context.observed.borrow_mut().next_run());
+        let began = Instant::now();
         let created = admin.create_topics([NewTopic::with_defaults(&name)], Execution::Apply).await;
         self.note(format!("creation of {name}: {:?}", created[&name].as_ref().err()));
         if created[&name].is_ok() {
-            self.context.observed.borrow_mut().created.insert(name);
+            let mut observed = self.context.observed.borrow_mut();
+            observed.deletable.extend((began.elapsed() < WITHOUT_RETRY).then(|| name.clone()));
+            observed.created.insert(name);
         }
     }
 
     async fn delete_topic(&self, admin: &Admin) {
-        let Some(name) = self.context.observed.borrow_mut().created.pop_first() else { return };
+        let Some(name) = self.context.observed.borrow_mut().deletable.pop_first() else { return };
+        self.context.observed.borrow_mut().created.remove(&name);
         let deleted = admin.delete_topics([&name]).await;
         self.note(format!("deletion of {name}: {:?}", deleted[&name]));
         if deleted[&name].is_ok() {

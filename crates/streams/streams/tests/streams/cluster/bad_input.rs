@@ -4,7 +4,7 @@ use super::*;
 use vltava_client::CompressionType;
 use vltava_streams::{ErrorHandler, State};
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn start_names_missing_topics_unequal_partitions_and_a_locked_directory() {
     simulate();
     let app = App::new().await;
@@ -45,7 +45,7 @@ async fn copied(app: &App, at_least: usize) -> Vec<i64> {
     app.read("out", |records| records.len() >= at_least).await.iter().map(|record| count(record).1).collect()
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn an_undecodable_record_stops_the_instance_or_becomes_a_dead_letter() {
     simulate();
     let app = App::new().await;
@@ -65,7 +65,7 @@ async fn an_undecodable_record_stops_the_instance_or_becomes_a_dead_letter() {
     assert_eq!(streams.metrics().failed, 1);
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_panic_commits_nothing_after_the_last_transaction() {
     simulate();
     let app = App::new().await;
@@ -83,7 +83,7 @@ async fn a_panic_commits_nothing_after_the_last_transaction() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_result_that_the_broker_rejects_stops_the_instance_without_a_commit() {
     simulate();
     let app = App::new().await;

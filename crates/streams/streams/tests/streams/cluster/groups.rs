@@ -30,7 +30,7 @@ async fn word_count_runs_in_a_streams_group() {
     counts_words_and_restarts(App::new().await, GroupProtocol::Streams).await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn word_count_falls_back_to_a_classic_group() {
     simulate();
     let app = App::with(&[("group.coordinator.rebalance.protocols", "classic,consumer")]).await;
@@ -39,13 +39,16 @@ async fn word_count_falls_back_to_a_classic_group() {
 }
 
 async fn scales_out_and_fails_over(protocol: GroupProtocol) {
-    let app = App::with(&[("group.streams.session.timeout.ms", "3000")]).await;
+    let app = App::new().await;
     app.create(&[("lines", 4), ("totals", 1)]).await;
     let start = async |name: &str| {
         let config =
             app.config(name).exactly_once().standby_replicas(1).application_server(format!("{name}.invalid:80"));
         let mut config = config.group_protocol(protocol);
-        config.consumer.session_timeout = Duration::from_secs(if app.broker.is_some() { 3 } else { 6 });
+        // An external cluster runs on the real clock.
+        if app.broker.is_none() {
+            config.consumer.session_timeout = Duration::from_secs(6);
+        }
         Streams::start(app.word_count(Materialized::new("counts").in_memory()), config).await.unwrap()
     };
     let (lines, a) = (lines(2, 300), start("a").await);
@@ -87,13 +90,13 @@ async fn scales_out_and_fails_over(protocol: GroupProtocol) {
     b.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn streams_group_scales_out_and_promotes_standbys() {
     simulate();
     scales_out_and_fails_over(GroupProtocol::Streams).await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn classic_group_scales_out_and_promotes_standbys() {
     simulate();
     scales_out_and_fails_over(GroupProtocol::Classic).await;
@@ -117,7 +120,7 @@ async fn a_clone_keeps_the_instance_running_and_returns_the_output_of_its_work()
     assert_eq!(streams.run_with(std::future::pending::<()>()).await.unwrap(), None);
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_task_reads_a_partition_that_is_added_to_its_smaller_input() {
     simulate();
     let app = App::new().await;

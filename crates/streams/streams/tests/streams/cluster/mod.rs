@@ -38,7 +38,7 @@ const BROKER_SETTINGS: [(&str, &str); 11] = [
 
 /// Moves the test into virtual time, unless it runs against an external cluster.
 fn simulate() {
-    if std::env::var_os("BOOTSTRAP").is_none() {
+    if testkit::external_cluster().is_none() {
         testkit::simulate();
     }
 }

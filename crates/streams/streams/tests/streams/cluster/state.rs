@@ -117,7 +117,7 @@ impl App {
     }
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn changed_store_fails_the_start_on_a_new_machine_until_a_way_out_is_taken() {
     simulate();
     let app = App::with_line().await;
@@ -152,7 +152,7 @@ async fn changed_store_fails_the_start_on_a_new_machine_until_a_way_out_is_taken
     expect_change(windowed, "store totals is gone").await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn state_without_a_saved_definition_opens() {
     simulate();
     let app = App::with_line().await;
@@ -166,7 +166,7 @@ async fn state_without_a_saved_definition_opens() {
     app.count(app.config("a"), "x x y y").await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn empty_store_may_change_all_but_its_layout() {
     simulate();
     let app = App::new().await;
@@ -179,7 +179,7 @@ async fn empty_store_may_change_all_but_its_layout() {
     app.count(app.config("a"), "x x y").await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn local_store_shows_a_change_after_the_offsets_were_reset() {
     simulate();
     let app = App::with_line().await;
@@ -191,7 +191,7 @@ async fn local_store_shows_a_change_after_the_offsets_were_reset() {
     app.count(app.config("a"), "x x y").await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn positions_that_kafka_streams_has_copied_into_its_commits_are_ignored() {
     simulate();
     let app = App::with_line().await;
@@ -207,7 +207,7 @@ async fn positions_that_kafka_streams_has_copied_into_its_commits_are_ignored() 
     app.count(app.exact("a", LostState::Stop), "x x y y z").await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn changelog_that_is_newer_than_the_offsets_stops_an_exactly_once_application() {
     simulate();
     let app = App::with_line().await;
@@ -221,7 +221,7 @@ async fn changelog_that_is_newer_than_the_offsets_stops_an_exactly_once_applicat
     app.count(app.exact("a", LostState::Stop), "x x y y").await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn application_continues_in_another_cluster_only_if_its_topics_fit_the_offsets() {
     simulate();
     const ALL: [&str; 3] = ["lines", "counts-repartition", "counts-changelog"];

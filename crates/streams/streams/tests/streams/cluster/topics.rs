@@ -49,7 +49,7 @@ async fn expect_loss(streams: &Streams, text: &str) {
     assert!(matches!(&error, StreamsError::LostState(message) if message.contains(text)), "{error}");
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn deleted_changelog_stops_every_instance_until_it_is_rewritten() {
     simulate();
     let (app, streams) = App::counting().await;
@@ -61,7 +61,7 @@ async fn deleted_changelog_stops_every_instance_until_it_is_rewritten() {
     app.expect_rewrite().await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn truncated_changelog_stops_every_instance_until_it_is_rewritten() {
     simulate();
     let (app, streams) = App::counting().await;
@@ -76,7 +76,7 @@ async fn truncated_changelog_stops_every_instance_until_it_is_rewritten() {
     app.expect_rewrite().await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn deleting_all_internal_topics_empties_a_store_only_with_consent() {
     simulate();
     let (app, mut streams) = App::counting().await;
@@ -99,7 +99,7 @@ async fn deleting_all_internal_topics_empties_a_store_only_with_consent() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn store_in_memory_rewrites_its_deleted_changelog() {
     simulate();
     for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
@@ -126,7 +126,7 @@ async fn store_in_memory_rewrites_its_deleted_changelog() {
     }
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn standby_keeps_its_copy_of_a_deleted_changelog() {
     simulate();
     let (app, active) = App::counting().await;
@@ -142,7 +142,7 @@ async fn standby_keeps_its_copy_of_a_deleted_changelog() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn cleaner_keeps_a_store_whose_changelog_was_deleted() {
     simulate();
     let (app, streams) = App::counting().await;
@@ -159,7 +159,7 @@ async fn cleaner_keeps_a_store_whose_changelog_was_deleted() {
     app.expect_rewrite().await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn rewritten_changelogs_of_all_layouts_have_their_former_records() {
     simulate();
     let (app, hour) = (App::new().await, Duration::from_hours(1));
@@ -191,7 +191,7 @@ async fn rewritten_changelogs_of_all_layouts_have_their_former_records() {
     assert_eq!(runs[0], runs[1]);
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn input_deleted_before_it_is_read_is_counted() {
     simulate();
     let (app, streams) = App::counting().await;
@@ -205,7 +205,7 @@ async fn input_deleted_before_it_is_read_is_counted() {
     assert_eq!(streams.metrics().missed, 2);
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn recreated_input_is_read_from_its_start() {
     simulate();
     let (app, streams) = App::counting().await;
@@ -236,7 +236,7 @@ async fn global_table_follows_new_partitions_and_a_recreated_topic() {
     streams.close().await.unwrap();
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn results_that_a_topic_would_reject_go_to_the_error_handler() {
     simulate();
     let app = App::new().await;
@@ -257,7 +257,7 @@ async fn results_that_a_topic_would_reject_go_to_the_error_handler() {
     assert_eq!(streams.metrics().failed, 7);
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn exactly_once_changelogs_get_a_compaction_lag_unless_a_setting_excludes_it() {
     simulate();
     const LAG: &str = "min.compaction.lag.ms";
@@ -275,7 +275,7 @@ async fn exactly_once_changelogs_get_a_compaction_lag_unless_a_setting_excludes_
     }
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn exactly_once_run_that_is_shorter_than_the_purge_delay_purges_when_it_closes() {
     simulate();
     let app = App::new().await;
@@ -302,7 +302,7 @@ async fn exactly_once_run_that_is_shorter_than_the_purge_delay_purges_when_it_cl
     .await;
 }
 
-#[tokio::test(flavor = "local")]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn topic_keys_override_defaults_or_are_reported() {
     simulate();
     let app = App::new().await;
