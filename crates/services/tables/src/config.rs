@@ -54,7 +54,10 @@ pub(crate) struct Selection {
 impl Selection {
     pub(crate) fn matches(&self, topic: &str) -> bool {
         self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(topic))
-            && self.service_topics.iter().all(|it| it != topic)
+    }
+
+    pub(crate) fn is_of_own_service(&self, topic: &str) -> bool {
+        self.service_topics.iter().any(|it| it == topic)
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) enum Error {
     /// The topic is gone, belongs to another process, or is a mirror's copy.
     #[error("the table is not written here")]
     Dormant,
-    /// Only the pattern selects the topic, and its records are the state of a service.
+    /// Only the pattern selects the topic, and its name or its records are those of a service.
     #[error("the topic belongs to a service")]
     OfService,
     /// Only an operator can decide how the table continues.

@@ -96,7 +96,7 @@ struct Shared {
     writing: Mutex<BTreeMap<String, Option<i64>>>,
     /// Those that were dropped or resumed through this process, until the engine has opened them again.
     changed: Mutex<BTreeSet<String>>,
-    /// The ids of the topics that the pattern matches, and whose records have turned out to be a service's state.
+    /// The ids of the topics that the pattern matches, and that get no table because they belong to a service.
     service_topics: Mutex<BTreeSet<types::Uuid>>,
     buffered_bytes: AtomicUsize,
     /// One scan of a log runs at a time, which limits their memory.

@@ -12,6 +12,12 @@ pub(crate) const PREFIX: &str = "vltava.table.";
 pub(crate) const TOPIC_PROPERTY: &str = "vltava.topic";
 /// The table property with the highest field id of a table that was created in advance.
 pub(crate) const ADOPTED_PROPERTY: &str = "vltava.last-adopted-field-id";
+/// The table property which says that such a table had rows.
+pub(crate) const ADOPTED_ROWS_PROPERTY: &str = "vltava.adopted-rows";
+
+pub(crate) fn has_rows(table: &Table) -> bool {
+    table.metadata.snapshot().is_some_and(|snapshot| snapshot.count("total-records") != Some(0))
+}
 
 /// The topic to which a table belongs, and whose ACLs it has.
 pub(crate) fn topic_of(table: &Table) -> &str {

@@ -6,8 +6,8 @@ use iceberg::Table;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use crate::options::Mode;
-use crate::rows::{KafkaColumn, Report, check_schema, kafka_field};
+use crate::options::{ADOPTED_ROWS_PROPERTY, Mode};
+use crate::rows::{KafkaColumn, Renames, Report, check_schema, kafka_field};
 use crate::topics::Topic;
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
@@ -15,6 +15,8 @@ pub(crate) const KEY: &str = "vltava.progress";
 const MOVED: &str = "another cluster writes the table since a mirror's switch, so resume or drop it there; here, give \
     the service another `namespace`, or run";
 const ROLLED_BACK: &str = "it was rolled back to a snapshot whose offsets are unknown, so it may lack rows";
+const PREDATES_RESET: &str = "it was rolled back to before a `rebuild` or `empty` that replaced its columns, so the \
+    earlier rows read as null there, and no files are merged; make the earlier schema current too, or undo the rollback";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
@@ -59,6 +61,14 @@ pub(crate) struct Progress {
     /// The errors that rows keep having. `resume` clears them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) errors: Vec<Report>,
+    /// It was emptied or rebuilt, so the rows with which it was adopted are gone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_reset: bool,
+    /// The last commit that has emptied or rebuilt the table with new columns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) columns_commit: Option<String>,
+    #[serde(default, skip_serializing_if = "Renames::is_empty")]
+    pub(crate) renames: Renames,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -115,6 +125,9 @@ impl Progress {
             emptied_below: BTreeMap::new(),
             rebuilt_below: BTreeMap::new(),
             errors: Vec::new(),
+            was_reset: false,
+            columns_commit: None,
+            renames: Renames::default(),
         }
     }
 
@@ -151,7 +164,23 @@ impl Progress {
                 progress.difference.get_or_insert_with(|| ROLLED_BACK.to_owned());
             }
         }
+
+        // A rollback changes neither the schema nor the properties, so these have what belongs to the schema.
+        let latest = table.metadata.properties.get(KEY).filter(|text| in_snapshot.is_some_and(|own| own != *text));
+        if let Some(latest) = latest.and_then(|text| serde_json::from_str::<Progress>(text).ok()) {
+            if latest.columns_commit != progress.columns_commit && !progress.predates_reset() {
+                let other = progress.difference.map(|cause| format!("; also, {cause}")).unwrap_or_default();
+                progress.difference = Some(format!("{PREDATES_RESET}{other}"));
+            }
+            progress.columns_commit = latest.columns_commit;
+            progress.renames = latest.renames;
+        }
         Ok(Some(progress))
+    }
+
+    /// Whether files may have values in columns that the schema has lost. A merge would drop those for good.
+    pub(crate) fn predates_reset(&self) -> bool {
+        self.difference.as_ref().is_some_and(|cause| cause.starts_with(PREDATES_RESET))
     }
 
     pub(crate) fn offset_sum(&self) -> i64 {
@@ -177,14 +206,20 @@ impl Progress {
     }
 
     /// Why the topic may lack the records of some rows. `None` if it can rebuild the table.
-    pub(crate) fn loss(&self, topic: &Topic, mode: Mode) -> Option<String> {
+    pub(crate) fn loss(&self, table: &Table, topic: &Topic) -> Option<String> {
         let is_trimmed = (0..).zip(&topic.logs).any(|(partition, log)| {
             log.is_some_and(|log| log.start > self.emptied_below.get(&partition).copied().unwrap_or(0))
         });
-        let is_compacted = mode == Mode::Append && topic.tombstone_retention_ms.is_some();
+        let is_compacted = topic.tombstone_retention_ms.is_some();
+        let has_adopted_rows = !self.was_reset && table.metadata.properties.contains_key(ADOPTED_ROWS_PROPERTY);
         let causes = [
+            (has_adopted_rows, "it had rows before the service wrote to it"),
             (is_trimmed, "the topic's oldest records have been deleted"),
-            (is_compacted, "the topic is compacted"),
+            (is_compacted && Mode::of(table) == Some(Mode::Append), "the topic is compacted"),
+            (
+                is_compacted && self.newest_placeholder_ms.is_some(),
+                "the topic is compacted, and its last events may lack large values that they leave unchanged",
+            ),
             (self.was_resumed, "it was resumed after it had stopped or differed"),
         ];
         let cause = causes.into_iter().find(|(applies, _)| *applies).map(|(_, cause)| cause.to_owned());
@@ -225,6 +260,9 @@ impl Progress {
     pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
         let initial = Progress {
             was_resumed: true,
+            was_reset: self.was_reset,
+            columns_commit: self.columns_commit.clone(),
+            renames: self.renames.clone(),
             lost_below: self.lost_below.clone(),
             newest_lost_ms: self.newest_lost_ms,
             ..Progress::initial(topic, now_ms)

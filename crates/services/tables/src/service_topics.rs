@@ -27,7 +27,7 @@ pub(crate) fn has_usual_name(name: &str, is_compacted: bool) -> bool {
     name.starts_with("__") || name.starts_with("_confluent") || (is_compacted && (is_of_connect || is_of_registry))
 }
 
-/// Whether a compacted topic that starts with this record belongs to a service, whatever its name.
+/// Whether a compacted topic with this record belongs to a service, whatever its name.
 pub(crate) fn has_state(record: &ConsumerRecord) -> bool {
     let key = record.key.as_deref().unwrap_or_default();
     let value = || String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());

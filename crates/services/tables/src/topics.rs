@@ -39,6 +39,8 @@ pub(crate) struct Topic {
     pub(crate) is_enabled: bool,
     /// Only the pattern `topics` enables it.
     pub(crate) is_matched: bool,
+    /// It is matched, but its name is that of a service's topic. So it gets no new table.
+    pub(crate) has_service_name: bool,
     pub(crate) options: Options,
     /// `delete.retention.ms`, if the topic is compacted.
     pub(crate) tombstone_retention_ms: Option<i64>,
@@ -97,14 +99,16 @@ impl Topic {
         let is_compacted = value("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         let retention_ms = value("delete.retention.ms").and_then(|text| text.parse().ok()).unwrap_or(i64::MAX);
         let is_enabled = values.get("enable").map(|flag| flag.trim().eq_ignore_ascii_case("true"));
-        let matches =
-            selection.matches(&description.name) && !service_topics::has_usual_name(&description.name, is_compacted);
+        let is_matched = is_enabled.is_none() && selection.matches(&description.name);
+        let is_of_service = selection.is_of_own_service(&description.name)
+            || service_topics::has_usual_name(&description.name, is_compacted);
         Topic {
             name: description.name.clone(),
             id: description.id,
             former_ids: value(FORMER_IDS).unwrap_or_default().split_terminator(',').map(str::to_owned).collect(),
-            is_enabled: is_enabled.unwrap_or(matches),
-            is_matched: is_enabled.is_none() && matches,
+            is_enabled: is_enabled.unwrap_or(is_matched),
+            is_matched,
+            has_service_name: is_matched && is_of_service,
             options: Options::new(&values),
             tombstone_retention_ms: is_compacted.then_some(retention_ms),
             watched_ms: now_ms,
@@ -161,7 +165,9 @@ impl Shared {
         for (name, error) in failures {
             // A principal may see topics that are none of its business.
             let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
-            if !is_denied || previous.contains_key(&name) || self.config.selection.matches(&name) {
+            let selection = &self.config.selection;
+            let is_selected = selection.matches(&name) && !selection.is_of_own_service(&name);
+            if !is_denied || previous.contains_key(&name) || is_selected {
                 cause.get_or_insert_with(|| error.to_string());
             }
             topics.extend(previous.get(&name).map(|topic| (name, topic.clone())));

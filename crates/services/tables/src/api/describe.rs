@@ -104,9 +104,9 @@ impl Stored {
         topic: Option<&Topic>,
         conditions: &[Active],
     ) -> Option<Value> {
-        let topic = topic.filter(|topic| topic.is_enabled);
         // The catalog can have tables of other writers.
         let is_own = self.fields.as_ref().is_some_and(|fields| !fields["mode"].is_null());
+        let topic = topic.filter(|topic| topic.is_enabled && (is_own || !topic.has_service_name));
         if topic.is_none() && !is_own && self.failure.is_none() {
             return None;
         }

@@ -7,7 +7,7 @@ use super::describe::MAX_CONCURRENT_LOADS;
 use crate::Shared;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, MAX_COMMIT_ATTEMPTS};
-use crate::options::{Mode, topic_of};
+use crate::options::{Mode, TOPIC_PROPERTY, has_rows, topic_of};
 use crate::progress::Progress;
 use crate::topics::is_standby;
 
@@ -97,15 +97,21 @@ async fn check_drop(shared: &Shared, name: &str, table_name: &str, discards_rows
         return Err(Error::Stopped(format!("{}; drop it in its catalog", not_own(&table))));
     }
 
-    let (mode, progress) = match (Mode::of(&table), Progress::of(&table)) {
-        (Some(mode), Ok(Some(progress))) => (mode, progress),
-        (_, Err(error)) if !discards_rows => return Err(unchecked(error)),
-        _ => return Ok(()),
+    let stored = match Progress::of(&table) {
+        Ok(stored) => stored.filter(|_| Mode::of(&table).is_some()),
+        Err(error) if !discards_rows => return Err(unchecked(error)),
+        Err(_) => return Ok(()),
+    };
+    let Some(progress) = stored else {
+        // A table that does not name the topic belongs to an engine, which may drop it.
+        let is_adopted = table.metadata.properties.contains_key(TOPIC_PROPERTY);
+        let loss = (is_adopted && has_rows(&table)).then(|| "the service has written none of them".to_owned());
+        return check_loss(loss.filter(|_| !discards_rows), "drop", name);
     };
     let loss = match shared.describe_whole(name).await? {
         Some(topic) => {
             progress.check_not_moved(&topic)?;
-            progress.loss(&topic, mode)
+            progress.loss(&table, &topic)
         }
         None => Some("the topic has been deleted".to_owned()),
     };

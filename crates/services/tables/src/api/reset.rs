@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::lake::Lake;
 use crate::options::Mode;
 use crate::progress::Progress;
-use crate::rows::Rows;
+use crate::rows::{Rows, Strays};
 use crate::topics::Topic;
 use crate::values::{Decoder, Value, debezium};
 use crate::writer::fetch_schema;
@@ -54,7 +54,7 @@ async fn attempt(shared: &Shared, name: &str, reset: Reset) -> Result<bool> {
     let topic = describe().await?;
     let newest = if reset == Reset::Empty { Vec::new() } else { newest_records(shared, &topic).await? };
     let Some(table) = lake.catalog.load(&topic.table_name()).await? else { return Ok(false) };
-    let mode = Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
+    Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
 
     // The logs are described after the load, so that they are not behind the table.
     let topic = describe().await?;
@@ -64,13 +64,26 @@ async fn attempt(shared: &Shared, name: &str, reset: Reset) -> Result<bool> {
     let progress = match reset {
         Reset::Empty => Progress::emptied(&topic, now_ms),
         Reset::Rebuild { discards_rows } => {
-            check_loss(stored.loss(&topic, mode).filter(|_| !discards_rows), "rebuild", name)?;
+            check_enabled(&topic)?;
+            check_loss(stored.loss(&table, &topic).filter(|_| !discards_rows), "rebuild", name)?;
             stored.rebuilding(&topic, now_ms)
         }
     };
 
     start_over(lake, &table, &topic, progress, &newest).await?;
     Ok(true)
+}
+
+/// Nothing would write the rows of a disabled table again.
+fn check_enabled(topic: &Topic) -> Result<()> {
+    if topic.is_enabled {
+        return Ok(());
+    }
+    Err(Error::Stopped(format!(
+        "the table of {name} is disabled, so it would stay empty; first run \
+         `vltava configs alter --topic {name} --set vltava.table.enable=true`",
+        name = topic.name
+    )))
 }
 
 /// Commits a snapshot without rows. The columns get the types of the records, the newest of which is first.
@@ -82,11 +95,15 @@ pub(crate) async fn start_over(
     newest: &[ConsumerRecord],
 ) -> Result<()> {
     let mode = Mode::of(table).ok_or_else(|| not_own(table))?;
+    let stored = Progress::of(table)?.unwrap_or_else(|| progress.clone());
     let mut rows = Rows::starting_over(table)?;
+    rows.renames = stored.renames.without_rows();
     rows.declare(&topic.options.columns);
     rows.has_valid_types = mode.has_change_events();
 
     let mut decoder = Decoder::new(lake.registry.clone());
+    let mut values = Vec::new();
+    let mut strays = Strays::default();
     let mut is_json = true;
     let is_kept =
         |it: &&ConsumerRecord| progress.emptied_below.get(&it.partition.partition).is_none_or(|end| it.offset >= *end);
@@ -98,15 +115,33 @@ pub(crate) async fn start_over(
         let Some(value @ (Value::Json(..) | Value::Typed(..))) = value else { continue };
         // A schema shows all types at once. JSON shows only those of its values.
         is_json = matches!(value, Value::Json(_, None));
-        if rows.append(record, &value).is_err() || !is_json {
+        if let Value::Json(text, None) = &value {
+            strays.count(text);
+        }
+        values.push((record, value));
+        if !is_json {
+            break;
+        }
+    }
+
+    for (record, value) in values {
+        let appended = match &value {
+            Value::Json(text, None) if !rows.has_valid_types => {
+                rows.append(record, &Value::Json(&strays.remove_from(text), None))
+            }
+            value => rows.append(record, value),
+        };
+        if appended.is_err() {
             break;
         }
         rows.is_replayed = true;
     }
     rows.learn_from(&table.metadata.schema()?, is_json);
 
-    let progress = Progress { commit: lake.new_commit_id(), ..progress };
+    let commit = lake.new_commit_id();
     let schema = (rows.schema != table.metadata.schema()?).then_some((&rows.schema, rows.last_id));
+    let columns_commit = if schema.is_some() { Some(commit.clone()) } else { stored.columns_commit };
+    let progress = Progress { commit, was_reset: true, columns_commit, renames: rows.renames.clone(), ..progress };
     lake.commit(table, Change { schema, removes_all: true, ..Change::default() }, Some(&progress)).await.map(drop)
 }
 

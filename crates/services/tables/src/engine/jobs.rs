@@ -27,7 +27,12 @@ impl Job {
                 if is_standby(&shared.admin, name).await? {
                     return Err(Error::Dormant);
                 }
-                Writer::open(shared.lake.clone(), state, Arc::new(topic)).await.map(Box::new)
+                let mut writer = Writer::open(shared.lake.clone(), state, Arc::new(topic)).await?;
+                // A name can mislead, so it ends no table that exists.
+                if writer.topic.has_service_name && !writer.has_table() {
+                    provide(shared, &mut writer, Need::Exclusion).await?;
+                }
+                Ok(Box::new(writer))
             }
             Job::Provide(mut writer, mut need, record) => loop {
                 provide(shared, &mut writer, need).await?;
@@ -50,8 +55,8 @@ async fn provide(shared: &Shared, writer: &mut Writer, need: Need) -> Result<()>
     if matches!(need, Need::Commit) && writer.has_changes() {
         shared.confirm(&writer.topic).await?;
     }
-    if matches!(need, Need::Exclusion) {
-        tracing::info!(topic = writer.topic.name, "the pattern `topics` leaves out a topic with a service's state");
+    if matches!(need, Need::Exclusion) && !writer.has_table() {
+        tracing::info!(topic = writer.topic.name, "the pattern `topics` leaves out the topic of a service");
         shared.service_topics.lock().insert(writer.topic.id);
     }
     writer.provide(need).await

@@ -58,6 +58,10 @@ pub(crate) async fn merge_and_trim(
             commit(lake, state, name, Work::Tidy).await?;
             continue;
         }
+        // The table reports this as a difference.
+        if Progress::of(&table)?.is_some_and(|progress| progress.predates_reset()) {
+            return Ok(true);
+        }
         let mut narrow = state.narrow_files.lock().clone();
         narrow.retain(|path| live.data.iter().any(|data| data.file.path == *path));
         let Some(group) = plan(&live, &lake.maintenance, &narrow) else { return Ok(true) };

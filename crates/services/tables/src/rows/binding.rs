@@ -6,6 +6,7 @@ use iceberg::{Field, Kind};
 
 use super::chosen::Layout;
 use super::evolve::SchemaChange;
+use super::renames::{PresentNames, present_name};
 use super::sources;
 use crate::values::{Shape, VALUE_COLUMN};
 
@@ -27,6 +28,8 @@ pub(super) struct Terms {
     pub(super) is_replayed: bool,
     /// The value is JSON text, for which the shape only declares columns.
     pub(super) is_json: bool,
+    /// The fields that have been renamed since the record was written.
+    pub(super) present_names: PresentNames,
     /// The leaves that cannot hold one of this record's values, for as long as they have these types.
     pub(super) excluded: Vec<(i32, Kind)>,
 }
@@ -53,7 +56,12 @@ pub(super) struct Binder<'a> {
 impl Binder<'_> {
     pub(super) fn bind_root(&mut self, root: &Field, shape: &Shape) -> Binding {
         if shape.kind == Some(Kind::Struct) {
-            return self.bind_struct(root, shape);
+            let renamed = |member: &Arc<Shape>| {
+                let name = present_name(&self.terms.present_names, &member.name).to_owned();
+                Arc::new(Shape { name, ..Shape::clone(member) })
+            };
+            let present = Shape { children: shape.children.iter().map(renamed).collect(), ..shape.clone() };
+            return self.bind_struct(root, &present);
         }
         let value = Shape { name: VALUE_COLUMN.to_owned(), ..shape.clone() };
         let wrapper = Shape { kind: Some(Kind::Struct), children: vec![Arc::new(value)], ..Shape::default() };
@@ -65,6 +73,7 @@ impl Binder<'_> {
         let by_number =
             |member: &Shape| member.number.as_ref().map(|it| sources::numbered(parent, it)).unwrap_or_default();
         let mut members: Vec<(usize, Vec<usize>)> = shape.children.iter().map(|it| by_number(it)).enumerate().collect();
+        members.retain(|(index, _)| !shape.children[*index].is_copy);
         // A renamed field keeps its columns, even if another field has taken its name.
         let has_own_name = |index: usize| !sources::named(parent, &shape.children[index].name).is_empty();
         members.sort_by_cached_key(|(index, numbered)| (numbered.is_empty(), !has_own_name(*index)));
@@ -85,6 +94,10 @@ impl Binder<'_> {
             } else {
                 binding.unbound.push(index);
             }
+        }
+
+        for (index, copy) in shape.children.iter().enumerate().filter(|(_, member)| member.is_copy) {
+            bind_existing_member(parent, index, copy, &mut binding);
         }
         binding
     }
@@ -160,6 +173,35 @@ impl Binder<'_> {
                 Binding::default()
             }
         }
+    }
+}
+
+/// Binds a member of a Protobuf message to a column with its number and its type, if there is one.
+fn bind_existing_member(parent: &Field, index: usize, member: &Shape, binding: &mut Binding) {
+    for column in member.number.iter().flat_map(|number| sources::numbered(parent, number)) {
+        if binding.sources[column].is_none() {
+            binding.sources[column] = bind_existing(&parent.children[column], member).map(|inner| (index, inner));
+        }
+    }
+}
+
+/// Binds the parts of a shape that have columns. The others are no errors, because the shape is that of a copy.
+fn bind_existing(column: &Field, shape: &Shape) -> Option<Binding> {
+    let mut binding = Binding { sources: column.children.iter().map(|_| None).collect(), ..Binding::default() };
+    match (column.kind, shape.kind?) {
+        (Kind::Struct, Kind::Struct) => {
+            for (index, member) in shape.children.iter().enumerate() {
+                bind_existing_member(column, index, member, &mut binding);
+            }
+            binding.sources.iter().any(Option::is_some).then_some(binding)
+        }
+        (Kind::List, Kind::List) | (Kind::Map, Kind::Map) => {
+            for (index, (own, part)) in column.children.iter().zip(&shape.children).enumerate() {
+                binding.sources[index] = Some((index, bind_existing(own, part)?));
+            }
+            Some(binding)
+        }
+        (own, kind) => own.includes(kind).then_some(binding),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::values::MAX_DEPTH;
 /// JSON objects that are used as maps would otherwise add columns without end.
 pub(super) const MAX_COLUMNS: usize = 1000;
 /// A column's description has the name of its field, so that needs a limit too.
-const MAX_FIELD_NAME_BYTES: usize = 1024;
+pub(super) const MAX_FIELD_NAME_BYTES: usize = 1024;
 const MAX_FORMER_NAMES: usize = 16;
 /// The most nulls that new columns add to the buffered rows.
 const MAX_FILLED_ENTRIES: usize = 1 << 20;
@@ -23,6 +23,8 @@ pub(crate) struct Full;
 pub(super) enum SchemaChange {
     /// The field `from` of the struct with this id is now named `to`.
     Rename { parent: i32, from: String, to: String },
+    /// Renames top-level fields at once. Each new name is free, or is given up by another of them.
+    RenameAll(Vec<(String, String)>),
     /// Adds a field to the struct with this id.
     Add(i32, Field),
     /// Adds a further column for a field, in which the part with this id has this type.
@@ -69,6 +71,7 @@ impl Rows {
         for change in changes {
             match change {
                 SchemaChange::Rename { parent, from, to } => draft.rename(parent, &from, &to),
+                SchemaChange::RenameAll(renames) => draft.rename_all(0, &renames),
                 SchemaChange::Add(parent, field) => draft.add(parent, field)?,
                 SchemaChange::Split(id, field) => draft.split(id, field)?,
                 SchemaChange::Widen(id, kind) => draft.widen(id, kind)?,
@@ -196,39 +199,51 @@ impl Draft<'_> {
     }
 
     fn rename(&mut self, parent_id: i32, from: &str, to: &str) {
-        let Some((parent, prefix, _)) = find(&mut self.root, parent_id) else { return };
-        let (old, new) = (sources::named(parent, from), sources::named(parent, to));
+        let Some((parent, ..)) = find(&mut self.root, parent_id) else { return };
+        let old = sources::named(parent, from);
+        let new = sources::named(parent, to);
         // If both names have columns, nothing shows which values belong to which field.
         if old.is_empty() == new.is_empty() || from.len().max(to.len()) > MAX_FIELD_NAME_BYTES {
             return;
         }
+        if new.is_empty() {
+            return self.rename_all(parent_id, &[(from.to_owned(), to.to_owned())]);
+        }
 
         // Records with the old name can still come, from another partition or producer.
-        for index in old.iter().chain(&new) {
-            let column = &mut parent.children[*index];
+        for index in new {
+            let column = &mut parent.children[index];
             let mut former: Vec<String> = sources::former_names(column).collect();
-            if !former.iter().any(|name| name == from) {
-                // An old name replaces a known one only in a real rename, so aliases cannot take turns without end.
-                former.drain(..usize::from(former.len() >= MAX_FORMER_NAMES && !old.is_empty()));
-                former.extend((former.len() < MAX_FORMER_NAMES).then(|| from.to_owned()));
-            }
-            if !old.is_empty() {
-                column.name.clear();
+            // An old name replaces a known one only in a real rename, so aliases cannot take turns without end.
+            if former.len() < MAX_FORMER_NAMES && !former.iter().any(|name| name == from) {
+                former.push(from.to_owned());
             }
             sources::link(column, to, &former);
         }
-        if old.is_empty() {
-            return;
+    }
+
+    fn rename_all(&mut self, parent_id: i32, renames: &[(String, String)]) {
+        let Some((parent, prefix, _)) = find(&mut self.root, parent_id) else { return };
+        let positions: Vec<Vec<usize>> = renames.iter().map(|(from, _)| sources::named(parent, from)).collect();
+        for index in positions.iter().flatten() {
+            parent.children[*index].name.clear();
         }
 
         self.names = Names::of(&self.root, &self.rows.partition_fields);
         let (parent, ..) = find(&mut self.root, parent_id).expect("it was found before");
-        for index in &old {
-            let column = &mut parent.children[*index];
-            let wanted = if *index == old[0] { to.to_owned() } else { names::with_type(to, column) };
-            column.name = self.names.take(&prefix, &wanted);
-            let former: Vec<String> = sources::former_names(column).collect();
-            sources::link(column, to, &former);
+        for ((from, to), indexes) in renames.iter().zip(&positions) {
+            for index in indexes {
+                let column = &mut parent.children[*index];
+                let wanted = if *index == indexes[0] { to.clone() } else { names::with_type(to, column) };
+                column.name = self.names.take(&prefix, &wanted);
+
+                let mut former: Vec<String> = sources::former_names(column).collect();
+                if !former.contains(from) {
+                    former.drain(..usize::from(former.len() >= MAX_FORMER_NAMES));
+                    former.push(from.clone());
+                }
+                sources::link(column, to, &former);
+            }
         }
         self.names = Names::of(&self.root, &self.rows.partition_fields);
     }

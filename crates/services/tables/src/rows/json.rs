@@ -7,6 +7,7 @@ use iceberg::{Column, Field, Kind};
 use super::Row;
 use super::convert::{Fit, is_numeric, is_temporal, push_text};
 use super::evolve::{MAX_COLUMNS, SchemaChange};
+use super::renames::present_name;
 use super::scalar::{kind_of_number, push_number};
 use super::sources::source_name;
 use crate::values::{VALUE_COLUMN, scanner};
@@ -163,10 +164,14 @@ impl Row<'_> {
         next: &mut usize,
         repetition: i16,
     ) -> Result<()> {
+        let name = if parent.id == 0 { present_name(self.present_names, name) } else { name };
         let children = &parent.children;
         let found = match self.layout.routes(parent) {
             None => (*next..children.len()).chain(0..*next).find(|index| children[*index].name == name),
-            Some(routes) => routes.get(name).map(|columns| self.choose(parent, columns, scanner)),
+            Some(routes) => {
+                let chosen = routes.get(name).map(|columns| self.choose(parent, columns, scanner));
+                chosen.filter(|index| !is_for_later_member(&children[*index], name, scanner))
+            }
         };
         match found.filter(|index| children[*index].id != self.kafka_id) {
             // A new field has taken the former name of another.
@@ -222,6 +227,24 @@ impl Row<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a member has only a former name of a column, and a later one of its object has the present name. The scanner
+/// is at the member's value.
+fn is_for_later_member(column: &Field, name: &str, scanner: &Scanner<'_>) -> bool {
+    let present = source_name(column);
+    let search = |mut scanner: Scanner<'_>| -> Result<bool> {
+        loop {
+            scanner.skip()?;
+            if !scanner.more(b'}')? {
+                return Ok(false);
+            }
+            if scanner.name()? == present {
+                return Ok(true);
+            }
+        }
+    };
+    present != name && search(scanner.clone()).unwrap_or(false)
 }
 
 /// Appends one JSON value that is no null. Inference gives no column a time or a UUID, so those always take text.

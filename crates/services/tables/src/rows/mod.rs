@@ -12,8 +12,10 @@ mod evolve;
 mod json;
 mod names;
 mod rebuild;
+mod renames;
 mod scalar;
 mod sources;
+mod strays;
 mod typed;
 
 use std::borrow::Cow;
@@ -33,9 +35,12 @@ pub(crate) use self::errors::{Errors, Problem, Report};
 pub(crate) use self::evolve::Full;
 use self::evolve::{MAX_COLUMNS, SchemaChange};
 use self::json::{NO_COLUMN, OTHER_TYPE};
+use self::renames::PresentNames;
+pub(crate) use self::renames::Renames;
 pub(crate) use self::sources::first_of_field;
+pub(crate) use self::strays::Strays;
 use crate::options::ADOPTED_PROPERTY;
-use crate::values::{MAX_CACHED_SHAPES, Shape, Value, debezium};
+use crate::values::{MAX_CACHED_SHAPES, Shape, Value};
 
 /// The struct with what Kafka knows about a record.
 pub(crate) const KAFKA: &str = "_kafka";
@@ -153,8 +158,11 @@ pub(crate) struct Rows {
     pub(crate) is_replayed: bool,
     /// The values are rows of a database, so one of another type is no stray value, even without a schema.
     pub(crate) has_valid_types: bool,
+    pub(crate) renames: Renames,
     /// The last header with renames that has been applied.
-    renames: Option<Bytes>,
+    applied_header: Option<Bytes>,
+    /// Why values may be in the wrong columns, until the writer has taken it.
+    pub(crate) difference: Option<String>,
 }
 
 /// What has become of a value.
@@ -175,6 +183,7 @@ struct Row<'a> {
     /// For each struct that is being read, which children it has had.
     seen: &'a mut Vec<bool>,
     layout: &'a Layout,
+    present_names: &'a [(String, String)],
     kafka_id: i32,
     is_replayed: bool,
     has_valid_types: bool,
@@ -267,7 +276,9 @@ impl Rows {
             errors: Errors::default(),
             is_replayed: false,
             has_valid_types: false,
-            renames: None,
+            renames: Renames::default(),
+            applied_header: None,
+            difference: None,
         })
     }
 
@@ -304,14 +315,11 @@ impl Rows {
         value: &Value<'_>,
         other: Option<&str>,
     ) -> Result<bool, Full> {
-        let renames =
-            debezium::renames_header(record).filter(|it| self.has_valid_types && self.renames.as_ref() != Some(it));
-        if let Some(header) = renames {
-            self.rename(header)?;
-        }
+        let is_change = self.has_valid_types && matches!(value, Value::Json(..) | Value::Typed(..));
+        let present_names = if is_change { self.follow_renames(record, value) } else { Vec::new() };
 
         let mut keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
-        let error = match self.append_value(value)? {
+        let error = match self.append_value(value, present_names)? {
             Outcome::Columns(misfit, is_partial) => {
                 keeps_raw |= is_partial;
                 misfit
@@ -333,26 +341,10 @@ impl Rows {
         });
         let is_exact = self.append_kafka(record, error, keeps_raw);
         self.partitions.insert(self.partitioner.hash_of_last(&self.batch));
-
-        // A column that this record has added must get its former names too.
-        if let Some(header) = renames {
-            self.rename(header).expect("a rename adds no column");
-            self.renames = Some(Bytes::copy_from_slice(header));
-        }
         Ok(is_exact)
     }
 
-    #[cold]
-    fn rename(&mut self, header: &[u8]) -> Result<(), Full> {
-        // The rebuilt table has newer names already.
-        let is_due =
-            |(from, _): &(String, String)| !self.is_replayed || sources::named(self.schema.root(), from).is_empty();
-        let renames = debezium::parse_renames(header).into_iter().filter(is_due).take(MAX_COLUMNS);
-        let changes = renames.map(|(from, to)| SchemaChange::Rename { parent: 0, from, to }).collect();
-        self.evolve(changes).map(drop)
-    }
-
-    fn append_value(&mut self, value: &Value<'_>) -> Result<Outcome, Full> {
+    fn append_value(&mut self, value: &Value<'_>, present_names: PresentNames) -> Result<Outcome, Full> {
         let shape = match value {
             Value::Tombstone | Value::Bytes => return Ok(Outcome::NoColumns(None)),
             // A topic of plain text is no error, but one such record among objects is.
@@ -365,7 +357,7 @@ impl Rows {
             Value::Typed(_, shape) => Some(shape),
         };
         let is_json = matches!(value, Value::Json(..));
-        let mut terms = Terms { is_replayed: self.is_replayed, is_json, excluded: Vec::new() };
+        let mut terms = Terms { is_replayed: self.is_replayed, is_json, present_names, excluded: Vec::new() };
         let mut rounds_left = MAX_SCHEMA_ROUNDS;
         loop {
             let binding = shape.map(|shape| self.binding(shape, &terms)).transpose()?;
@@ -376,6 +368,7 @@ impl Rows {
                 seen: &mut self.seen,
                 kafka_id: root.children[self.kafka].id,
                 layout: &self.layout,
+                present_names: &terms.present_names,
                 is_replayed: self.is_replayed,
                 has_valid_types: self.has_valid_types && shape.is_none(),
                 entries: 0,

@@ -8,6 +8,7 @@ use formats::client::{Client, ClientOptions};
 use formats::schema::{Schema, SchemaType};
 use formats::wire::SchemaId;
 use formats::{Codec, Decoder};
+use iceberg::{Change, Field, Kind};
 use parquet::basic::ColumnOrder;
 use parquet::file::metadata::ParquetMetaDataReader;
 use serde_json::{Value, json};
@@ -149,6 +150,37 @@ async fn protobuf_markers_structs_and_recursive_messages_have_columns() {
     let rows = world.rows().await;
     assert_eq!(rows[0], (json!({"paid": true, "more": r#"{"a":{"b":"c"},"z":[true]}"#}), None));
     assert_eq!(rows[1], (json!({"parent": r#"{"cancelled":{}}"#}), None));
+}
+
+#[tokio::test]
+async fn nested_column_of_a_protobuf_struct_is_filled_beside_its_text() {
+    let schemas = ["syntax = \"proto3\"; import \"google/protobuf/struct.proto\"; \
+        message M { google.protobuf.Struct more = 1; }"
+        .to_owned()];
+    let world = world(SchemaType::Protobuf, &schemas).await;
+    world.commit_values(["{}"]).await;
+
+    // The column as the previous version has created it.
+    let numbered = |number: &str, field| Field { doc: Some(format!("Field {number}")), ..field };
+    let members = vec![
+        numbered("2 of google.protobuf.Value", Field::new("number_value", Kind::Double)),
+        numbered("3 of google.protobuf.Value", Field::new("string_value", Kind::String)),
+    ];
+    let parts = vec![Field::new("", Kind::String), Field::nested("", Kind::Struct, members)];
+    let fields = numbered("1 of google.protobuf.Struct", Field::nested("fields", Kind::Map, parts));
+    let mut more = numbered("1 of M", Field::nested("more", Kind::Struct, vec![fields]));
+    let table = world.table().await.unwrap();
+    let mut last_id = table.metadata.last_column_id;
+    more.assign_ids(&mut last_id);
+    let schema = iceberg::Schema::new([vec![more], table.metadata.schema().unwrap().root().children.clone()].concat());
+    let change = Change { schema: Some((&schema, last_id)), ..Change::default() };
+    world.lake.commit(&table, change, None).await.unwrap();
+
+    let value = json!({"more": {"b": "x", "a": 1.5, "c": {"d": true}}});
+    world.commit_values([encode(SchemaType::Protobuf, &schemas, 1, value)]).await;
+    let entries = json!([["a", {"number_value": 1.5}], ["b", {"string_value": "x"}], ["c", {}]]);
+    let expected = json!({"more": {"fields": entries}, "more_string": r#"{"a":1.5,"b":"x","c":{"d":true}}"#});
+    assert_eq!(world.rows().await[1], (expected, None));
 }
 
 #[tokio::test]

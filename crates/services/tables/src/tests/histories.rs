@@ -305,8 +305,9 @@ async fn former_primary_is_recognized_and_a_resumed_table_cannot_be_rebuilt() {
     world.commit_values(["{}"]).await;
     let progress = Progress::of(&world.table().await.unwrap()).unwrap().unwrap();
     assert!(progress.check_not_moved(&former).is_err() && progress.check_not_moved(&world.topic).is_ok());
-    assert_eq!(progress.loss(&world.topic, Mode::Append), None);
-    assert!(progress.resumed(&world.topic, START_MS).loss(&world.topic, Mode::Append).is_some());
+    let table = world.table().await.unwrap();
+    assert_eq!(progress.loss(&table, &world.topic), None);
+    assert!(progress.resumed(&world.topic, START_MS).loss(&table, &world.topic).is_some());
 }
 
 fn change(partition: i32, offset: i64, key: Option<&str>, time_ms: i64) -> ConsumerRecord {

@@ -10,6 +10,8 @@ mod keys;
 mod limits;
 mod migrations;
 mod neighbors;
+mod renames;
+mod resets;
 mod service;
 mod signing;
 mod tokens;
@@ -92,6 +94,7 @@ impl World {
             former_ids: Vec::new(),
             is_enabled: true,
             is_matched: false,
+            has_service_name: false,
             options: options(keys),
             tombstone_retention_ms: None,
             watched_ms: START_MS,
@@ -121,17 +124,36 @@ impl World {
 
     /// Rebuilds the table from these values, which are the whole log of partition 0.
     async fn rebuild(&self, values: &[Vec<u8>]) {
-        let mut topic = self.topic.clone();
-        topic.logs[0] = Some(Log { start: 0, end: values.len() as i64, leader_epoch: None });
         let records = (0..).zip(values).map(|(offset, value)| record(0, offset, None, Some(value.clone())));
-        let mut newest: Vec<ConsumerRecord> = records.collect();
-        newest.reverse();
+        self.rebuild_from(&records.collect::<Vec<_>>()).await;
+    }
+
+    /// The same with the records of all partitions, the oldest first.
+    async fn rebuild_from(&self, log: &[ConsumerRecord]) {
+        let mut topic = self.topic.clone();
+        for record in log {
+            let end = record.offset + 1;
+            topic.logs[record.partition.partition as usize] = Some(Log { start: 0, end, leader_epoch: None });
+        }
+        let newest: Vec<ConsumerRecord> = log.iter().rev().cloned().collect();
 
         let table = self.table().await.unwrap();
         let progress = Progress::of(&table).unwrap().unwrap().rebuilding(&topic, START_MS);
         start_over(&self.lake, &table, &topic, progress, &newest).await.unwrap();
         assert_eq!(self.rows().await, []);
-        self.commit_values(values.to_vec()).await;
+        self.commit_records(log).await;
+    }
+
+    async fn commit_records(&self, records: &[ConsumerRecord]) {
+        let mut writer = self.open(&self.process()).await.unwrap();
+        for record in records {
+            append(&mut writer, record).await.unwrap();
+        }
+        writer.commit().await.unwrap();
+    }
+
+    async fn progress(&self) -> Progress {
+        Progress::of(&self.table().await.unwrap()).unwrap().unwrap()
     }
 
     async fn table(&self) -> Option<Table> {

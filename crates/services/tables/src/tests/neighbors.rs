@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::maintenance::{merge_and_trim, sweep};
 use crate::options::{Mode, TOPIC_PROPERTY};
 
-async fn update(world: &World, updates: impl IntoIterator<Item = Update>) {
+pub(super) async fn update(world: &World, updates: impl IntoIterator<Item = Update>) {
     let table = world.table().await.unwrap();
     let mut commit = table.conditional_commit();
     commit.updates.extend(updates);

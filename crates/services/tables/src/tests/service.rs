@@ -352,6 +352,36 @@ async fn emptied_table_continues_at_the_end_and_a_rebuild_starts_there() {
     assert!(!directory.path().join("kafka/cfg/data").exists());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disabled_table_is_not_rebuilt_and_continues_although_its_name_is_like_a_services() {
+    let broker = TestBroker::in_memory_with(&QUICK_GROUPS).await;
+    let directory = tempfile::tempdir().unwrap();
+    let servers = broker.address().to_string();
+    fill(servers.as_str().into(), &["__old", "__new"].map(str::to_owned), 5).await;
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    let alter = async |change: ConfigChange| {
+        let changes = [(ConfigResource::topic("__old"), vec![change])];
+        admin.alter_configs(changes, Execution::Apply).await.into_values().for_each(|changed| changed.unwrap());
+    };
+    alter(ConfigChange::set("vltava.table.enable", "true")).await;
+    let tables = start(&directory, &[("bootstrap.servers", servers.as_str()), ("topics", ".*")]).await;
+    wait_for_rows(&tables, None, 1, 5).await;
+
+    alter(ConfigChange::set("vltava.table.enable", "false")).await;
+    let is_disabled = async || call(&tables, None, "GET /tables/__old", "").await.1["state"] == "disabled";
+    eventually("the table is disabled", is_disabled).await;
+    let (status, body) = call(&tables, None, "POST /tables/__old/rebuild", "").await;
+    assert_eq!(status, 409);
+    assert!(body.to_string().contains("--topic __old --set vltava.table.enable=true"), "{body}");
+
+    // Now only the pattern selects it, as after an upgrade.
+    alter(ConfigChange::delete("vltava.table.enable")).await;
+    let producer = Producer::new(ProducerConfig::new(servers.as_str())).unwrap();
+    producer.send(ProducerRecord::to("__old").value("{}")).await.unwrap().await.unwrap();
+    wait_for_rows(&tables, None, 1, 6).await;
+    assert_eq!(call(&tables, None, "GET /tables/__new", "").await.0, 404);
+}
+
 #[test]
 fn misspelt_keys_and_a_registry_url_without_a_scheme_are_reported() {
     let read = |key, value| {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use formats::wire::Guid;
 use iceberg::{Column, Field, Kind};
 use md5::{Digest, Md5};
+use serde::de::IgnoredAny;
 use vltava_client::ConsumerRecord;
 
 use super::{Datum, Value, payload_of, scanner, split_envelope};
@@ -101,12 +102,25 @@ pub(crate) fn renames_header(record: &ConsumerRecord) -> Option<&Bytes> {
     record.headers.iter().rfind(|header| header.key == RENAMES_HEADER)?.value.as_ref()
 }
 
-/// Pairs of a former and a present name. The header is JSON text, which a header converter may have quoted.
-pub(crate) fn parse_renames(header: &[u8]) -> Vec<(String, String)> {
+/// The former names of fields, the oldest first, by their present names.
+pub(crate) type FormerNames = BTreeMap<String, Vec<String>>;
+
+/// The header is JSON text, which a header converter may have quoted.
+pub(crate) fn parse_renames(header: &[u8]) -> FormerNames {
     let unquoted = serde_json::from_slice::<String>(header).ok();
     let text = unquoted.as_ref().map_or(header, String::as_bytes);
-    let names: BTreeMap<String, Vec<String>> = serde_json::from_slice(text).unwrap_or_default();
-    names.into_iter().flat_map(|(to, former)| former.into_iter().rev().map(move |from| (from, to.clone()))).collect()
+    serde_json::from_slice(text).unwrap_or_default()
+}
+
+/// Whether a row has a top-level field, which may be null.
+pub(crate) fn has_field(row: &Value<'_>, name: &str) -> bool {
+    match row {
+        Value::Json(text, _) => {
+            serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text).is_ok_and(|fields| fields.contains_key(name))
+        }
+        Value::Typed(_, shape) => shape.position(name).is_some(),
+        _ => false,
+    }
 }
 
 /// A key without its schema, so that a row keeps its identity when the key's schema changes.

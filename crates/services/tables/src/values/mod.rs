@@ -44,6 +44,8 @@ pub(crate) struct Shape {
     pub(crate) children: Vec<Arc<Shape>>,
     /// The types of a union in JSON, whose values do not name their branch.
     pub(crate) alternatives: Vec<Arc<Shape>>,
+    /// It repeats another member in the form of an earlier version, and fills only columns that exist.
+    pub(crate) is_copy: bool,
 }
 
 /// How a datum differs from the column's values.

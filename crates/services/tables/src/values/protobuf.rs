@@ -1,12 +1,14 @@
 //! Protobuf's messages as shapes, and its payloads as data.
 
+mod nested;
+
 use formats::protobuf::has_presence;
 use formats::protobuf::prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind as Proto, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
 use iceberg::Kind;
 
-use super::{Budget, Datum, Encoding, Shape, connect};
+use super::{Budget, Datum, Encoding, Shape, VALUE_COLUMN, connect};
 
 /// A message that stands for one value.
 #[derive(Clone, Copy)]
@@ -36,7 +38,15 @@ fn well_known(message: &MessageDescriptor) -> Option<WellKnown> {
     }
 }
 
+fn is_json(message: &MessageDescriptor) -> bool {
+    matches!(well_known(message), Some(WellKnown::Json))
+}
+
 pub(super) fn shape(message: &MessageDescriptor) -> Shape {
+    if is_json(message) {
+        let text = Shape::of(Kind::String).named(VALUE_COLUMN);
+        return Shape::nested(Kind::Struct, [text].into_iter().chain(nested::shapes(message)));
+    }
     message_shape(message, None, &mut Vec::new(), &mut Budget::default())
 }
 
@@ -64,8 +74,9 @@ fn message_shape(
         None if message.fields().len() == 0 && !path.is_empty() => Shape::of(Kind::Boolean),
         None => {
             path.push(message.clone());
-            let fields: Vec<Shape> = message.fields().map(|field| field_shape(&field, path, budget)).collect();
+            let mut fields: Vec<Shape> = message.fields().map(|field| field_shape(&field, path, budget)).collect();
             path.pop();
+            fields.extend(nested::shapes(message));
             Shape::nested(Kind::Struct, fields)
         }
     }
@@ -82,6 +93,10 @@ fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budge
         _ if field.is_list() => Shape::nested(Kind::List, [item_shape(field, path, budget)]),
         _ => item_shape(field, path, budget),
     };
+    with_identity(shape, field)
+}
+
+fn with_identity(shape: Shape, field: &FieldDescriptor) -> Shape {
     let number = format!("Field {} of {}", field.number(), field.parent_message().full_name());
     Shape { number: Some(number), ..shape.named(field.name()) }
 }
@@ -112,6 +127,10 @@ fn parameter(field: &FieldDescriptor, key: &str) -> Option<String> {
 
 pub(super) fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'static>, String> {
     let message = DynamicMessage::decode(message.clone(), payload).map_err(|it| format!("invalid Protobuf: {it}"))?;
+    if is_json(&message.descriptor()) {
+        let copies = nested::data(&message);
+        return Ok(Datum::Items([message_datum(message, &mut Vec::new())].into_iter().chain(copies).collect()));
+    }
     Ok(message_datum(message, &mut Vec::new()))
 }
 
@@ -131,10 +150,12 @@ fn message_datum(mut message: DynamicMessage, path: &mut Vec<MessageDescriptor>)
     let json =
         (matches!(well_known, Some(WellKnown::Json)) || path.contains(&descriptor)).then(|| json_datum(&message));
 
+    let copies = if json.is_none() { nested::data(&message) } else { Vec::new() };
     path.push(descriptor.clone());
     let fields = descriptor.fields().filter(|_| json.is_none());
     let mut fields: Vec<Datum<'static>> = fields.map(|field| field_datum(&mut message, &field, path)).collect();
     path.pop();
+    fields.extend(copies);
 
     let number = |index: usize| if let Some(Datum::Integer(number)) = fields.get(index) { *number } else { 0 };
     let micros = |seconds: i128, nanos: i128| {

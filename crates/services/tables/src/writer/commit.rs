@@ -36,6 +36,7 @@ impl Writer {
         self.progress.commit = self.lake.new_commit_id();
         if let Some(target) = &mut self.target {
             self.progress.errors = target.rows.errors.reports();
+            self.progress.renames = target.rows.renames.clone();
         }
         let positions = &self.progress.positions;
         self.progress

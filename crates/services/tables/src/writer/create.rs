@@ -8,7 +8,7 @@ use iceberg::{Field, Partitioner, Schema, Table};
 
 use super::{Target, Writer, order};
 use crate::error::{Error, Result};
-use crate::options::{ADOPTED_PROPERTY, Mode, TOPIC_PROPERTY};
+use crate::options::{ADOPTED_PROPERTY, ADOPTED_ROWS_PROPERTY, Mode, TOPIC_PROPERTY, has_rows};
 use crate::progress;
 use crate::rows::{KAFKA, KafkaColumn, Rows, all_optional, check_schema, initial_schema, kafka_field};
 use crate::values::{Value, debezium};
@@ -134,6 +134,9 @@ impl Writer {
 
         let mut properties = self.properties(mode);
         properties.insert(ADOPTED_PROPERTY.to_owned(), last_assigned_field_id.to_string());
+        if has_rows(table) {
+            properties.insert(ADOPTED_ROWS_PROPERTY.to_owned(), true.to_string());
+        }
         let mut commit = table.conditional_commit();
         commit.requirements.push(Requirement::AssertLastAssignedFieldId { last_assigned_field_id });
         commit.updates = vec![

@@ -61,7 +61,7 @@ pub(crate) enum Need {
     Schema(SchemaId),
     Flush,
     Commit,
-    /// The topic belongs to a service, and must get no table.
+    /// The topic belongs to a service, and must get no table or no further rows.
     Exclusion,
 }
 
@@ -152,6 +152,10 @@ impl Writer {
         Ok(writer)
     }
 
+    pub(crate) fn has_table(&self) -> bool {
+        self.target.is_some()
+    }
+
     /// Takes a newer description of the same topic.
     pub(crate) fn observe(&mut self, topic: Arc<Topic>) {
         self.doubt_recent_gaps(&topic);
@@ -213,6 +217,9 @@ impl Writer {
         if let Some(need) = self.target.as_ref().and_then(Target::need) {
             return Err(need);
         }
+        if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
+            return Err(Need::Exclusion);
+        }
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         let mut has_placeholder = false;
         match &mut self.target {
@@ -229,6 +236,7 @@ impl Writer {
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
                 let is_keyless_delete = target.upserts.take_keyless_delete_mark();
+                let difference = target.rows.difference.take();
                 if target.upserts.take_truncate_mark() && is_local() {
                     let (partition, offset) = (record.partition.partition, record.offset);
                     self.differ(format!(
@@ -238,15 +246,12 @@ impl Writer {
                 if is_keyless_delete {
                     self.differ(KEYLESS_DELETE.to_owned());
                 }
+                if let Some(cause) = difference {
+                    self.differ(cause);
+                }
                 if may_move {
                     self.doubt_order(record, is_row);
                 }
-            }
-            None if self.topic.is_matched
-                && self.topic.tombstone_retention_ms.is_some()
-                && service_topics::has_state(record) =>
-            {
-                return Err(Need::Exclusion);
             }
             None => {
                 let may_be_changes = self.topic.options.mode != Some(Mode::Append);
@@ -322,6 +327,12 @@ impl Writer {
             Need::Flush => self.flush().await,
             Need::Commit => self.commit().await,
             Need::Schema(id) => fetch_schema(&self.lake, id).await,
+            Need::Exclusion if self.has_table() => Err(Error::Unavailable(format!(
+                "the topic has a record of Connect or a Schema Registry, which may have secrets; remove the table with \
+                 `vltava tables drop {name} --discard-rows`, or continue it with \
+                 `vltava configs alter --topic {name} --set vltava.table.enable=true`",
+                name = self.topic.name
+            ))),
             Need::Exclusion => Err(Error::OfService),
         }
     }
@@ -360,6 +371,7 @@ impl Target {
         let mut rows = Rows::of(table)?;
         rows.declare(&topic.options.columns);
         rows.errors = Errors::new(&committed.errors, rows.schema.root());
+        rows.renames = committed.renames.clone();
         rows.has_valid_types = mode.has_change_events();
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),

@@ -1,0 +1,236 @@
+//! Follows the renames that a header of change events names.
+//!
+//! A name can pass from one field to another, and records from before a rename still come after it: from another
+//! partition, or in a rebuild. So the table remembers each rename with a record that has shown it. A record whose header
+//! lacks the rename is from before it if it is no newer than that record. Otherwise its task has been restarted since.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use vltava_client::ConsumerRecord;
+
+use super::evolve::{MAX_COLUMNS, MAX_FIELD_NAME_BYTES, SchemaChange};
+use super::{Rows, sources};
+use crate::values::Value;
+use crate::values::debezium::{self, FormerNames};
+
+/// Each snapshot has all remembered renames.
+const MAX_RENAMES: usize = MAX_COLUMNS;
+const TOO_MANY: &str = "its source has had too many renames of columns, so it follows no further ones";
+
+/// Pairs of a field's name in a record and its present name.
+pub(super) type PresentNames = Vec<(String, String)>;
+
+/// The renames that a table has seen. They are committed with the offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Renames {
+    /// The oldest is first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    migrations: Vec<Migration>,
+    /// The newest timestamp of a change event that has had columns.
+    newest_ms: Option<i64>,
+}
+
+/// The renames that one record was the first to show. They apply at once, so they may swap names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Migration {
+    time_ms: i64,
+    partition: i32,
+    offset: i64,
+    renames: Vec<Rename>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Rename {
+    /// All names of the field, the new one last.
+    names: Vec<String>,
+    /// The position of the name that the table knew before.
+    start: usize,
+    /// The name for a dropped field that had the new name.
+    dropped: String,
+}
+
+impl Rename {
+    fn old_name(&self) -> &str {
+        &self.names[self.start]
+    }
+
+    fn new_name(&self) -> &str {
+        &self.names[self.names.len() - 1]
+    }
+
+    /// The field's name in a record with this header.
+    fn name_in(&self, header: &FormerNames) -> &str {
+        let is_shown = |pair: &&[String]| header.get(&pair[1]).is_some_and(|former| former.last() == Some(&pair[0]));
+        self.names[self.start..].windows(2).rfind(is_shown).map_or(self.old_name(), |pair| &pair[1])
+    }
+}
+
+impl Migration {
+    fn precedes(&self, record: &ConsumerRecord) -> bool {
+        let is_later_in_partition = record.partition.partition == self.partition && record.offset >= self.offset;
+        is_later_in_partition || record.timestamp_ms > self.time_ms
+    }
+
+    /// What it changes in a record with this header. The renames come before the dropped fields.
+    fn changes(&self, header: &FormerNames) -> Vec<(&str, &str)> {
+        let due = || self.renames.iter().filter(|rename| rename.name_in(header) != rename.new_name());
+        let renamed = due().map(|rename| (rename.name_in(header), rename.new_name()));
+        renamed.chain(due().map(|rename| (rename.new_name(), rename.dropped.as_str()))).collect()
+    }
+}
+
+impl Renames {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Renames::default()
+    }
+
+    /// Those of a table that has lost its rows.
+    pub(crate) fn without_rows(self) -> Renames {
+        Renames { newest_ms: None, ..self }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Rename> {
+        self.migrations.iter().flat_map(|migration| &migration.renames)
+    }
+
+    /// The renames whose fields still have their new names.
+    fn current(&self) -> Vec<&Rename> {
+        let mut current: Vec<&Rename> = Vec::new();
+        for Migration { renames, .. } in &self.migrations {
+            current.retain(|old| renames.iter().all(|it| ![it.old_name(), it.new_name()].contains(&old.new_name())));
+            current.extend(renames);
+        }
+        current
+    }
+
+    /// The renames in a record's header that the table has not seen. Their `dropped` is not set.
+    fn unseen(&self, record: &ConsumerRecord, header: FormerNames) -> Vec<Rename> {
+        let current = self.current();
+        let is_old = self.migrations.last().is_some_and(|last| !last.precedes(record));
+
+        let mut unseen = Vec::new();
+        for (name, mut names) in header {
+            names.push(name);
+            let is_valid = names.len() > 1 && names.iter().all(|name| name.len() <= MAX_FIELD_NAME_BYTES);
+            let is_past = is_old && self.all().any(|it| it.names.starts_with(&names));
+            if !is_valid || is_past || current.iter().any(|it| it.names == names) {
+                continue;
+            }
+            let is_known = |position: &usize| {
+                current.iter().any(|it| it.new_name() == names[*position] && it.names.contains(&names[*position - 1]))
+            };
+            let start = (1..names.len() - 1).rfind(is_known).unwrap_or(0);
+            unseen.push(Rename { names, start, dropped: String::new() });
+        }
+        unseen
+    }
+
+    /// Empty unless the record is from before a rename.
+    fn present_names(&self, record: &ConsumerRecord) -> PresentNames {
+        if self.migrations.last().is_none_or(|last| last.precedes(record)) {
+            return Vec::new();
+        }
+        let header = debezium::renames_header(record).map(|it| debezium::parse_renames(it)).unwrap_or_default();
+        let later = self.migrations.iter().rev().take_while(|it| !it.precedes(record));
+        let later: Vec<_> = later.map(|it| it.changes(&header)).take_while(|changes| !changes.is_empty()).collect();
+
+        let mut names = PresentNames::new();
+        for (name, _) in later.iter().flatten() {
+            let mut present = *name;
+            for changes in later.iter().rev() {
+                present = changes.iter().find(|(old, _)| *old == present).map_or(present, |(_, new)| *new);
+            }
+            names.push(((*name).to_owned(), present.to_owned()));
+        }
+        names
+    }
+}
+
+/// The present name of a record's top-level field.
+#[inline]
+pub(super) fn present_name<'a>(names: &'a [(String, String)], name: &'a str) -> &'a str {
+    names.iter().find(|(old, _)| old == name).map_or(name, |(_, present)| present)
+}
+
+impl Rows {
+    /// Applies the renames that a change event is the first to show. Returns the names that have changed since the event.
+    pub(super) fn follow_renames(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> PresentNames {
+        let header = debezium::renames_header(record).filter(|it| self.applied_header.as_ref() != Some(it));
+        if let Some(header) = header
+            && self.migrate(record, value, header)
+        {
+            self.applied_header = Some(Bytes::copy_from_slice(header));
+        }
+        self.renames.newest_ms = self.renames.newest_ms.max(Some(record.timestamp_ms));
+        self.renames.present_names(record)
+    }
+
+    /// Returns false if a later record with the same header must decide.
+    #[cold]
+    fn migrate(&mut self, record: &ConsumerRecord, value: &Value<'_>, header: &[u8]) -> bool {
+        let mut renames = self.renames.unseen(record, debezium::parse_renames(header));
+        if renames.is_empty() {
+            return true;
+        }
+        if self.renames.all().count() + renames.len() > MAX_RENAMES {
+            self.difference = Some(TOO_MANY.to_owned());
+            return true;
+        }
+        for rename in &mut renames {
+            rename.dropped = self.name_for_dropped(rename.new_name());
+        }
+
+        let has_columns = |name: &str| !sources::named(self.schema.root(), name).is_empty();
+        let displaces = |rename: &Rename| {
+            has_columns(rename.new_name()) && renames.iter().all(|it| it.old_name() != rename.new_name())
+        };
+        let moved = || renames.iter().filter(|rename| has_columns(rename.old_name()));
+        // The columns may have values from after the rename, of events that a restarted task has written.
+        let is_late = self.renames.newest_ms > Some(record.timestamp_ms);
+        let unclear = if is_late {
+            moved().find(|rename| self.is_replayed || has_columns(rename.new_name()))
+        } else {
+            // A connector that is behind its database can name a rename before the events have it.
+            let stays = |name: &str| debezium::has_field(value, name) && renames.iter().all(|it| it.new_name() != name);
+            moved().find(|rename| displaces(rename) && stays(rename.old_name()))
+        };
+
+        if let Some(rename) = unclear {
+            self.difference = Some(format!(
+                "the source has renamed {} to {}, but both have columns, so values may be in the wrong one; \
+                 `vltava tables rebuild {}` writes them again",
+                rename.old_name(),
+                rename.new_name(),
+                record.partition.topic
+            ));
+            if !is_late {
+                return false;
+            }
+        } else {
+            let renamed = moved().map(|it| (it.old_name().to_owned(), it.new_name().to_owned()));
+            let dropped = moved().filter(|it| displaces(it)).map(|it| (it.new_name().to_owned(), it.dropped.clone()));
+            let change = SchemaChange::RenameAll(renamed.chain(dropped).collect());
+            self.evolve(vec![change]).expect("a rename adds no column");
+        }
+
+        let time_ms = record.timestamp_ms;
+        let migration = Migration { time_ms, partition: record.partition.partition, offset: record.offset, renames };
+        let position = self.renames.migrations.iter().rposition(|it| it.precedes(record) || it.time_ms == time_ms);
+        self.renames.migrations.insert(position.map_or(0, |it| it + 1), migration);
+        true
+    }
+
+    fn name_for_dropped(&self, name: &str) -> String {
+        let is_taken = |name: &str| {
+            !sources::named(self.schema.root(), name).is_empty() || self.renames.all().any(|it| it.dropped == name)
+        };
+        let mut dropped = format!("{name}_dropped");
+        for number in 2.. {
+            if !is_taken(&dropped) {
+                break;
+            }
+            dropped = format!("{name}_dropped_{number}");
+        }
+        dropped
+    }
+}

@@ -1,0 +1,100 @@
+//! Finds the stray values in the newest JSON records, such as `"n/a"` among numbers, so that they decide no column's type.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
+
+use data::Result;
+use data::json::Scanner;
+
+use super::evolve::MAX_COLUMNS;
+use crate::values::scanner;
+
+/// The newest values of a field that count. Ten are a majority, and as many errors raise a condition.
+const MAX_VALUES: usize = 19;
+const MAX_FIELDS: usize = 10 * MAX_COLUMNS;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JsonType {
+    Boolean,
+    Number,
+    String,
+    List,
+    Object,
+}
+
+/// The types of each field's values, the newest first, by the hash of its path.
+#[derive(Default)]
+pub(crate) struct Strays(HashMap<u64, Vec<JsonType>>);
+
+impl Strays {
+    /// Counts the values of a record that is older than those before.
+    pub(crate) fn count(&mut self, text: &str) {
+        let mut note = |path, found| {
+            if self.0.len() < MAX_FIELDS || self.0.contains_key(&path) {
+                let types = self.0.entry(path).or_default();
+                types.extend((types.len() < MAX_VALUES).then_some(found));
+            }
+            true
+        };
+        // Invalid JSON gets its error when it becomes a row.
+        let _ = walk(&mut scanner(text), 0, &mut note, &mut Vec::new());
+    }
+
+    /// The text with nulls in place of its stray values.
+    pub(crate) fn remove_from(&self, text: &str) -> String {
+        let mut is_usual = |path, found| self.usual_type(path).is_none_or(|usual| usual == found);
+        let mut strays = Vec::new();
+        let _ = walk(&mut scanner(text), 0, &mut is_usual, &mut strays);
+
+        let mut rest = String::new();
+        let mut position = 0;
+        for stray in strays {
+            rest += &text[position..stray.start];
+            rest += "null";
+            position = stray.end;
+        }
+        rest + &text[position..]
+    }
+
+    /// In a tie, the oldest value decides, as it does in a new table.
+    fn usual_type(&self, path: u64) -> Option<JsonType> {
+        let types = self.0.get(&path)?;
+        types.iter().copied().max_by_key(|candidate| types.iter().filter(|it| *it == candidate).count())
+    }
+}
+
+/// Passes each value that shows a type to `accept`, and collects the positions of those that it rejects.
+fn walk(
+    scanner: &mut Scanner<'_>,
+    path: u64,
+    accept: &mut dyn FnMut(u64, JsonType) -> bool,
+    rejected: &mut Vec<Range<usize>>,
+) -> Result<()> {
+    let (found, close) = match scanner.peek() {
+        Some(b'n') => return scanner.skip().map(drop),
+        Some(b't' | b'f') => (JsonType::Boolean, None),
+        Some(b'"') => (JsonType::String, None),
+        Some(b'[') => (JsonType::List, Some(b']')),
+        Some(b'{') => (JsonType::Object, Some(b'}')),
+        _ => (JsonType::Number, None),
+    };
+    let is_empty = close.is_some_and(|close| scanner.clone().open(close).is_ok_and(|has_more| !has_more));
+    // The record itself has no column.
+    if path != 0 && !is_empty && !accept(path, found) {
+        let start = scanner.position();
+        scanner.skip()?;
+        rejected.push(start..scanner.position());
+        return Ok(());
+    }
+
+    let Some(close) = close else { return scanner.skip().map(drop) };
+    let mut has_more = scanner.open(close)?;
+    while has_more {
+        let name = if found == JsonType::Object { Some(scanner.name()?) } else { None };
+        let inner = BuildHasherDefault::<DefaultHasher>::default().hash_one((path, name.as_deref()));
+        walk(scanner, inner, accept, rejected)?;
+        has_more = scanner.more(close)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! What a rebuild, a drop and an upgrade must not lose.
+
+use iceberg::metadata::{MAIN, Update};
+use serde_json::json;
+
+use super::neighbors::update;
+use super::{PLACEHOLDER, START_MS, TOPIC, World, append, record};
+use crate::maintenance::merge_and_trim;
+use crate::options::Mode;
+use crate::progress;
+
+async fn loss(world: &World) -> Option<String> {
+    world.progress().await.loss(&world.table().await.unwrap(), &world.topic)
+}
+
+#[tokio::test(start_paused = true)]
+async fn rows_of_an_adopted_table_are_its_only_copy_until_they_are_discarded() {
+    let world = World::new(1, &[], None);
+    world.commit_values(["{}"]).await;
+    assert_eq!(loss(&world).await, None);
+
+    // Without the service's marks, it is another engine's table that names the topic.
+    let table = world.table().await.unwrap();
+    world.lake.commit(&table, iceberg::Change::default(), None).await.unwrap();
+    let snapshot_ids = Vec::from_iter(table.metadata.current_snapshot_id);
+    let removals = vec![Mode::PROPERTY.to_owned(), progress::KEY.to_owned()];
+    update(&world, [Update::RemoveSnapshots { snapshot_ids }, Update::RemoveProperties { removals }]).await;
+    world.commit_values(["{}"]).await;
+    assert!(loss(&world).await.is_some_and(|cause| cause.contains("had rows before")));
+
+    world.rebuild(&["{}".into()]).await;
+    assert_eq!(loss(&world).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn compacted_topic_cannot_bring_back_unchanged_values() {
+    let mut world = World::new(1, &[], None);
+    world.topic.tombstone_retention_ms = Some(86_400_000);
+    for (offset, body, is_lossy) in [(0, "large", false), (1, PLACEHOLDER, true)] {
+        let event = json!({"op": "u", "source": {}, "after": {"body": body}}).to_string();
+        world.commit_records(&[record(0, offset, Some("1".into()), Some(event.into()))]).await;
+        assert_eq!(loss(&world).await.is_some(), is_lossy);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_to_before_a_rebuild_is_reported_and_stops_merges_until_it_is_accepted() {
+    let world = World::new(1, &[], None);
+    let log = [r#"{"n":1}"#, r#"{"n":2}"#].map(Vec::from);
+    world.commit_values(log.clone()).await;
+    let reference = world.table().await.unwrap().metadata.refs[MAIN].clone();
+    world.rebuild(&log).await;
+    update(&world, [Update::SetSnapshotRef { ref_name: MAIN.to_owned(), reference }]).await;
+    for value in log {
+        world.commit_values([value]).await;
+    }
+
+    let merge = async || {
+        merge_and_trim(&world.lake, &world.process(), TOPIC, None).await.unwrap();
+        world.table().await.unwrap().live_files(0).await.unwrap().data.len()
+    };
+    assert!(world.progress().await.difference.is_some_and(|cause| cause.contains("rolled back to before")));
+    assert_eq!(merge().await, 3);
+
+    let resumed = world.progress().await.resumed(&world.topic, START_MS);
+    world.lake.commit(&world.table().await.unwrap(), iceberg::Change::default(), Some(&resumed)).await.unwrap();
+    assert_eq!(merge().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rebuild_follows_a_changed_type_in_json_but_no_stray_value() {
+    for (numbers, strings, kind) in [(1, 1, "long"), (30, 1, "long"), (30, 10, "string")] {
+        let world = World::new(1, &[], None);
+        let values = [vec!["1"; numbers], vec![r#""n/a""#; strings]].concat();
+        let log =
+            Vec::from_iter(values.iter().map(|it| format!(r#"{{"a": {{"n": {it} }}, "b": [{it}]}}"#).into_bytes()));
+        world.commit_values(log.clone()).await;
+        world.rebuild(&log).await;
+        assert_eq!(world.columns().await, format!("a: struct<n: {kind}>, b: list<{kind}>"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn existing_table_takes_no_secrets_of_a_service_unless_its_topic_enables_it() {
+    let mut world = World::new(1, &[], None);
+    world.topic.tombstone_retention_ms = Some(86_400_000);
+    let config = |offset| record(0, offset, Some("connector-a".into()), Some(r#"{"properties":{"a":"b"}}"#.into()));
+    world.commit_records(&[config(0)]).await;
+
+    world.topic.is_matched = true;
+    let mut writer = world.open(&world.process()).await.unwrap();
+    let error = append(&mut writer, &config(1)).await.unwrap_err().to_string();
+    assert!(error.contains("`vltava tables drop events --discard-rows`"), "{error}");
+}

@@ -1,0 +1,76 @@
+//! `Struct`, `Value` and `ListValue` as nested columns, which tables of the previous version have beside the JSON text.
+//!
+//! Each field of these types is repeated after the fields of its message, in the shape and in the datum.
+
+use formats::protobuf::has_presence;
+use formats::protobuf::prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind as Proto, MessageDescriptor, ReflectMessage, Value,
+};
+use iceberg::Kind;
+
+use super::{is_json, item_shape, value_datum, with_identity};
+use crate::values::{Budget, Datum, Shape};
+
+/// The field that has the type of a field's items.
+fn item_of(field: &FieldDescriptor) -> FieldDescriptor {
+    match field.kind() {
+        Proto::Message(entry) if field.is_map() => entry.map_entry_value_field(),
+        _ => field.clone(),
+    }
+}
+
+fn repeated_fields(message: &MessageDescriptor) -> impl Iterator<Item = FieldDescriptor> {
+    let repeats_all = is_json(message);
+    message.fields().filter(move |field| repeats_all || item_of(field).kind().as_message().is_some_and(is_json))
+}
+
+pub(super) fn shapes(message: &MessageDescriptor) -> impl Iterator<Item = Shape> {
+    let copy = |field| Shape { is_copy: true, ..field_shape(&field, &mut vec![message.clone()]) };
+    repeated_fields(message).map(copy)
+}
+
+/// `path` has the enclosing messages.
+fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>) -> Shape {
+    let scalar = |field: &FieldDescriptor| item_shape(field, &mut Vec::new(), &mut Budget::default());
+    let item = match item_of(field).kind() {
+        Proto::Message(message) if path.contains(&message) => Shape::default(),
+        Proto::Message(message) => {
+            path.push(message.clone());
+            let fields: Vec<Shape> = message.fields().map(|field| field_shape(&field, path)).collect();
+            path.pop();
+            Shape::nested(Kind::Struct, fields)
+        }
+        _ => scalar(field),
+    };
+    let shape = match field.kind() {
+        Proto::Message(entry) if field.is_map() => {
+            Shape::nested(Kind::Map, [scalar(&entry.map_entry_key_field()), item])
+        }
+        _ if field.is_list() => Shape::nested(Kind::List, [item]),
+        _ => item,
+    };
+    with_identity(shape, field)
+}
+
+pub(super) fn data(message: &DynamicMessage) -> Vec<Datum<'static>> {
+    let field_datum = |field: FieldDescriptor| {
+        let is_absent = has_presence(&field) && !message.has_field(&field);
+        if is_absent { Datum::Null } else { datum(&message.get_field(&field), &field) }
+    };
+    repeated_fields(&message.descriptor()).map(field_datum).collect()
+}
+
+fn datum(value: &Value, field: &FieldDescriptor) -> Datum<'static> {
+    match value {
+        Value::Message(message) => Datum::Items(data(message)),
+        Value::List(items) => Datum::Items(items.iter().map(|item| datum(item, field)).collect()),
+        Value::Map(entries) => {
+            // The same payload must give the same row.
+            let mut entries: Vec<_> = entries.iter().collect();
+            entries.sort_by_key(|(key, _)| *key);
+            let pairs = entries.into_iter().flat_map(|(key, it)| [datum(&key.clone().into(), field), datum(it, field)]);
+            Datum::Items(pairs.collect())
+        }
+        scalar => value_datum(scalar.clone(), field, &mut Vec::new()),
+    }
+}
