@@ -26,8 +26,16 @@ pub struct JavaPattern {
 impl JavaPattern {
     /// Translates a pattern. What is malformed stays so, and compiling it fails.
     pub fn new(pattern: &str) -> JavaPattern {
+        JavaPattern::translate(pattern, pattern.starts_with(UNICODE_FLAG))
+    }
+
+    /// As if the pattern began with `(?U)`: `\w`, `\d`, `\s` and `\b` know all of Unicode.
+    pub fn with_unicode_classes(pattern: &str) -> JavaPattern {
+        JavaPattern::translate(pattern, true)
+    }
+
+    fn translate(pattern: &str, is_unicode: bool) -> JavaPattern {
         let mut translated = JavaPattern { linear: String::new(), backtracking: String::new(), is_exact: true };
-        let is_unicode = pattern.starts_with(UNICODE_FLAG);
         let mut rest = pattern.strip_prefix(UNICODE_FLAG).unwrap_or(pattern);
         let mut class_depth = 0usize;
 

@@ -2,8 +2,11 @@
 //!
 //! `RULE:pattern/replacement/L` applies where the pattern fits the whole name; `$1` in the replacement is what the first group holds, `L` and `U`
 //! change the case. `DEFAULT` takes the name as it is. The first rule that applies counts.
+//!
+//! Existing ACLs name the principals that these rules give, so two differences from Kafka must stay. The replacement is
+//! expanded once, where Kafka makes `guestguest` of `RULE:.*/guest/`. And `\w`, `\d` and `\s` match all of Unicode.
 
-use config::java_pattern::{self, JavaPattern, Replacement, UnknownGroup};
+use config::java_pattern::{JavaPattern, Replacement, UnknownGroup};
 use regex::Regex;
 
 /// A rule cannot be read.
@@ -21,7 +24,7 @@ pub struct MappingRules(Vec<Rule>);
 #[derive(Clone, Debug)]
 enum Rule {
     Default,
-    Pattern { matcher: Regex, finder: Regex, replacement: String, case: Case },
+    Pattern { pattern: Regex, replacement: Replacement, case: Case },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +59,10 @@ impl MappingRules {
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(name.to_owned()),
-            Rule::Pattern { matcher, .. } if !matcher.is_match(name) => None,
-            Rule::Pattern { finder, replacement, case, .. } => {
-                // Kafka searches the name again, so a rule can replace less than the whole name, or replace twice.
-                let mapped = java_pattern::replace(finder, name, replacement, UnknownGroup::Literal, true)?;
+            Rule::Pattern { pattern, replacement, case } => {
+                let groups = pattern.captures(name)?;
+                let mut mapped = String::new();
+                replacement.expand(|number| Some(groups.get(number)?.as_str()), &mut mapped);
                 Some(match case {
                     Case::Kept => mapped,
                     Case::Lower => mapped.to_lowercase(),
@@ -82,11 +85,10 @@ fn rule(text: &str) -> Option<(Rule, &str)> {
         Some(b'U') => (Case::Upper, &rest[1..]),
         _ => (Case::Kept, rest),
     };
-    let pattern = JavaPattern::new(pattern);
-    let finder = pattern.finder()?;
+    let pattern = JavaPattern::with_unicode_classes(pattern).matcher()?;
     // A misspelt name would give everybody the same principal.
-    Replacement::parse(replacement, &Vec::from_iter(finder.capture_names()), UnknownGroup::Literal)?;
-    Some((Rule::Pattern { matcher: pattern.matcher()?, finder, replacement: replacement.to_owned(), case }, rest))
+    let replacement = Replacement::parse(replacement, &Vec::from_iter(pattern.capture_names()), UnknownGroup::Literal)?;
+    Some((Rule::Pattern { pattern, replacement, case }, rest))
 }
 
 /// What stands before the next slash that no backslash protects, and what stands behind it.
@@ -128,10 +130,16 @@ mod tests {
     }
 
     #[test]
-    fn patterns_and_replacements_are_those_of_java() {
-        assert_eq!(map(r"RULE:CN=(\w+)/$1/", "CN=jiří"), None);
+    fn patterns_have_unicode_classes_and_quotations() {
+        assert_eq!(map(r"RULE:CN=(\w+).*/$1/", "CN=jiří").as_deref(), Some("jiří"));
         assert_eq!(map(r"RULE:CN=\Qa.b\E,(.*)/$1/", "CN=a.b,O=c").as_deref(), Some("O=c"));
-        assert_eq!(map("RULE:.*/user/", "CN=a").as_deref(), Some("useruser"));
+    }
+
+    #[test]
+    fn replacement_is_expanded_once_for_the_whole_name() {
+        assert_eq!(map("RULE:.*/guest/", "CN=a").as_deref(), Some("guest"));
+        assert_eq!(map("RULE:(.*)/ext-$1/", "CN=a").as_deref(), Some("ext-CN=a"));
+        assert_eq!(map("RULE:CN=(.*?)/<$1>/", "CN=a").as_deref(), Some("<a>"));
     }
 
     #[test]

@@ -8,7 +8,8 @@ use crate::{Error, Result};
 /// The most backtracking steps of one match.
 const BACKTRACK_LIMIT: usize = 100_000;
 
-/// A pattern that must match a whole name, as with Java's `matches()`.
+/// A pattern that must match a whole name, as with Java's `matches()`. Unlike in Java, `\w`, `\d` and `\s` match
+/// all of Unicode, so that a list that excludes columns also covers names with accents.
 #[derive(Clone, Debug)]
 pub struct Pattern(Regex);
 
@@ -16,7 +17,7 @@ impl Pattern {
     /// Compiles a pattern. The error is a message.
     pub fn new(pattern: &str) -> Result<Pattern, String> {
         let invalid = |error| format!("`{pattern}` is not a valid regular expression: {error}");
-        let translated = JavaPattern::new(pattern);
+        let translated = JavaPattern::with_unicode_classes(pattern);
         let pattern = translated.for_backtracking();
         let compile = |text: &str| {
             RegexBuilder::new(text).backtrack_limit(BACKTRACK_LIMIT).delegate_size_limit(MAX_PATTERN_BYTES).build()
@@ -42,9 +43,11 @@ impl Pattern {
     }
 
     fn expand<'a>(&self, replacement: &str, group: impl Fn(usize) -> Option<&'a str>) -> Result<String> {
-        let parsed = Replacement::parse(replacement, &Vec::from_iter(self.0.capture_names()), UnknownGroup::Malformed);
-        let malformed =
-            || Error::fatal(format!("`{replacement}` names a group that the pattern lacks, or ends with `\\`"));
+        // Java rejects a last backslash that escapes nothing. Stored configurations may have one, so it is ignored.
+        let backslashes = replacement.bytes().rev().take_while(|byte| *byte == b'\\').count();
+        let complete = &replacement[..replacement.len() - backslashes % 2];
+        let parsed = Replacement::parse(complete, &Vec::from_iter(self.0.capture_names()), UnknownGroup::Malformed);
+        let malformed = || Error::fatal(format!("`{replacement}` names a group that the pattern lacks"));
         let mut result = String::new();
         parsed.ok_or_else(malformed)?.expand(group, &mut result);
         Ok(result)
@@ -66,7 +69,13 @@ mod tests {
         assert_eq!(["tmp.a", "a.b.c", "axb"].map(|name| pattern.matches(name).unwrap()), [false; 3]);
         assert!(pattern.replace("a.b", "$7").is_err());
         assert!(Pattern::new("a)(b").is_err());
-        assert!(!pattern.matches("db.uživatelé").unwrap());
+        assert_eq!(pattern.replace("a.b", r"$1\\\").unwrap().as_deref(), Some(r"a\"));
         assert!(Pattern::new(r"\b[\w.]++\p{Digit}?\Q#-&~ \E").unwrap().matches("a.1#-&~ ").unwrap());
+    }
+
+    #[test]
+    fn classes_match_all_of_unicode() {
+        assert!(Pattern::new(r"public\.\w+\.ssn").unwrap().matches("public.uživatelé.ssn").unwrap());
+        assert!(Pattern::new(r"\d\s\p{Alpha}").unwrap().matches("٣\u{a0}ž").unwrap());
     }
 }

@@ -48,7 +48,7 @@ impl Worker {
         let bound = bound.map_err(|error| WorkerError::Listen(error.to_string()))?;
         let admin_bound = match &config.admin_routes {
             AdminRoutes::Apart(http) => Some(Server::bind(http.server.clone()).await),
-            AdminRoutes::WithOthers | AdminRoutes::Nowhere => None,
+            AdminRoutes::WithOthers | AdminRoutes::Nowhere | AdminRoutes::Unusable(_) => None,
         };
         let admin_bound = admin_bound.transpose().map_err(|error| WorkerError::Listen(error.to_string()))?;
         let url = advertised_url(&config, bound.listeners())?;

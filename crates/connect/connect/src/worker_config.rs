@@ -100,22 +100,33 @@ pub(crate) enum AdminRoutes {
     WithOthers,
     Nowhere,
     Apart(Box<HttpSettings>),
+    /// Nowhere, for this reason. The worker still starts, because earlier versions ignored the key.
+    Unusable(String),
 }
 
 impl AdminRoutes {
-    fn read(given: &Properties, cluster: &ClientConfig) -> Result<AdminRoutes, WorkerError> {
-        let Some(urls) = given.get("admin.listeners") else { return Ok(AdminRoutes::WithOthers) };
+    fn read(given: &Properties, cluster: &ClientConfig) -> AdminRoutes {
+        let Some(urls) = given.get("admin.listeners") else { return AdminRoutes::WithOthers };
         if urls.split(',').all(|url| url.trim().is_empty()) {
-            return Ok(AdminRoutes::Nowhere);
+            return AdminRoutes::Nowhere;
         }
 
+        // Apache's worker takes `admin.listeners.https.*` or else `ssl.*`. The keys of the other listeners apply only if
+        // that leaves no demand for certificates unmet.
+        let has_own_keys = given.keys().any(|key| key.starts_with("admin.listeners.https."));
+        let wants_certificates = given
+            .get("ssl.client.auth")
+            .is_some_and(|value| !["", "none"].iter().any(|off| value.trim().eq_ignore_ascii_case(off)));
         let mut keys = given.clone();
-        keys.retain(|key, _| !key.starts_with("listeners"));
+        if has_own_keys || wants_certificates {
+            keys.retain(|key, _| !key.starts_with("listeners.https."));
+        }
         let own = given.iter().filter(|(key, _)| key.starts_with("admin.listeners"));
         keys.extend(own.map(|(key, value)| (key["admin.".len()..].to_owned(), value.clone())));
-        let settings = HttpSettings::from_properties(Service::Connect, &keys, "", cluster);
-        let settings = settings.map_err(|error| WorkerError::config(ConfigError::new("admin.listeners", error)))?;
-        Ok(AdminRoutes::Apart(Box::new(settings)))
+        match HttpSettings::from_properties(Service::Connect, &keys, "", cluster) {
+            Ok(settings) => AdminRoutes::Apart(Box::new(settings)),
+            Err(error) => AdminRoutes::Unusable(error.to_string()),
+        }
     }
 }
 
@@ -179,7 +190,7 @@ impl WorkerConfig {
         providers.check().map_err(WorkerError::config)?;
         let mut secrets = Secrets::default();
         let mut given = providers.resolve_blocking(given, &mut secrets).map_err(WorkerError::of_keys)?;
-        let warnings = unknown_keys(&given);
+        let mut warnings = unknown_keys(&given);
         if mode == Mode::Standalone
             && given.remove("exactly.once.source.support").is_some_and(|it| it.trim() == "enabled")
         {
@@ -187,7 +198,12 @@ impl WorkerConfig {
             return Err(WorkerError::config(ConfigError::new("exactly.once.source.support", message)));
         }
         let config = WorkerConfig::check(mode, &given);
-        Ok((config.map_err(|error| WorkerError::Config(secrets.scrub(&error.to_string())))?, warnings))
+        let config = config.map_err(|error| WorkerError::Config(secrets.scrub(&error.to_string())))?;
+        if let AdminRoutes::Unusable(cause) = &config.admin_routes {
+            warnings
+                .push(secrets.scrub(&format!("`admin.listeners` cannot be used, so /admin is not served: {cause}")));
+        }
+        Ok((config, warnings))
     }
 
     fn check(mode: Mode, given: &Properties) -> Result<WorkerConfig, WorkerError> {
@@ -198,10 +214,13 @@ impl WorkerConfig {
             admin.client.client_id = format!("{}-worker", values.get("group.id").unwrap_or("connect"));
         }
         let tasks = TaskSettings::parse(values.properties()).map_err(WorkerError::of_keys)?;
-        let http =
+        let mut http =
             HttpSettings::from_properties(Service::Connect, values.properties(), DEFAULT_LISTENER, &admin.client)
                 .map_err(WorkerError::config)?;
-        let admin_routes = AdminRoutes::read(given, &admin.client)?;
+        let admin_routes = AdminRoutes::read(given, &admin.client);
+        if let AdminRoutes::Apart(apart) = &admin_routes {
+            http.include_exposure_of(apart);
+        }
         let (loggers, metrics) = Default::default();
         let denied_paths = Vec::new();
         let config = WorkerConfig {

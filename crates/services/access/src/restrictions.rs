@@ -6,6 +6,7 @@
 use vltava_http::{ConfigError, Properties};
 
 use crate::Service;
+use crate::settings::get;
 
 /// With which values a key restricts access.
 #[derive(Clone, Copy)]
@@ -122,22 +123,71 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
 pub(crate) fn with_client_auth(service: Service, properties: &Properties) -> Properties {
     let prefixed = |name: &str| format!("listeners.https.{name}");
     let has_prefix = properties.keys().any(|key| key.starts_with("listeners.https."));
-    let is_decided = CLIENT_AUTH_KEYS.iter().any(|name| properties.contains_key(&prefixed(name)));
+    let is_decided = CLIENT_AUTH_KEYS.iter().any(|name| get(properties, &prefixed(name)).is_some());
 
     let mut all = properties.clone();
-    if service != Service::Connect && has_prefix && !is_decided {
+    if service == Service::Connect {
+        let prefix = if has_prefix { "listeners.https." } else { "" };
+        all.retain(|key, value| {
+            key.strip_prefix("listener.name.https.")
+                .is_none_or(|name| applies_in_connect(properties, prefix, name, value))
+        });
+    } else if has_prefix && !is_decided {
         all.extend(CLIENT_AUTH_KEYS.iter().filter_map(|name| Some((prefixed(name), properties.get(*name)?.clone()))));
     }
     all
+}
+
+/// Whether `listener.name.https.NAME` counts beside the worker's own keys, which start with `prefix`. Apache's worker
+/// ignores it, so it may only fill a gap or ask for more certificates.
+fn applies_in_connect(properties: &Properties, prefix: &str, name: &str, value: &str) -> bool {
+    if CLIENT_AUTH_KEYS.contains(&name) {
+        let own = CLIENT_AUTH_KEYS.iter().find_map(|name| get(properties, &format!("{prefix}{name}")));
+        return strictness(value) > own.map_or(0, strictness);
+    }
+
+    // The keys of one store belong together.
+    let store = ["ssl.keystore.", "ssl.truststore."].into_iter().find(|store| name.starts_with(store));
+    let start = format!("{prefix}{}", store.unwrap_or(name));
+    !properties.iter().any(|(key, value)| key.starts_with(&start) && !value.trim().is_empty())
+}
+
+/// The rank of a value of `ssl.client.auth`. An unknown one ranks with `required`, so that it is reported.
+fn strictness(value: &str) -> u8 {
+    match value.trim().to_ascii_lowercase().as_str() {
+        "" | "none" | "false" => 0,
+        "requested" => 1,
+        _ => 2,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn checked(lines: &str) -> Result<(), ConfigError> {
+    fn properties(lines: &str) -> Properties {
         let pairs = lines.split(' ').filter_map(|line| line.split_once('='));
-        check(Service::Registry, &pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
+    fn checked(lines: &str) -> Result<(), ConfigError> {
+        check(Service::Registry, &properties(lines))
+    }
+
+    #[test]
+    fn override_cannot_weaken_client_authentication_in_connect() {
+        for (own, name, value, applies) in [
+            ("listeners.https.ssl.client.auth=required", "ssl.client.auth", "none", false),
+            ("ssl.client.auth=required", "ssl.client.authentication", "REQUESTED", false),
+            ("ssl.truststore.location=a", "ssl.truststore.certificates", "b", false),
+            ("ssl.client.auth=requested", "ssl.client.auth", "required", true),
+            ("ssl.keystore.location=a", "ssl.truststore.location", "b", true),
+        ] {
+            let key = format!("listener.name.https.{name}");
+            let given = properties(&format!("{own} {key}={value}"));
+            assert_eq!(with_client_auth(Service::Connect, &given).contains_key(&key), applies, "{own} {key}");
+            assert!(with_client_auth(Service::Registry, &given).contains_key(&key));
+        }
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub struct HttpSettings {
     requires_authentication: bool,
     /// Whether `http.authentication=none` says that the service is meant to be open.
     is_declared_open: bool,
+    /// The accidental listener of the service's second server, if it has one.
+    second_accidental: Option<Listener>,
     /// `None` for an open service, and for the console, whose sessions authenticate its users.
     authentication: Option<Authentication>,
     /// The TLS keys, which hold passwords.
@@ -84,6 +86,7 @@ impl HttpSettings {
             group: get(properties, group_key).unwrap_or(default_group).to_owned(),
             requires_authentication,
             is_declared_open: get_or_default(properties, AUTHENTICATION).eq_ignore_ascii_case("none"),
+            second_accidental: None,
             authentication,
             tls_keys,
         })
@@ -119,7 +122,12 @@ impl HttpSettings {
         let checks_certificates = self.server.tls.as_ref().is_some_and(|tls| tls.requires_certificates());
         let is_closed = |listener: &&Listener| listener.is_local() || (listener.is_https && checks_certificates);
         let open = self.server.listeners.iter().find(|listener| !is_closed(listener));
-        open.filter(|_| !self.requires_authentication && !self.is_declared_open)
+        open.filter(|_| !self.requires_authentication && !self.is_declared_open).or(self.second_accidental.as_ref())
+    }
+
+    /// Makes [`accidental_listener`](HttpSettings::accidental_listener) cover a second server of the same service.
+    pub fn include_exposure_of(&mut self, second: &HttpSettings) {
+        self.second_accidental = second.accidental_listener().cloned();
     }
 
     /// Creates the access control. It connects to the cluster for the first request. Call this within a tokio runtime.
@@ -147,7 +155,7 @@ impl HttpSettings {
     }
 }
 
-fn get<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
+pub(crate) fn get<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
     properties.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 

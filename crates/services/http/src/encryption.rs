@@ -78,13 +78,17 @@ impl<'a> Keys<'a> {
     /// The key under which the configuration has this setting, or would have it.
     fn name(&self, key: &str) -> String {
         let name = format!("{OVERRIDE_PREFIX}{key}");
-        if self.properties.contains_key(&name) { name } else { format!("{}{key}", self.prefix) }
+        if self.value(&name).is_some() { name } else { format!("{}{key}", self.prefix) }
+    }
+
+    fn get(&self, key: &str) -> Option<&'a str> {
+        self.value(&self.name(key))
     }
 
     /// An empty value counts as unset, except where it turns off the check of host names.
-    fn get(&self, key: &str) -> Option<&'a str> {
-        let value = self.properties.get(&self.name(key))?.trim();
-        (!value.is_empty() || key == "ssl.endpoint.identification.algorithm").then_some(value)
+    fn value(&self, name: &str) -> Option<&'a str> {
+        let value = self.properties.get(name)?.trim();
+        (!value.is_empty() || name.ends_with("ssl.endpoint.identification.algorithm")).then_some(value)
     }
 
     fn error(&self, key: &str, cause: &dyn std::fmt::Display) -> ConfigError {
@@ -138,5 +142,25 @@ impl<'a> Keys<'a> {
         let bytes = read_store(location)
             .map_err(|error| self.error(&location_key, &format!("{}: {error}", store::shown_location(location))))?;
         Ok((bytes, kind))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_override_only_turns_off_the_check_of_host_names() {
+        let mut properties = Properties::new();
+        for (key, value) in
+            [("ssl.client.authentication", "REQUIRED"), ("ssl.endpoint.identification.algorithm", "https")]
+        {
+            properties.insert(key.to_owned(), value.to_owned());
+            properties.insert(format!("{OVERRIDE_PREFIX}{key}"), " ".to_owned());
+        }
+
+        let keys = Keys::of(&properties);
+        assert_eq!(keys.client_auth(), Ok(ClientAuth::Required));
+        assert_eq!(keys.get("ssl.endpoint.identification.algorithm"), Some(""));
     }
 }

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::time::Instant;
 use vltava_http::{Listener, Query};
 
 use crate::budget::Charge;
@@ -25,6 +26,8 @@ const MAX_NAME_BYTES: usize = 249;
 
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
+    /// Taken before authentication, which can be slow. A request cannot confirm a response that was made after this.
+    pub(crate) arrived_at: Instant,
     pub(crate) who: Who,
     pub(crate) is_forwarded: bool,
     /// The route's name in `api.endpoints.*`.

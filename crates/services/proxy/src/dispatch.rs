@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
+use tokio::time::Instant;
 use vltava_http::{Caller, Operation, Query, Resource};
 
 use crate::budget::Charge;
@@ -25,6 +26,7 @@ use crate::shared::Shared;
 const MAX_CONTROL_BYTES: usize = 1 << 20;
 
 pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
+    let arrived_at = Instant::now();
     let (parts, mut body) = request.into_parts();
     let awaits_continue = parts.headers.contains_key(header::EXPECT);
     let path = parts.uri.path();
@@ -34,7 +36,7 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
         Some(route) => {
             let stream_headers = route.path.ends_with("/events").then(|| Box::new(parts.headers.clone()));
             // The box is freed before the handler waits, which is most of a request's time.
-            let started = Box::pin(start(&shared, route, parts, &mut body)).await;
+            let started = Box::pin(start(&shared, route, arrived_at, parts, &mut body)).await;
             let result = match started {
                 Ok(handling) => handling.await,
                 Err(error) => Err(error),
@@ -89,7 +91,13 @@ fn no_route(path: &str) -> Response {
 }
 
 /// Checks the request and reads its body, and returns the handler's future.
-async fn start(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, body: &mut Body) -> Result<Pending> {
+async fn start(
+    shared: &Arc<Shared>,
+    route: &'static Route,
+    arrived_at: Instant,
+    mut parts: Parts,
+    body: &mut Body,
+) -> Result<Pending> {
     let endpoints = &shared.config.endpoints;
     if route.name.starts_with("api.") {
         if !endpoints.has_api_of(route.name) {
@@ -127,6 +135,7 @@ async fn start(shared: &Arc<Shared>, route: &'static Route, mut parts: Parts, bo
     let parameters = decoded.collect::<Result<_, _>>().map_err(|_| Code::BadRequest.with("the path is not UTF-8"))?;
     let mut call = Call {
         shared: shared.clone(),
+        arrived_at,
         who,
         is_forwarded,
         endpoint: route.name,

@@ -22,6 +22,17 @@ struct Own {
     source: Mutex<(Caller, i64)>,
 }
 
+impl Own {
+    /// Lets the client try the same secret again. After a rejection, it waits for a renewal.
+    fn retry(&self) {
+        // The lock keeps this from overwriting the token of another request.
+        let _source = self.source.lock();
+        if self.secret.rejection().is_some() {
+            self.secret.renew_token(&self.secret);
+        }
+    }
+}
+
 /// A password or a token.
 struct Presented {
     text: String,
@@ -77,7 +88,10 @@ impl Login {
             match shared.access.authenticate(current.credentials()).await {
                 Err(error) if error.code == 401 && is_same_kind => {}
                 Err(error) if error.code == 401 => return Err(Code::Unauthenticated.with(error)),
-                Ok(_) | Err(_) => return Ok(()),
+                Ok(_) | Err(_) => {
+                    own.retry();
+                    return Ok(());
+                }
             }
         }
 

@@ -1,11 +1,9 @@
 //! `ClaimCheck`: Strimzi's `oauth.custom.claim.check`, a JSONPath filter. `comparison.rs` has its operators.
 
-use config::java_pattern::JavaPattern;
-use regex::Regex;
 use serde_json::Value;
 
 use super::Claims;
-use super::comparison::{self, Operator};
+use super::comparison::{Operator, Pattern};
 use super::path::{ClaimPath, quoted};
 
 /// The deepest nesting of parentheses and negations, which limits the recursion.
@@ -33,7 +31,7 @@ enum Filter {
     Not(Box<Filter>),
     Exists(ClaimPath),
     Compare(Operand, Operator, Operand),
-    Matches(Operand, Regex),
+    Matches(Operand, Pattern),
 }
 
 #[derive(Clone, Debug)]
@@ -67,7 +65,7 @@ impl Filter {
             Filter::Not(filter) => filter.evaluate(claims).map(|it| !it),
             Filter::Exists(path) => Some(path.find_or_null(claims).is_some()),
             Filter::Compare(left, operator, right) => operator.apply(left.value(claims), right.value(claims)),
-            Filter::Matches(operand, pattern) => Some(comparison::matches(operand.value(claims), pattern)),
+            Filter::Matches(operand, pattern) => Some(pattern.matches(operand.value(claims))),
         }
     }
 }
@@ -169,7 +167,7 @@ impl<'a> Parser<'a> {
     }
 
     /// `/pattern/flags`
-    fn pattern(&mut self) -> Option<Regex> {
+    fn pattern(&mut self) -> Option<Pattern> {
         let text = self.0.trim_start().strip_prefix('/')?;
         let mut characters = text.char_indices();
         let end = loop {
@@ -185,7 +183,7 @@ impl<'a> Parser<'a> {
             "" => text[..end].to_owned(),
             flags => format!("(?{flags}){}", &text[..end]),
         };
-        JavaPattern::new(&pattern).exact()?.matcher()
+        Pattern::new(&pattern)
     }
 }
 
@@ -226,6 +224,22 @@ mod tests {
             ("@.aud size 2 && @.org empty false && @.scope contains 'd w' && @.aud contains 'a'", true),
         ] {
             assert_eq!(ClaimCheck::parse(filter).map(|check| check.matches(&claims)), Some(expected), "{filter}");
+        }
+    }
+
+    #[test]
+    fn only_the_flag_u_ignores_case_beyond_ascii() {
+        let claims = Claims::parse("{\"kelvin\":\"\u{212a}afka\",\"long\":\"\u{17f}re\"}".as_bytes()).unwrap();
+        for (filter, expected) in [
+            ("@.kelvin =~ /kafka/i", Some(false)),
+            ("@.kelvin =~ /(?i)[a-z]+/", Some(false)),
+            (r"@.long =~ /\w+/i", Some(false)),
+            ("@.kelvin =~ /[^k]AFKA/i", Some(true)),
+            ("@.kelvin =~ /kafka/iu", Some(true)),
+            ("@.long =~ /\u{17f}re/", Some(true)),
+            ("@.long =~ /ž/i", None),
+        ] {
+            assert_eq!(ClaimCheck::parse(filter).map(|check| check.matches(&claims)), expected, "{filter}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use config::java_pattern::JavaPattern;
 use regex::Regex;
 use serde_json::Value;
 
@@ -97,14 +98,42 @@ impl Operator {
     }
 }
 
-/// The operator `=~`. One element of an array is enough, and a value without text counts as empty.
-pub(super) fn matches(value: &Value, pattern: &Regex) -> bool {
-    let is_match = |value: &Value| match value {
-        Value::String(text) => pattern.is_match(text),
-        Value::Number(_) | Value::Bool(_) => pattern.is_match(&value.to_string()),
-        _ => pattern.is_match(""),
-    };
-    value.as_array().map_or_else(|| is_match(value), |items| items.iter().any(is_match))
+/// The right side of the operator `=~`.
+#[derive(Clone, Debug)]
+pub(super) struct Pattern {
+    regex: Regex,
+    /// With the flag `i` and without `u`, Java ignores only the case of ASCII letters. `regex` ignores that of all.
+    folds_only_ascii: bool,
+}
+
+impl Pattern {
+    /// `None` for a pattern that is malformed, or that would match other values than in Java.
+    pub(super) fn new(text: &str) -> Option<Pattern> {
+        let flags = text.split("(?").skip(1).flat_map(|rest| rest.chars().take_while(char::is_ascii_alphabetic));
+        let flags = String::from_iter(flags);
+        let folds_only_ascii = flags.contains('i') && !flags.contains(['u', 'U']);
+
+        let has_other_letter = text.chars().any(|it| !it.is_ascii() && (it.is_lowercase() || it.is_uppercase()));
+        let has_code_point = text.contains(r"\u") || text.contains(r"\x");
+        if folds_only_ascii && (has_other_letter || has_code_point) {
+            return None;
+        }
+        Some(Pattern { regex: JavaPattern::new(text).exact()?.matcher()?, folds_only_ascii })
+    }
+
+    /// One element of an array is enough, and a value without text counts as empty.
+    pub(super) fn matches(&self, value: &Value) -> bool {
+        let is_match = |value: &Value| match value {
+            // Only the Kelvin sign and the long s fold to ASCII letters. The letters that replace them do not.
+            Value::String(text) if self.folds_only_ascii => {
+                self.regex.is_match(&text.replace('\u{212a}', "Ǩ").replace('\u{17f}', "š"))
+            }
+            Value::String(text) => self.regex.is_match(text),
+            Value::Number(_) | Value::Bool(_) => self.regex.is_match(&value.to_string()),
+            _ => self.regex.is_match(""),
+        };
+        value.as_array().map_or_else(|| is_match(value), |items| items.iter().any(is_match))
+    }
 }
 
 fn has(items: &[Value], value: &Value) -> bool {

@@ -71,6 +71,8 @@ struct NoMetadata {
     is_final: bool,
     /// No broker has responded yet, and every bootstrap address has failed.
     is_unreachable: bool,
+    /// The bootstrap addresses have rejected every login for `request.timeout.ms`.
+    is_lasting: bool,
 }
 
 impl NoMetadata {
@@ -267,12 +269,14 @@ impl Cluster {
         }
     }
 
-    /// The error of the last metadata request, if all bootstrap addresses reject the login.
+    /// The error of the last metadata request, if all bootstrap addresses have rejected the login for
+    /// `request.timeout.ms`. A shorter rejection may come from a broker that lacks a new signing key or password.
     pub(crate) fn rejected_login(&self) -> Option<RequestError> {
-        self.shared().trouble.borrow().as_ref().and_then(NoMetadata::rejected_login).cloned()
+        self.shared().trouble.borrow().as_ref().filter(|it| it.is_lasting)?.rejected_login().cloned()
     }
 
-    /// Calls `notify` whenever [`rejected_login`](Cluster::rejected_login) has a new error.
+    /// Calls `notify` whenever all bootstrap addresses have rejected the login. The next attempt needs a new request for
+    /// metadata, so this does not wait until the rejection has lasted.
     pub(crate) fn on_rejected_login<F: Fn()>(&self, notify: F) -> impl Future<Output = ()> + use<F> {
         let mut trouble = self.shared().trouble.subscribe();
         async move {

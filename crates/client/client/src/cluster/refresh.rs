@@ -34,6 +34,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
     let pauses = Backoff::new(config.retry_backoff, config.retry_backoff_max);
     let (mut progress, mut distance) = (Progress::new(), Distance::new(config.retry_backoff));
     let mut first_attempt = None;
+    let mut rejected_since: Option<Instant> = None;
     let mut wait = LongWait::default();
     loop {
         let age = tokio::time::sleep(config.metadata_max_age);
@@ -52,6 +53,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                 Ok(answer) => {
                     progress.answered(&answer);
                     wait.succeeded();
+                    rejected_since = None;
                     break shared.take_answer(&answer);
                 }
                 Err(error) => {
@@ -68,10 +70,14 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                     let gives_up = is_unreachable && !limit.is_zero() && first_attempt.elapsed() >= limit;
                     let last = progress.final_failure(&shared).or_else(|| gives_up.then(|| error.clone()));
                     let is_final = last.is_some();
+                    if broker.node().is_none() {
+                        rejected_since = error.is_rejected_login().then(|| rejected_since.unwrap_or_else(Instant::now));
+                    }
                     shared.trouble.send_replace(Some(NoMetadata {
                         error: last.unwrap_or(error),
                         is_final,
                         is_unreachable,
+                        is_lasting: rejected_since.is_some_and(|since| since.elapsed() >= config.request_timeout),
                     }));
                     if is_final {
                         progress.begin_again();

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use foldhash::HashMap;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, NodeId, Offset, Str, TopicPartition, Uuid};
@@ -38,7 +37,7 @@ pub(super) struct Fetcher {
     cluster: Cluster,
     config: Arc<ConsumerConfig>,
     brokers: BTreeMap<NodeId, BrokerFetch>,
-    requests: HashMap<u64, UnderWay>,
+    requests: BTreeMap<u64, UnderWay>,
     next_tag: u64,
     answers: mpsc::UnboundedSender<(u64, Outcome)>,
     events: mpsc::UnboundedSender<Event>,
@@ -57,6 +56,16 @@ struct BrokerFetch {
     connecting: bool,
     wait: LongWait,
     connection: Option<Connection>,
+    rejection: Option<Rejection>,
+}
+
+/// A series of logins that a broker has rejected. A short one is not reported, because the broker may be about to get a
+/// new signing key or password.
+#[derive(Debug)]
+struct Rejection {
+    since: Instant,
+    /// When the latest attempt began. The consumer may see its result much later.
+    last_attempt: Instant,
 }
 
 #[derive(Debug)]
@@ -93,7 +102,7 @@ impl Fetcher {
             cluster,
             config,
             brokers: BTreeMap::new(),
-            requests: HashMap::default(),
+            requests: BTreeMap::new(),
             next_tag: 0,
             answers,
             events,
@@ -173,6 +182,10 @@ impl Fetcher {
         if leaderless {
             self.cluster.refresh();
         }
+        // A rejection says nothing about the time when the broker is needed again.
+        for (node, broker) in &mut self.brokers {
+            broker.rejection.take_if(|_| !wanted.contains_key(node));
+        }
         // With many lagging partitions, responses would otherwise arrive faster than polls empty them.
         let is_full = self.ready.iter().map(Fetched::unread_bytes).sum::<usize>() >= self.config.fetch_max_bytes;
         for (node, wanted) in wanted {
@@ -238,6 +251,9 @@ impl Fetcher {
         };
         if let Some(entry) = self.brokers.get_mut(&node) {
             entry.connecting = true;
+            if let Some(rejection) = &mut entry.rejection {
+                rejection.last_attempt = Instant::now();
+            }
         }
         let events = self.events.clone();
         tokio::spawn(async move {
@@ -256,6 +272,7 @@ impl Fetcher {
     ) {
         let broker = self.brokers.entry(node).or_default();
         broker.connecting = false;
+        let rejection = broker.rejection.take();
         match outcome {
             Ok(connection) => {
                 if self.frees_buffers {
@@ -275,7 +292,12 @@ impl Fetcher {
                 // Older connections may still work, so no other request need report this.
                 let error = RequestError::from(error);
                 if error.is_rejected_login() {
-                    self.fail(error);
+                    let now = Instant::now();
+                    let rejection =
+                        broker.rejection.insert(rejection.unwrap_or(Rejection { since: now, last_attempt: now }));
+                    if rejection.last_attempt - rejection.since >= self.cluster.config().request_timeout {
+                        self.fail(error);
+                    }
                 }
             }
         }

@@ -6,7 +6,7 @@ use runtime::Disk;
 use testkit::{Authority, IdentityProvider, TestBroker};
 use vltava_client::{
     Admin, AdminConfig, AdminError, ConnectFailure, Consumer, ConsumerConfig, Execution, NewTopic, RequestError,
-    TopicPartition,
+    Secret, TopicPartition,
 };
 
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
@@ -139,9 +139,38 @@ async fn consumer_whose_token_has_expired_for_good_gets_an_error() {
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "OAUTHBEARER"),
         ("sasl.oauthbearer.token", &token),
+        ("request.timeout.ms", "3000"),
     ];
     let mut consumer = Consumer::new(ConsumerConfig::from_properties(keys).expect("it fits").0).expect("valid");
     consumer.assign([TopicPartition::new("t", 0)]).expect("it has no group");
     let error = consumer.poll(Duration::from_secs(60)).await.expect_err("the poll does not wait for ever");
+    assert!(error.to_string().contains("authentication"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn consumer_reports_only_a_rejection_that_lasts() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[("connections.max.reauth.ms", "2000")]).await;
+    let servers = broker.sasl_address().to_string();
+    let keys = [
+        ("bootstrap.servers", servers.as_str()),
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "admin"),
+        ("sasl.password", "admin-secret"),
+    ];
+    let admin = Admin::new(AdminConfig::from_properties(keys).expect("it fits").0).expect("valid");
+    admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await;
+    let (config, _) = ConsumerConfig::from_properties(keys).expect("it fits");
+    let password = config.client.sasl_password.clone().expect("it is set");
+    let mut consumer = Consumer::new(config).expect("valid");
+    consumer.assign([TopicPartition::new("t", 0)]).expect("it has no group");
+
+    // Together, the rejections last longer than `request.timeout.ms`.
+    for text in ["admin-secret", "wrong"].repeat(3) {
+        password.renew_token(&Secret::from(text));
+        consumer.poll(Duration::from_secs(20)).await.expect("the rejection may still pass");
+    }
+    let error = consumer.poll(Duration::from_secs(60)).await.expect_err("the rejection has lasted");
     assert!(error.to_string().contains("authentication"), "{error}");
 }

@@ -1,6 +1,7 @@
 //! Keys that are unknown, have no effect, or do not fit the cluster.
 
 use serde_json::json;
+use vltava_connect::{Mode, WorkerConfig};
 
 use crate::harness::{Api, broker, counter};
 
@@ -82,7 +83,9 @@ async fn more_replicas_than_brokers_get_a_warning() {
     assert!(api.expect(201, "PUT /connectors/c/config", config(own, 1)).await["warnings"][own].is_null());
     for key in [own, queue] {
         let mut config = config(key, 3);
-        config["topic"] = "missing".into();
+        // A topic that an earlier task has created needs no warning.
+        config["topic"] = format!("records.{key}").into();
+        config["errors.deadletterqueue.topic.name"] = format!("bad.{key}").into();
         let warning = api.expect(200, "PUT /connectors/c/config", config).await["warnings"][key].to_string();
         assert!(warning.contains("the cluster has 1"), "{warning}");
     }
@@ -101,4 +104,29 @@ async fn admin_listeners_move_or_remove_the_routes_of_loggers() {
         }
         api.worker.stop().await;
     }
+}
+
+fn configured(keys: &[(&str, &str)]) -> (WorkerConfig, Vec<String>) {
+    WorkerConfig::from_properties(Mode::Distributed, keys.iter().copied()).unwrap()
+}
+
+#[test]
+fn open_admin_listener_counts_as_open_by_accident() {
+    let (config, _) = configured(&[("listeners", "http://localhost:8083"), ("admin.listeners", "http://0.0.0.0:8084")]);
+    assert_eq!(config.http().accidental_listener().map(|listener| listener.port), Some(8084));
+}
+
+#[test]
+fn admin_listener_without_stores_of_its_own_does_not_stop_the_start() {
+    let (key, chain) = testkit::Authority::default().issue("localhost");
+    let keys = [
+        ("admin.listeners", "https://localhost:8084"),
+        ("listeners", "https://localhost:8083"),
+        ("listeners.https.ssl.keystore.key", &key),
+        ("listeners.https.ssl.keystore.certificate.chain", &chain),
+    ];
+    assert_eq!(configured(&keys).1, [""; 0]);
+
+    let (_, warnings) = configured(&keys[..1]);
+    assert!(matches!(&warnings[..], [warning] if warning.contains("/admin is not served")), "{warnings:?}");
 }

@@ -269,7 +269,7 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
         arrival,
         superseded: CancellationToken::new(),
     };
-    let deadline = arrival.at + read.timeout;
+    let deadline = Instant::now() + read.timeout;
     std::mem::replace(&mut *instance.newest_read.lock(), read.superseded.clone()).cancel();
     let page = match instance.request(|reply| Command::Read(read, reply)).await? {
         Some(page) => page,
@@ -295,7 +295,7 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
 }
 
 fn arrival(call: &Call) -> Result<Arrival> {
-    Ok(Arrival { at: Instant::now(), cursor: call.query.number("cursor")? })
+    Ok(Arrival { at: call.arrived_at, cursor: call.query.number("cursor")? })
 }
 
 /// The first type in `Accept` that fits the instance. As in Confluent's proxy, the formats with a schema fit each other.

@@ -56,6 +56,21 @@ async fn automatic_commit_covers_a_response_only_after_the_next_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_delete_does_not_commit_a_response_that_was_made_after_it_arrived() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    api.produce(10..40, 1).await;
+    let instance = api.subscriber("g", "a", true).await;
+    let mut delete = api.raw(&format!("DELETE {instance}"), "expect: 100-continue\r\ncontent-length: 2\r\n\r\n").await;
+    read_until(&mut delete, "100 Continue").await;
+
+    assert_eq!(api.read(&instance, 4).await, [10, 11]);
+    delete.write_all(b"{}").await.unwrap();
+    read_until(&mut delete, "204 No Content").await;
+    assert_eq!(committed(&admin(&broker), "g").await, [(0, 0)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_that_reads_once_and_leaves_gets_each_record_once() {
     let broker = broker(1, &[]).await;
     let (_first, owner) = start(&broker, &[]).await;

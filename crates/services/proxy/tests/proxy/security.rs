@@ -169,6 +169,38 @@ async fn instance_takes_its_callers_new_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instance_that_keeps_its_credentials_recovers_from_a_rejection() {
+    let provider = IdentityProvider::start().await;
+    let keys = [("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,OAUTHBEARER"), ("connections.max.reauth.ms", "1000")];
+    let broker = provider.broker(&[&BROKER_KEYS[..], &keys].concat()).await;
+    let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
+    admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
+    broker.allow("carol", Operation::Read, ResourceType::Group, "g").await;
+    broker.allow("carol", Operation::Read, ResourceType::Topic, "t").await;
+    broker.allow("carol", Operation::Write, ResourceType::Topic, "t").await;
+    let keys = [("http.authentication.sasl.mechanism", "SCRAM-SHA-256"), ("http.authentication.cache.ms", "600000")];
+    let (_proxy, api) = start_secured(&broker, &keys).await;
+    let set_password = async |password: &str| {
+        let change =
+            ScramChange::Set { mechanism: ScramMechanism::Sha256, password: password.into(), iterations: None };
+        admin.alter_scram_credentials([("carol".to_owned(), change)]).await.into_values().for_each(Result::unwrap);
+    };
+    set_password("right").await;
+    let carol = api.password("carol", "right");
+    until_allowed(&carol, "POST /topics/t", r#"{"records": [{"value": 7}]}"#).await;
+    let instance = carol.subscriber("g", "a", true).await;
+    assert_eq!(carol.read(&instance, 1).await, [7]);
+
+    // A token cannot replace the instance's password.
+    let with_token = api.with("authorization", &format!("Bearer {}", provider.token("carol")));
+    let read = format!("GET {instance}/records?timeout=500");
+    set_password("other").await;
+    eventually("the broker rejects the password", async || with_token.call(&read, "").await.status == 401).await;
+    set_password("right").await;
+    until_allowed(&with_token, &read, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_and_jobs_outlive_the_token_that_got_them() {
     let provider = IdentityProvider::start().await;
     let keys = [("sasl.oauthbearer.clock.skew.seconds", "0"), ("connections.max.reauth.ms", "600000")];
