@@ -106,3 +106,27 @@ async fn store_is_opened_without_a_change() {
     assert_result(check("serve", &[node[0], node[1], &directory], ""), "ok");
     assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), 0);
 }
+
+#[test]
+fn error_of_a_service_does_not_stop_a_start_by_systemd_and_is_not_called_valid() {
+    let keys = [
+        "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        "vltava.metrics.listener=",
+        "vltava.tables.listener=127.0.0.1:0",
+        "vltava.tables.store.url=file:///lake/../tables",
+    ];
+    for is_systemd in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut program = Command::new(env!("CARGO_BIN_EXE_vltava"));
+        program.args(["serve", "--check"]).args(keys.iter().flat_map(|key| ["--set", key])).current_dir(&directory);
+        program.env_remove("INVOCATION_ID");
+        if is_systemd {
+            program.env("INVOCATION_ID", "1").env("MANAGERPID", std::process::id().to_string());
+        }
+
+        let output = program.output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.success(), is_systemd, "{text}");
+        assert!(text.contains("The configuration has errors.") && !text.contains("is valid"), "{text}");
+    }
+}

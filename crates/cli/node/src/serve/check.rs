@@ -53,7 +53,7 @@ async fn check(
     let attempts = if is_offline {
         Attempts::default()
     } else {
-        logins::attempts(settings, &preview, &checked.services, !in_use.is_empty())?
+        logins::attempts(settings, &preview, &checked.services, !in_use.is_empty())
     };
     let mut findings = attempts.run().await;
     for service in &checked.services {
@@ -66,7 +66,7 @@ async fn check(
     if !in_use.is_empty() {
         findings.lines().for_each(|line| terminal::note(line.trim()));
         let errors = findings.errors.iter().map(|(subject, message)| format!("{subject}: {message}"));
-        let conclusion = findings.errors.is_empty().then(|| ONLY_IN_USE.to_owned());
+        let conclusion = findings.is_valid().then(|| ONLY_IN_USE.to_owned());
         return Err(Failure::all(in_use.iter().map(ToString::to_string).chain(errors).chain(conclusion)));
     }
     let mut report = Report::new();

@@ -3,8 +3,6 @@
 use access::{Service, log_in};
 use broker::Preview;
 use config::Settings;
-use store::Store;
-use terminal::exit::Failure;
 use vltava_client::raw::RawDialer;
 use vltava_client::{ConnectFailure, SecurityProtocol};
 
@@ -13,12 +11,7 @@ use crate::service::attempts::{Attempts, SOFTWARE_NAME, Verdict};
 use crate::service::{Configured, exposure};
 
 /// `is_running` says that another process has the node's ports or directories, usually the node itself.
-pub(super) fn attempts(
-    settings: &Settings,
-    preview: &Preview,
-    services: &[Configured],
-    is_running: bool,
-) -> Result<Attempts, Failure> {
+pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Configured], is_running: bool) -> Attempts {
     let mut attempts = Attempts::default();
     add_listeners(&mut attempts, preview);
     add_controllers(&mut attempts, settings, preview);
@@ -39,9 +32,9 @@ pub(super) fn attempts(
         }
     }
     for store in settings.store().iter().chain(services.iter().filter_map(|it| it.store.as_ref())) {
-        attempts.add_store(Store::open(store)?);
+        attempts.add_store(store);
     }
-    Ok(attempts)
+    attempts
 }
 
 /// What the listeners need to verify their clients.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use access::{HttpSettings, log_in};
 use serde_json::{Value, json};
-use store::{ErrorKind, Store};
+use store::{ErrorKind, Store, StoreConfig};
 use terminal::output::Report;
 use vltava_client::raw::RawDialer;
 use vltava_client::{ConnectError, ConnectFailure};
@@ -70,7 +70,15 @@ impl Attempts {
     }
 
     /// Lists a directory that has no objects, which changes nothing.
-    pub(crate) fn add_store(&mut self, store: Store) {
+    pub(crate) fn add_store(&mut self, config: &StoreConfig) {
+        let store = match Store::open(config) {
+            Ok(store) => store,
+            Err(error) => {
+                // A URL that cannot be read may contain a secret, so the subject omits it.
+                let verdict = Verdict::Rejected(error.to_string());
+                return self.add("the keys of an object store".to_owned(), std::future::ready(verdict));
+            }
+        };
         self.add(format!("the object store {}", store.url()), async move {
             match store.list(SOFTWARE_NAME).await {
                 Ok(_) => Verdict::Passed,
@@ -111,12 +119,23 @@ pub(crate) struct Findings {
     pub(crate) warnings: Vec<String>,
     /// Each with its subject.
     pub(crate) errors: Vec<(String, String)>,
+    /// Whether an error is among the warnings.
+    has_downgraded_error: bool,
+}
+
+/// Whether systemd has started this very process. Other processes inherit its variables, such as those in a terminal.
+fn is_child_of_systemd() -> bool {
+    let parent = std::os::unix::process::parent_id();
+    // Only `systemd --user` sets this.
+    let is_user_manager = std::env::var("MANAGERPID").is_ok_and(|id| id.parse() == Ok(parent));
+    std::env::var_os("INVOCATION_ID").is_some() && (parent == 1 || is_user_manager)
 }
 
 impl Findings {
     /// The systemd unit runs the check before each start. There it must not stop a node that would start.
     pub(crate) fn add_error(&mut self, subject: String, message: String) {
-        if std::env::var_os("INVOCATION_ID").is_some() && std::os::unix::process::parent_id() == 1 {
+        if is_child_of_systemd() {
+            self.has_downgraded_error = true;
             self.warnings.push(format!("{subject}: {message}"));
         } else {
             self.errors.push((subject, message));
@@ -128,9 +147,13 @@ impl Findings {
         self.results.iter().map(|(subject, result)| format!("  tried        {subject}: {result}"))
     }
 
+    pub(crate) fn is_valid(&self) -> bool {
+        self.errors.is_empty() && !self.has_downgraded_error
+    }
+
     /// The first words of a report.
     pub(crate) fn summary(&self) -> &'static str {
-        if self.errors.is_empty() { "The configuration is valid." } else { "The configuration has errors." }
+        if self.is_valid() { "The configuration is valid." } else { "The configuration has errors." }
     }
 
     /// `warnings` are the others of the check.

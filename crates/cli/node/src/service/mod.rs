@@ -17,7 +17,7 @@ use std::time::Duration;
 use access::{HttpSettings, Service};
 use config::Settings;
 use observe::Loggers;
-use store::{Store, StoreConfig};
+use store::StoreConfig;
 use terminal::exit::Failure;
 use terminal::output::Report;
 use terminal::pairs::Pairs;
@@ -157,7 +157,7 @@ pub(crate) fn check(http: &HttpSettings, store: Option<StoreConfig>, warnings: V
     attempts.add_login(http, http.cluster().bootstrap_servers.clone());
     attempts.add_exposure(http, String::new());
     if let Some(store) = store {
-        attempts.add_store(Store::open(&store)?);
+        attempts.add_store(&store);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let findings = runtime.block_on(attempts.run());
