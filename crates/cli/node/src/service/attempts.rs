@@ -127,7 +127,7 @@ pub(crate) struct Findings {
 fn is_child_of_systemd() -> bool {
     let parent = std::os::unix::process::parent_id();
     // Only `systemd --user` sets this.
-    let is_user_manager = std::env::var("MANAGERPID").is_ok_and(|id| id.parse() == Ok(parent));
+    let is_user_manager = std::env::var_os("MANAGERPID").is_some_and(|id| id == *parent.to_string());
     std::env::var_os("INVOCATION_ID").is_some() && (parent == 1 || is_user_manager)
 }
 
