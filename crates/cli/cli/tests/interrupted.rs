@@ -7,7 +7,6 @@ mod operations;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
-use std::time::Duration;
 
 use testkit::{Client, TestBroker, eventually, produce_request};
 use tokio::net::TcpListener;
