@@ -10,6 +10,7 @@
 //!
 //! A run is a script of a hundred steps. Then the faults end, and the cluster and all clients must recover. `history`
 //! and `invariants` list the checks by name. A failure prints its seed and the smallest script that still fails.
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 mod applications;
 mod clients;
