@@ -59,7 +59,6 @@ async fn take(consumer: &mut ShareConsumer, limit: usize) -> Vec<ShareRecord> {
 
 #[tokio::test(start_paused = true)]
 async fn a_record_returns_with_the_next_count_until_it_is_finished() {
-    testkit::simulate();
     let (queue, random) = (Queue::new(300).await, Random::seeded(1));
     let mut consumer = queue.join(queue.config());
     let mut open: BTreeMap<i64, i16> = (0..300).map(|offset| (offset, 1)).collect();
@@ -92,7 +91,6 @@ async fn a_record_returns_with_the_next_count_until_it_is_finished() {
 
 #[tokio::test(start_paused = true)]
 async fn an_acknowledgement_fails_after_the_connection_has_closed() {
-    testkit::simulate();
     let queue = Queue::new(1).await;
     let mut config = queue.config();
     config.client.connections_max_idle = Duration::from_millis(500);
@@ -109,7 +107,6 @@ async fn an_acknowledgement_fails_after_the_connection_has_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn offsets_change_only_while_the_share_group_is_empty() {
-    testkit::simulate();
     let queue = Queue::new(10).await;
     let (admin, group) = (queue.subject.admin(), &queue.group);
     let mut consumer = queue.join(queue.config());
