@@ -1,5 +1,5 @@
 //! Recognizes the topics in which services keep their state. A pattern gives them no table, because they have secrets,
-//! and whoever reads the tables' directory bypasses the topics' ACLs.
+//! and anyone who reads the tables' directory bypasses the topics' ACLs.
 
 use vltava_client::ConsumerRecord;
 

@@ -44,7 +44,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(200);
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The DELETE that has closed an instance.
-pub(super) type Farewell = Arc<Mutex<Option<Arrival>>>;
+pub(super) type DeleteArrival = Arc<Mutex<Option<Arrival>>>;
 
 pub(super) enum Command {
     /// The result is `None` if a newer read has taken this one's place.
@@ -110,7 +110,7 @@ pub(super) struct Task {
     mode: Mode,
     ledger: Arc<Mutex<Ledger>>,
     last_response: LastResponse,
-    farewell: Farewell,
+    delete_arrival: DeleteArrival,
     /// Of the last response with records. It starts at a random number, so that another instance's cursor confirms nothing.
     cursor: u64,
     requires_cursor: bool,
@@ -132,7 +132,7 @@ impl Task {
         mut config: ConsumerConfig,
         printer: Printer,
         last_response: LastResponse,
-        farewell: Farewell,
+        delete_arrival: DeleteArrival,
         closing: CancellationToken,
     ) -> Result<Task> {
         let commits = std::mem::take(&mut config.auto_commit);
@@ -149,7 +149,7 @@ impl Task {
             mode: Mode::Nothing,
             ledger,
             last_response,
-            farewell,
+            delete_arrival,
             // JavaScript's numbers have 53 bits.
             cursor: Random::system().next_u64() >> 12,
             was_superseded: false,
@@ -187,8 +187,8 @@ impl Task {
             }
         }
         drop(commands);
-        let farewell = self.farewell.lock().take();
-        if let Some(arrival) = farewell {
+        let delete_arrival = self.delete_arrival.lock().take();
+        if let Some(arrival) = delete_arrival {
             self.confirm_before_leaving(arrival).await;
         }
         self.until_member_id().await;
