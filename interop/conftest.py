@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.checks import PROPERTY, Checks
+from harness.environment import LOGS
 from harness.kafka_tools import KafkaTools
 
 SHARED_MEMORY = Path("/dev/shm")
@@ -25,6 +26,12 @@ def pytest_configure():
 def pytest_collection_modifyitems(config, items):
     number, count = map(int, config.getoption("shard").split("/"))
     items[:] = items[number - 1::count]
+
+
+def pytest_terminal_summary(terminalreporter, exitstatus):
+    if exitstatus == pytest.ExitCode.TESTS_FAILED:
+        # A client suite has no servers of its own.
+        terminalreporter.write_line(f"The servers' logs are in {LOGS if LOGS.exists() else LOGS.with_name('servers')}")
 
 
 def temporary_folder(request, parent=None):

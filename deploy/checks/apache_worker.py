@@ -67,7 +67,7 @@ def check_chart(work: Path, files: dict[str, str], pod: Manifest) -> None:
         for address in [HOSTS[1], HOSTS[0]] if IS_LONG else HOSTS[:1]:
             start(stack, work, files, pod, address)
             is_ready = partial(responds, 200, address, PORT, "/health", login=f"bob:{password_in('bob')}")
-            wait_until("Apache's worker is ready", is_ready, seconds=120)
+            wait_until("Apache's worker is ready", is_ready)
         expect(responds(401, HOSTS[0], PORT, "/connectors"), "the REST API needs no login")
         expect(responds(401, HOSTS[0], PORT, "/connectors", login="alice:secret"), "every user may call it")
         expect("PostgresConnector" in run(vltava(), "connect", "plugins", *flags), "the plug-in is missing")

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness.expectations import CheckError, expect
-from harness.metadata import await_metadata
+from harness.metadata import await_metadata_by_metrics
+from harness.waiting import TIMEOUT_SECONDS
 from programs import http_get, vltava, wait_until
 from rendering import DOMAIN, mount, of_kind, render
 
@@ -28,7 +29,7 @@ def passes(ordinal: int, path: str = "/ready?in-sync") -> bool:
 
 def await_brokers() -> None:
     """Waits until the last change has reached all brokers."""
-    await_metadata([f"{host}:{9644 + SHIFT}" for host in HOSTS])
+    await_metadata_by_metrics([f"{host}:{9644 + SHIFT}" for host in HOSTS])
 
 
 class Pods:
@@ -54,7 +55,7 @@ class Pods:
         def has_ended() -> bool:
             return any(node.poll() is not None for node in self.nodes.values())
 
-        wait_until("all nodes are ready", lambda: has_ended() or all(map(passes, self.nodes)), seconds=120)
+        wait_until("all nodes are ready", lambda: has_ended() or all(map(passes, self.nodes)))
         expect(not has_ended(), "a node has ended")
 
     def roll(self, values: str = "") -> None:
@@ -62,7 +63,7 @@ class Pods:
         self.stateful_set = of_kind(render(self.work, "--set", values), "StatefulSet")[0]
         for ordinal in sorted(self.nodes, reverse=True):
             self.nodes[ordinal].terminate()
-            expect(self.nodes[ordinal].wait(120) == 0, f"node {ordinal} did not stop cleanly")
+            expect(self.nodes[ordinal].wait(TIMEOUT_SECONDS) == 0, f"node {ordinal} did not stop cleanly")
             self.start(ordinal, vltava())
             self.wait()
 

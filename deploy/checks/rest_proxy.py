@@ -37,7 +37,7 @@ def check_pods(work: Path, values: str, admin: list[str]) -> None:
                 (unnamed, "/consumers/http", {"name": "one"}),
                 (named, f"{INSTANCE}/subscription", None),
             ):
-                wait_until(path, partial(responds, 200, address, PORT, path, body, login="alice:secret"), seconds=60)
+                wait_until(path, partial(responds, 200, address, PORT, path, body, login="alice:secret"))
                 expect(responds(401, address, PORT, path, body), f"{path} needs no login")
     except CheckError:
         print(*(log.read_text()[-4000:] for log in work.glob("workers.log")))
@@ -53,7 +53,7 @@ def check_image(work: Path, bootstrap: str) -> None:
     error_of(*variables, ROOT / "deploy/image/health")
     with subprocess.Popen([*variables, str(ROOT / "deploy/image/run")], cwd=work, stdout=subprocess.DEVNULL) as proxy:
         try:
-            wait_until("the proxy lists the broker", lambda: http_get("127.0.0.1", port, "/brokers"), seconds=60)
+            wait_until("the proxy lists the broker", lambda: http_get("127.0.0.1", port, "/brokers"))
             run(*variables, ROOT / "deploy/image/health")
         finally:
             proxy.kill()

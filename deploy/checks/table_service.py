@@ -30,7 +30,7 @@ def check(work: Path, values: str, admin: list[str]) -> None:
     try:
         with ExitStack() as stack:
             start(stack, work, files, deployment["spec"]["template"]["spec"], HOSTS[0])
-            wait_until(TABLE, partial(responds, 200, HOSTS[0], PORT, TABLE, login="alice:secret"), seconds=60)
+            wait_until(TABLE, partial(responds, 200, HOSTS[0], PORT, TABLE, login="alice:secret"))
             expect(responds(401, HOSTS[0], PORT, TABLE), "the catalog needs no login")
     except CheckError:
         print(*(log.read_text()[-4000:] for log in work.glob("workers.log")))

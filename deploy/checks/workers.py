@@ -80,14 +80,14 @@ def check(work: Path, values: str, admin: list[str]) -> None:
             for address in reversed(POD_ADDRESSES):
                 for deployment in of_kind(manifests, "Deployment"):
                     start(stack, work, files, deployment["spec"]["template"]["spec"], address)
-                wait_until("Connect is ready", partial(responds, 200, address, PORTS["connect"], "/health"), seconds=60)
+                wait_until("Connect is ready", partial(responds, 200, address, PORTS["connect"], "/health"))
                 connector = {"name": address, "config": config, "initial_state": "STOPPED"}
                 for status, port, path, body in (
                     (201, PORTS["connect"], "/connectors", connector),
                     (200, PORTS["registry"], f"/subjects/{address}/versions", {"schema": '"int"'}),
                 ):
                     write = partial(responds, status, address, port, path, body, login="alice:secret")
-                    wait_until(path, write, seconds=60)
+                    wait_until(path, write)
                     expect(responds(401, address, port, path), f"{path} needs no login")
     except CheckError:
         print(*(log.read_text()[-4000:] for log in work.glob("workers.log")))

@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 
 from harness.expectations import CheckError
 from harness.server import Server
+from harness.waiting import TIMEOUT_SECONDS
 
 BUCKET, ACCESS_KEY, SECRET_KEY = "lake", "tutorial", "tutorial-secret"
 
@@ -46,7 +47,8 @@ class Minio(Server):
         headers["authorization"] = (f"AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/{scope}, SignedHeaders={names}, "
                                     f"Signature={signature.hex()}")
         request = urllib.request.Request(f"http://{self.address}{path}?{query}", headers=headers)
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as response:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(request, timeout=TIMEOUT_SECONDS) as response:
             return bytes(response.read())
 
     def objects(self, prefix: str) -> list[bytes]:

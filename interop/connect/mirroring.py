@@ -13,7 +13,7 @@ from harness.expectations import expect
 from harness.node import Node, SingleNode
 from harness.server import write_properties
 from harness.topics import Reader, Record, client_settings, consumer, create_topic, position
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 PARTITIONS = 2
 INTERVALS = ["refresh.topics", "refresh.groups", "emit.checkpoints", "sync.group.offsets"]
@@ -44,12 +44,12 @@ class MirrorMaker(Worker):
 def write_orders(node: Node, transactions: range) -> None:
     """Every third transaction aborts, so the offsets of the two clusters drift apart."""
     producer = confluent_kafka.Producer(client_settings(node) | {"transactional.id": "orders"})
-    producer.init_transactions(60)
+    producer.init_transactions(TIMEOUT_SECONDS)
     for transaction in transactions:
         producer.begin_transaction()
         for number in range(50):
             producer.produce("orders", f"order {transaction}-{number}", f"key {number}", number % PARTITIONS)
-        producer.flush(60)
+        producer.flush(TIMEOUT_SECONDS)
         (producer.abort_transaction if transaction % 3 == 1 else producer.commit_transaction)(60)
 
 

@@ -19,7 +19,7 @@ from harness.node import SingleNode
 from harness.ports import reserve_port
 from harness.server import Server
 from harness.topics import client_settings, command, create_topic
-from harness.waiting import eventually, wait_for
+from harness.waiting import TIMEOUT_SECONDS, eventually, wait_for
 
 SEED = int(os.environ.get("SEED") or 1)
 PASSWORD = "test-password"
@@ -57,7 +57,8 @@ class Elasticsearch(Server):
         request = urllib.request.Request(f"http://{self.address}{path}", body and json.dumps(body).encode(),
                                          {"Content-Type": "application/json", "Authorization": f"Basic {login}"},
                                          method=method)
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(request, timeout=TIMEOUT_SECONDS) as response:
             return json.load(response)
 
     def documents(self, index):
@@ -84,7 +85,7 @@ class Rig:
         producer = confluent_kafka.Producer(client_settings(self.node))
         for key, value in records:
             producer.produce(topic, value and json.dumps(value), key)
-        assert producer.flush(60) == 0
+        assert producer.flush(TIMEOUT_SECONDS) == 0
 
     def wait_for_status(self, name, text):
         wait_for(f"'{text}' in the status", lambda: json.dumps(self.worker.call("GET", f"/connectors/{name}/status")),

@@ -13,7 +13,9 @@ from pathlib import Path
 
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright  # type: ignore[import-not-found]
 
-TIMEOUT_MS = 40_000
+from harness.waiting import TIMEOUT_SECONDS
+
+TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 WIDE, NARROW = 1360, 400
 SCREENSHOTS = os.environ.get("SCREENSHOTS")
 # The page's timers run ten times as fast, so that the tests do not wait five seconds for each refresh.

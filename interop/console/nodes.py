@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
-from harness import protocol
 from harness.cluster import Cluster
 from harness.environment import VLTAVA
 from harness.expectations import CheckError
+from harness.metadata import await_command
 from harness.node import SLOW_FAILOVER, Node, Settings
 from harness.ports import reserve_address
 from harness.waiting import wait_for
@@ -86,19 +86,14 @@ class Shop(Cluster):
         done = subprocess.run(self.command(*arguments), input=text, text=True, capture_output=True, check=False)
         if done.returncode != 0:
             raise CheckError(f"vltava {' '.join(arguments)} exited with {done.returncode}: {done.stderr}")
+        await_command(self.members, arguments)
         return done.stdout
 
     def produce(self, topic: str, records: list[dict[str, object]]) -> None:
         self.vltava("produce", topic, "--json-lines", text="".join(json.dumps(record) + "\n" for record in records))
 
-    def await_same_metadata(self) -> None:
-        """Only the broker that has reported a change is known to have applied it."""
-        wait_for("equal metadata", lambda: [protocol.metadata(it.port) for it in self.members],
-                 until=lambda found: all(it == found[0] for it in found))
-
     def fill(self) -> None:
         """Creates topics with JSON, Avro and markup in them, two versions of a schema, and a group without members."""
-        # A broker that has the topics also has these earlier changes.
         for group in ("packers", "couriers"):
             self.vltava("configs", "alter", f"--group={group}", "--set=share.auto.offset.reset=earliest")
         for name, partitions in TOPICS.items():

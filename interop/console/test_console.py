@@ -12,6 +12,7 @@ from playwright.sync_api import Page, Route, expect
 from console.browser import FAST_TIMERS, NARROW, WIDE, BrowserTest
 from console.nodes import COMPLETE_PAGES, MARKUP, ORDERS, Shop, shop
 from harness.environment import VLTAVA
+from harness.metadata import await_metadata
 from harness.node import SingleNode
 from harness.ports import reserve_address
 from harness.server import write_properties
@@ -237,7 +238,6 @@ class ConsoleTest(BrowserTest):
         self.cluster.vltava("configs", "alter", "--group=couriers",
                             "--set=errors.deadletterqueue.topic.name=dlq.orders")
         self.cluster.vltava("topics", "create", "dlq.orders", "--config=errors.deadletterqueue.group.enable=true")
-        self.cluster.await_same_metadata()
         self.cluster.vltava("consume", "customers", "--share", "--group=couriers", "--count=1", "--ack=reject", "--raw")
         self.open("groups/couriers")
         self.follow("dlq.orders")
@@ -351,7 +351,7 @@ class ConsoleTest(BrowserTest):
         self.follow("Preview a rebalance")
         self.press("Start")
         self.see("Rebalance the cluster done")
-        self.cluster.await_same_metadata()
+        await_metadata(self.cluster.members)
         self.open("topics/payments/manage")
         self.fill({"factor": "2"})
         self.press("Preview")

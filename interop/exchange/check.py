@@ -373,7 +373,7 @@ def shell_topics(folder):
     names = []
     # The shell answers as soon as it has applied one batch, which may be before it has come to the topics.
     for _ in range(10):
-        done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT)
         if done.returncode != 0:
             return done.stdout + done.stderr
         # Its logger says on the way that it leaves out the control records.

@@ -8,8 +8,9 @@ from pathlib import Path
 from harness import protocol
 from harness.environment import Kind
 from harness.node import Node, combined_settings
+from harness.waiting import TIMEOUT_SECONDS
 
-WAIT = 60
+WAIT = TIMEOUT_SECONDS
 TRANSACTION_PARTITIONS = 3
 SETTINGS = f"""\
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT

@@ -9,6 +9,7 @@ from typing import Any, Self
 
 from harness import protocol
 from harness.environment import Kind
+from harness.metadata import await_metadata
 from harness.node import Node, Settings, combined_settings, new_cluster_id
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 
@@ -23,6 +24,8 @@ class Cluster:
         self.name = name
         self.folder = folder
         self.brokers = list(brokers)
+        for broker in brokers:
+            broker.cluster_nodes = self.brokers
         self.bootstrap = ",".join(broker.address for broker in brokers)
         self.client_settings: dict[str, Any] = {"bootstrap.servers": self.bootstrap, "log_level": 2}
         if len(brokers) > 1:
@@ -37,13 +40,18 @@ class Cluster:
             broker.format(cluster_id=cluster_id, by=Kind.VLTAVA if broker.binary.is_file() else None)
 
     def start(self) -> None:
-        """Starts all nodes, and waits until each lists all of them as unfenced brokers."""
+        """Starts the nodes that are down. Returns when all are unfenced, and serve the same metadata.
+
+        A test in which a node stays down, or is used before it has joined, calls `Node.start`.
+        """
         for broker in self.brokers:
-            broker.spawn()
+            if broker.process is None:
+                broker.spawn()
         for broker in self.brokers:
             broker.start()
         for broker in self.brokers:
             wait_for(f"{broker} to list all brokers", partial(self.lists_all_brokers, broker))
+        await_metadata(self.brokers)
 
     def lists_all_brokers(self, broker: Node) -> bool:
         self.expect_running()

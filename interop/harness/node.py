@@ -57,6 +57,8 @@ class Node(Server):
         self.properties = folder / f"{name}.properties"
         self.binary = VLTAVA
         self.jvm = kafka_java("-Xmx512m")
+        # The nodes that a change through this one must reach. `Cluster` sets them.
+        self.cluster_nodes: Sequence[Node] = [self]
 
     def listeners(self) -> list[str]:
         listeners = [f"PLAINTEXT://{self.address}"] if self.is_broker else []

@@ -5,10 +5,13 @@ import struct
 from dataclasses import dataclass
 from typing import Any
 
-TIMEOUT_SECONDS = 20
+from harness.waiting import TIMEOUT_SECONDS
+
 NONE, REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS = 0, 7, 36
+CLUSTER_AUTHORIZATION_FAILED, ILLEGAL_SASL_STATE = 31, 34
 GROUP, TRANSACTION = 0, 1
 TOPIC_RESOURCE = 2
+FINALIZED_FEATURES_EPOCH_TAG = 1
 METADATA_TOPIC = b"__cluster_metadata"
 MEMBER_ID = "AAAAAAAAAAAAAAAAAAAAAg"
 
@@ -38,6 +41,17 @@ class Response:
 
     def int32(self) -> int:
         return int(self.fields("i")[0])
+
+    def varint(self) -> int:
+        byte = int(self.fields("B")[0])
+        return byte if byte < 0x80 else byte - 0x80 + (self.varint() << 7)
+
+    def tagged_fields(self) -> dict[int, bytes]:
+        fields = {}
+        for _ in range(self.varint()):
+            tag = self.varint()
+            fields[tag] = self.fields(f"{self.varint()}s")[0]
+        return fields
 
     def int32s(self) -> list[int]:
         return list(self.fields(f"{self.int32()}i"))
@@ -94,6 +108,20 @@ def metadata(port: int) -> tuple[set[int], dict[str, list[Partition]]]:
     return brokers, topics
 
 
+def metadata_offset(port: int) -> int:
+    """Returns the offset of the last metadata record that the broker has applied, or -1.
+
+    Both programs report it as the epoch of the finalized features in ApiVersions, which needs no SASL login.
+    """
+    response = call(port, 18, 3, b"\0" + compact("interop") + compact("1") + b"\0")
+    _error = response.int16()
+    for _ in range(response.varint() - 1):
+        _key_and_versions, _tags = response.fields("hhh"), response.tagged_fields()
+    _throttle = response.int32()
+    epoch = response.tagged_fields().get(FINALIZED_FEATURES_EPOCH_TAG)
+    return int.from_bytes(epoch, signed=True) if epoch else -1
+
+
 def brokers(port: int) -> set[int]:
     return metadata(port)[0]
 
@@ -122,15 +150,20 @@ def coordinates(port: int, group: str) -> bool:
     return int.from_bytes(call(port, 9, 2, string(group) + array()).data[-2:]) == NONE
 
 
-def quorum_leader(port: int) -> int:
-    """Returns the node id of the active controller, or -1 after an error."""
+def describe_quorum(port: int) -> tuple[int, int, int]:
+    """Returns the error code, the active controller's id and its high watermark. Both are -1 after an error."""
     # DescribeQuorum has flexible versions only: lengths are one more than the count, and 0 ends the tagged fields.
     topic = bytes([len(METADATA_TOPIC) + 1]) + METADATA_TOPIC + b"\2" + int32(0) + b"\0\0"
     response = call(port, 55, 0, b"\0\2" + topic + b"\0")
-    if response.fields("xh")[0] != NONE:
-        return -1
-    _index, error, leader = response.fields(f"xx{len(METADATA_TOPIC)}xxihi")
-    return int(leader) if error == NONE else -1
+    if (error := response.fields("xh")[0]) != NONE:
+        return error, -1, -1
+    _index, error, leader, _epoch, high_watermark = response.fields(f"xx{len(METADATA_TOPIC)}xxihiiq")
+    return (NONE, leader, high_watermark) if error == NONE else (error, -1, -1)
+
+
+def quorum_leader(port: int) -> int:
+    """Returns the node id of the active controller, or -1 after an error."""
+    return describe_quorum(port)[1]
 
 
 def topic_error(response: Response) -> int:

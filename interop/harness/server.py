@@ -39,6 +39,7 @@ class Server:
         self.command: list[str] = []
         self.user: str | None = None
         self.process: subprocess.Popen[bytes] | None = None
+        self.is_paused = False
         self.port = reserve_port()
         self.address = f"127.0.0.1:{self.port}"
         LOGS.mkdir(parents=True, exist_ok=True)
@@ -60,6 +61,7 @@ class Server:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(self.command_line(), cwd=self.folder, user=self.user,
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
+        self.is_paused = False
         return self
 
     def start(self) -> None:
@@ -76,13 +78,19 @@ class Server:
             raise CheckError(f"{self} exited with code {self.process.returncode}:\n{log_tail(self.log, 20)}")
         return self.process
 
+    def is_running(self) -> bool:
+        """Whether the process has been started, has not exited, and is not paused."""
+        return self.process is not None and self.process.poll() is None and not self.is_paused
+
     def pause(self) -> None:
         process = self.running()
         process.send_signal(signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
+        self.is_paused = True
 
     def resume(self) -> None:
         self.running().send_signal(signal.SIGCONT)
+        self.is_paused = False
 
     def stop(self) -> None:
         """Shuts the server down cleanly."""

@@ -9,12 +9,22 @@ from confluent_kafka.admin import OffsetSpec  # type: ignore[attr-defined]
 from harness.cluster import Cluster
 from harness.environment import VLTAVA
 from harness.expectations import expect
+from harness.metadata import await_command
+from harness.node import Node
 from harness.server import Server
 from harness.waiting import wait_for
 
 
 def command(node: Server, *arguments: str) -> str:
-    """Runs a subcommand of `vltava` against a node, and returns its output."""
+    """Runs a subcommand of `vltava` against a node, and returns its output once all brokers serve its change."""
+    output = command_without_propagation(node, *arguments)
+    if isinstance(node, Node):
+        await_command(node.cluster_nodes, arguments)
+    return output
+
+
+def command_without_propagation(node: Server, *arguments: str) -> str:
+    """Like `command`, for a test in which a running broker has stale metadata."""
     result = subprocess.run([VLTAVA, *arguments, "-b", node.address], capture_output=True, text=True, check=False)
     expect(result.returncode == 0, f"vltava {' '.join(arguments)} failed: {result.stderr}")
     return result.stdout
@@ -39,7 +49,7 @@ def position(topic: str, partition: int, offset: int = confluent_kafka.OFFSET_IN
 
 
 def await_leaders(nodes: Cluster, topic: str, partitions: int = 1) -> None:
-    """Waits until the partitions serve ListOffsets. A broker listens, and lists a new topic, before that."""
+    """Waits until the partitions serve ListOffsets to the cluster's own client, as after a recovery of their logs."""
     ends = {position(topic, number): OffsetSpec.latest() for number in range(partitions)}
 
     def is_served() -> bool:

@@ -10,6 +10,7 @@ from harness import protocol
 from harness.cluster import HEALTH, Cluster, replicated_topics
 from harness.environment import INTEROP, VLTAVA
 from harness.java import client_java
+from harness.metadata import await_metadata
 from harness.node import SLOW_FAILOVER, Node, SingleNode
 from harness.pages import Shell, with_ports
 from harness.ports import reserve_port
@@ -177,7 +178,7 @@ def test_nodes_outlast_an_outage_of_the_kdc(realm, folder):
 
     def create(topic):
         vltava("topics", "create", topic, "--partitions", 2, *servers)
-        wait_for(f"{topic} on both nodes", lambda: all(protocol.partitions(node.port, topic) for node in nodes))
+        await_metadata(nodes)
 
     with cluster:
         create("before")

@@ -18,7 +18,6 @@ from harness.expectations import CheckError, expect_equal, expect_in
 from harness.java import QUICK_JVM
 from harness.node import SLOW_FAILOVER, Node
 from harness.server import Server, write_properties
-from harness.topics import await_leaders
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 from mirrors.support import batches, client_file, describe, run, vltava
 from mirrors.tombstones import check_tombstones
@@ -33,7 +32,7 @@ TARGET = {"log.cleaner.threads": 0, "broker.session.timeout.ms": 9000, **SLOW_FA
 @contextlib.contextmanager
 def with_zookeeper(folder: Path, libs: str) -> Iterator[Cluster]:
     java = ["java", *QUICK_JVM, "-Dzookeeper.admin.enableServer=false", "-cp", f"{libs}/*"]
-    zookeeper, broker = Server("zookeeper", folder), Node("kafka-2.8", folder, node_id=0)
+    zookeeper, broker = Server("zookeeper", folder), Node("kafka-2.8", folder, 0, Kind.KAFKA)
     file = write_properties(folder / "zoo.cfg", {"dataDir": folder / "zookeeper", "clientPort": zookeeper.port,
                                                  "clientPortAddress": "127.0.0.1", "tickTime": 300})
     zookeeper.command = [*java, "org.apache.zookeeper.server.ZooKeeperServerMain", str(file)]
@@ -122,7 +121,6 @@ def compact(source: Cluster) -> None:
     """Leaves a topic with gaps and a marker that compaction has emptied, and stops its compaction."""
     vltava(source, "topics create table --config cleanup.policy=compact --config segment.ms=50 "
                    "--config min.cleanable.dirty.ratio=0 --config delete.retention.ms=0")
-    await_leaders(source, "table")
     idle, busy = transactional(source, "idle"), transactional(source, "busy", "lz4")
     write(idle, "table", "aborted", 1)
     # The new instance aborts the transaction with a higher epoch, which the emptied marker preserves.
@@ -155,7 +153,6 @@ def check_apache(folder: Path) -> Iterator[str]:
 
 def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
     vltava(source, f"topics create orders --partitions {PARTITIONS}")
-    await_leaders(source, "orders", PARTITIONS)
     vltava(target, "mirrors create old --source source.properties --topics orders")
     committed: list[str] = []
     stop = threading.Event()
@@ -201,7 +198,6 @@ def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
 
 def check_failover(source: Cluster, target: Cluster) -> Iterator[str]:
     vltava(source, "topics create open")
-    await_leaders(source, "open")
     producer = transactional(source, "open")
     write(producer, "open", "never", 1)
     vltava(target, "mirrors create lost --source source.properties --topics open --config sync.interval.ms=500")

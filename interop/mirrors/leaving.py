@@ -6,7 +6,6 @@ from pathlib import Path
 from harness.cluster import cluster
 from harness.environment import Kind
 from harness.expectations import expect_equal, expect_in
-from harness.topics import await_leaders
 from harness.waiting import TIMEOUT_SECONDS
 from mirrors.support import await_end, client_file, vltava
 
@@ -27,13 +26,12 @@ def check_leaving(folder: Path) -> Iterator[str]:
         yield "Apache Kafka does not start while a mirror exists"
 
         node.kind = Kind.VLTAVA
-        node.start()
+        target.start()
         vltava(target, "mirrors promote origin --idle 0")
         vltava(target, "mirrors delete origin")
         node.stop()
         node.kind = Kind.KAFKA
-        node.start()
-        await_leaders(target, "orders")
+        target.start()
         # Both clusters give their first producer the same id.
         vltava(target, "produce orders", lines="new\n")
         expect_equal("the records", vltava(target, "consume orders"), "copied\nnew\n")

@@ -12,14 +12,14 @@ from harness.expectations import expect_equal, expect_in
 from harness.pages import Shell, steps
 from harness.ports import reserve_address
 from harness.topics import await_leaders
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 from mirrors.support import await_end, batches, client_file, describe, run, vltava
 
 PAGE = "how-to/disaster-recovery.md"
 
 
 def page(address: str) -> str:
-    with urllib.request.urlopen(f"http://{address}", timeout=30) as response:
+    with urllib.request.urlopen(f"http://{address}", timeout=TIMEOUT_SECONDS) as response:
         return str(response.read().decode())
 
 

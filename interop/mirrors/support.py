@@ -8,6 +8,7 @@ from typing import Any
 from harness.cluster import Cluster
 from harness.environment import VLTAVA
 from harness.expectations import CheckError
+from harness.metadata import await_command
 from harness.node import BATCH_PREFIX, Node
 from harness.server import write_properties
 from harness.waiting import TIMEOUT_SECONDS, wait_for
@@ -23,7 +24,10 @@ def run(folder: Path, *words: object, code: int = 0, lines: str = "") -> str:
 
 
 def vltava(nodes: Cluster, words: str, code: int = 0, lines: str = "") -> str:
-    return run(nodes.folder, VLTAVA, *words.split(), "-b", nodes.bootstrap, code=code, lines=lines)
+    output = run(nodes.folder, VLTAVA, *words.split(), "-b", nodes.bootstrap, code=code, lines=lines)
+    if code == 0:
+        await_command(nodes.brokers, words.split())
+    return output
 
 
 def client_file(nodes: Cluster, name: str) -> None:

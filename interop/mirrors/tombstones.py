@@ -8,7 +8,6 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 
 from harness.cluster import Cluster, cluster
 from harness.expectations import CheckError, expect_equal, expect_in
-from harness.topics import await_leaders
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 from mirrors.support import batches, describe, vltava
 
@@ -71,7 +70,6 @@ def check_tombstones(source: Cluster, keys: int = 3000) -> Iterator[str]:
     for topic in TOPICS:
         configs = ["cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0", *KEEP]
         vltava(source, f"topics create {topic} --config {' --config '.join(configs)}")
-        await_leaders(source, topic)
     with cluster("tiered", source.folder, settings) as target:
         broker = target.brokers[0]
         vltava(target, f"mirrors create old --source source.properties --topics {','.join(TOPICS)}")

@@ -16,6 +16,7 @@ from harness.environment import INTEROP, LOGS, Kind
 from harness.expectations import expect_equal
 from harness.java import client_java
 from harness.kafka_tools import KafkaTools
+from harness.metadata import await_metadata
 from harness.server import write_properties
 from harness.waiting import TIMEOUT_SECONDS, eventually
 from kerberos.realm import Realm, running_realm
@@ -178,8 +179,7 @@ class Migration:
         port = member.port if member.is_broker else self.brokers()[0].port
         expect_equal("CreateTopics", protocol.create_topic(port, self.topics[-1], [[1, 2, 3]]), protocol.NONE)
         # The next safe-to-stop then also sees the election, whichever broker it reads.
-        eventually("all brokers know the new topic",
-                   lambda: all(protocol.partitions(it.port, self.topics[-1]) for it in self.brokers()), True)
+        await_metadata(self.members)
         member.running()
 
     def resize(self, load: Load) -> None:

@@ -13,8 +13,8 @@ from typing import Any
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
 
-from harness import protocol
 from harness.expectations import CheckError, expect_equal
+from harness.metadata import await_metadata
 from harness.node import Node
 from harness.waiting import TIMEOUT_SECONDS, eventually
 from mixed.members import vltava
@@ -50,14 +50,10 @@ class ShareLoad:
 
     def admin(self, *words: object) -> None:
         vltava(*words, "--bootstrap-server", self.servers, "--timeout-ms", TIMEOUT_SECONDS * 1000)
+        await_metadata(self.brokers)
 
     def create(self, topic: str, partitions: int, *flags: str) -> None:
         self.admin("topics", "create", topic, "--partitions", partitions, *flags)
-        ports = [broker.port for broker in self.brokers]
-        eventually(f"all brokers know {topic}", lambda: all(protocol.partitions(port, topic) for port in ports), True)
-        eventually(f"the leaders of {topic}",
-                   lambda: sum(protocol.leads(port, topic, it) for port in ports for it in range(partitions)),
-                   partitions)
 
     def configure(self, setting: str) -> None:
         self.admin("configs", "alter", "--group", GROUP, "--set", setting)

@@ -8,6 +8,7 @@ from functools import partial
 from harness import protocol
 from harness.cluster import HEALTH
 from harness.environment import Kind
+from harness.metadata import await_metadata
 from harness.node import SLOW_FAILOVER
 from harness.server import write_properties
 from harness.waiting import TIMEOUT_SECONDS, eventually
@@ -41,7 +42,7 @@ def test_nodes_change_their_program(folder, monkeypatch):
                 eventually(f"the brokers that {node} lists", partial(protocol.brokers, node.port), {1, 2})
             if not written:
                 vltava("topics", "create", "t", "--partitions", 2, *secured)
-                eventually("both nodes know t", lambda: all(protocol.partitions(it.port, "t") for it in nodes), True)
+                await_metadata(nodes)
                 findings = vltava("cluster", "check-migration", "--wait", TIMEOUT_SECONDS, *secured)
                 assert "listener INTERNAL uses Kerberos" in findings
             vltava(*HEALTH, "--wait", TIMEOUT_SECONDS, *secured)

@@ -10,6 +10,7 @@ from contextlib import closing, suppress
 from typing import Any, Self
 
 from harness.expectations import expect
+from harness.waiting import TIMEOUT_SECONDS
 from proxy.callers import CONNECTION_ERRORS, Caller, StatusError, encode, media
 
 RETRY_SECONDS = 0.2
@@ -174,7 +175,7 @@ class Follower(Application):
     def step(self) -> None:
         caller = next(self.callers)
         headers = caller.credentials() | ({"Last-Event-ID": self.last_id} if self.last_id else {})
-        with closing(http.client.HTTPConnection(caller.address, timeout=60)) as connection:
+        with closing(http.client.HTTPConnection(caller.address, timeout=TIMEOUT_SECONDS)) as connection:
             connection.request("GET", self.path, headers=headers)
             response = connection.getresponse()
             self.last_error = f"the event stream has the status {response.status}"

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any
 
 from harness.expectations import expect_equal
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 from proxy.applications import events
 from proxy.callers import Caller, media
 
@@ -59,7 +59,7 @@ def settle(caller: Caller, group: str, verb: str, job: Mapping[str, object]) -> 
 
 def next_event(caller: Caller, topic: str, last_id: str = "") -> tuple[str, Any]:
     """The id and the value of the first record of a new stream."""
-    with closing(http.client.HTTPConnection(caller.address, timeout=120)) as connection:
+    with closing(http.client.HTTPConnection(caller.address, timeout=TIMEOUT_SECONDS)) as connection:
         headers = caller.headers | ({"Last-Event-ID": last_id} if last_id else {})
         connection.request("GET", f"/topics/{topic}/events?from=earliest", headers=headers)
         response = connection.getresponse()

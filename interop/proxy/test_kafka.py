@@ -4,7 +4,8 @@ import json
 
 from harness.cluster import cluster
 from harness.environment import Kind
-from harness.topics import await_leaders, command
+from harness.metadata import await_metadata
+from harness.topics import command
 from harness.waiting import wait_for
 from proxy import journeys
 from proxy.callers import media
@@ -19,13 +20,12 @@ def test_proxy_of_apache_kafka(folder, checks):
           Proxy("apache-proxy", folder, nodes.bootstrap,
                 {"schema.registry.url": registry.url, "producer.max.block.ms": 60_000}) as proxy,
           proxy.caller() as caller):
-        # The broker applies this after its response, but before it leads the topics that are created next.
         command(nodes.brokers[0], "configs", "alter", "--group", "workers", "--set", "share.auto.offset.reset=earliest")
         with checks.step("API v3 creates topics and changes a configuration"):
             base = f"/v3/clusters/{caller.call('GET', '/v3/clusters')['data'][0]['cluster_id']}"
             for topic in ("orders", "typed"):
                 caller.call("POST", f"{base}/topics", {"topic_name": topic, "partitions_count": 1})
-                await_leaders(nodes, topic)
+            await_metadata(nodes.brokers)
             key = f"{base}/topics/orders/configs/retention.ms"
             caller.call("PUT", key, {"value": "7000001"})
             wait_for("the new value", lambda: caller.call("GET", key)["value"] == "7000001")

@@ -13,7 +13,7 @@ from harness.environment import IS_LONG
 from harness.node import SLOW_FAILOVER, Node
 from harness.ports import reserve_address
 from harness.topics import Reader, command, create_topic
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 from proxy.applications import Follower, GroupMember, QueueWorker, Writer
 from proxy.servers import Haproxy, Proxy
 from queues import workers
@@ -90,7 +90,7 @@ def test_nothing_acknowledged_is_lost_or_missed(folder, checks):
                    for it in range(2)]
         balancer = stack.enter_context(Haproxy("kills-haproxy", folder, proxies))
         addresses = [it.address for it in [*proxies, balancer]]
-        cluster_id = nodes.admin.list_topics(timeout=60).cluster_id
+        cluster_id = nodes.admin.list_topics(timeout=TIMEOUT_SECONDS).cluster_id
         writers = [stack.enter_context(Writer(addresses, cluster_id, "orders").with_tokens(tokens)) for _ in range(2)]
         readers = {name: stack.enter_context(it.with_tokens(tokens)) for name, it in {
             "a group with automatic commits": GroupMember(addresses, "automatic", ["orders"], commits=False),

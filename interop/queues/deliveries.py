@@ -128,7 +128,7 @@ def check_kills(nodes: Cluster, report: Callable[[str], None]) -> None:
         for broker in nodes.brokers + load.chance.choices(nodes.brokers, k=EXTRA_KILLS):
             broker.kill()
             load.wait_for_progress()
-            broker.start()
+            nodes.start()
             wait_for(f"{broker.name} to be in sync", nodes.is_in_sync)
             load.wait_for_progress()
         load.finish()
@@ -136,8 +136,7 @@ def check_kills(nodes: Cluster, report: Callable[[str], None]) -> None:
         finished = counts(workers, "got")
         for broker in nodes.brokers:
             broker.kill()
-        for broker in nodes.brokers:
-            broker.spawn()
+        nodes.start()
         wait_for("the restart of all brokers", nodes.is_in_sync)
         load.wait_for_progress()
         load.finish()

@@ -19,6 +19,7 @@ from harness.cluster import Cluster
 from harness.environment import CACHE, INTEROP, VLTAVA
 from harness.expectations import expect
 from harness.java import kafka_java
+from harness.metadata import await_command
 from harness.server import Server
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 
@@ -59,6 +60,8 @@ class Queue:
                               capture_output=True, text=True, check=False, timeout=TIMEOUT_SECONDS)
         expect((done.returncode != 0) == bool(error) and error in done.stderr + done.stdout,
                f"vltava {line} exited with {done.returncode}: {done.stdout}{done.stderr}")
+        if not error:
+            await_command(self.nodes.brokers, line.split())
         return done.stdout
 
     def producer(self, overrides: dict[str, Any] | None = None) -> Any:

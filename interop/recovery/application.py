@@ -20,7 +20,7 @@ from harness.environment import VLTAVA
 from harness.expectations import expect
 from harness.server import Server, write_properties
 from harness.topics import Reader
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 from mirrors.support import vltava
 from recovery.jobs import Queue
 from streams.programs import Instance
@@ -143,7 +143,7 @@ def create_connector(address: str, name: str) -> None:
                                      headers={"Content-Type": "application/json"})
 
     def put() -> bool:
-        with urllib.request.urlopen(request, timeout=30):
+        with urllib.request.urlopen(request, timeout=TIMEOUT_SECONDS):
             return True
 
     wait_for(f"the connector {name}", put)

@@ -16,8 +16,8 @@ from harness.environment import AGAINST, VLTAVA, Kind
 from harness.expectations import CheckError
 from harness.node import SingleNode
 from harness.server import Server
+from harness.waiting import TIMEOUT_SECONDS
 
-REQUEST_SECONDS = 40
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -26,7 +26,7 @@ def call(url: str, body: object = None, method: str | None = None) -> tuple[int,
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(url, data, {"Content-Type": "application/json"}, method=method)
     try:
-        with OPENER.open(request, timeout=REQUEST_SECONDS) as response:
+        with OPENER.open(request, timeout=TIMEOUT_SECONDS) as response:
             return response.status, json.load(response)
     except urllib.error.HTTPError as error:
         with error:

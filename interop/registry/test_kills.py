@@ -83,7 +83,7 @@ class Kills(unittest.TestCase):
                 for member in self.members:
                     member.kill()
                     progress()
-                    member.start()
+                    self.cluster.start()
                     wait_for("full ISRs", partial(self.cluster.is_healthy, member))
                     progress()
             finally:

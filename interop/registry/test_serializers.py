@@ -19,6 +19,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 
+from harness.waiting import TIMEOUT_SECONDS
 from registry.registries import Endpoints, cluster
 
 MONEY = {"type": "record", "name": "Money", "namespace": "shop", "fields": [
@@ -73,7 +74,7 @@ class Serializers(unittest.TestCase):
             payload = new_serializer(dict(framing))(value, context)
             self.assertEqual(bool(context.headers), bool(framing))
             producer.produce(topic, payload, headers=context.headers)
-        self.assertEqual(producer.flush(30), 0)
+        self.assertEqual(producer.flush(TIMEOUT_SECONDS), 0)
         self.cluster.vltava("produce", topic, "--subject", f"{topic}-value", *flags, text=json.dumps(as_json))
         self.assertEqual(list(map(json.loads, self.cluster.vltava("consume", topic).splitlines())), [as_json] * 3)
 

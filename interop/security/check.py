@@ -16,6 +16,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaConsumer, KafkaProducer
 
 from harness.java import client_java
+from harness.waiting import TIMEOUT_SECONDS
 from security import provider
 from security.authority import Authority, openssl
 from security.login_kafka_python import Given
@@ -106,7 +107,7 @@ class Script:
         server = f"127.0.0.1:{self.ports[listener]}"
         allowed = settings.get("sasl.oauthbearer.token.endpoint.url", "")
         command = [*client_java(f"-D{ALLOWED}={allowed}"), main, "--bootstrap-server", server, "--command-config", str(config), *words]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
         known = ["UnsupportedByAuthentication", "DelegationTokenNotFound", "DelegationTokenOwnerMismatch", "Unsupported", "ClusterAuthorizationException", "TopicAuthorizationException", "SaslAuthenticationException"]
         seen = next((one for one in known if one in done.stdout + done.stderr), f"exit code {done.returncode}")
         if os.environ.get("SHOW"):

@@ -8,6 +8,7 @@ from harness.expectations import CheckError
 from harness.java import kafka_java
 from harness.node import Node, combined_settings
 from harness.ports import reserve_port
+from harness.waiting import TIMEOUT_SECONDS
 from security.provider import AUDIENCE, ISSUER
 
 SCRAM_LOGIN = "org.apache.kafka.common.security.scram.ScramLoginModule"
@@ -19,7 +20,8 @@ ALLOWED = "org.apache.kafka.sasl.oauthbearer.allowed.urls"
 
 
 def call(*command, **options):
-    done = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=90, **options)
+    done = subprocess.run([str(word) for word in command], capture_output=True, text=True,
+                          timeout=TIMEOUT_SECONDS, **options)
     if done.returncode != 0:
         raise CheckError(f"{command}: {done.stdout}{done.stderr}")
     return done.stdout

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from harness.environment import INTEROP
 from harness.server import Server
+from harness.waiting import TIMEOUT_SECONDS
 
 AZURITE = INTEROP / "stores/node_modules/.bin/azurite-blob"
 ACCOUNT = "tester"
@@ -36,7 +37,7 @@ class Emulator(Server):
         self.command = ["env", "-i", *(f"{key}={value}" for key, value in env.items()), *program]
 
     def is_ready(self) -> bool:
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS)
         if self.name == "minio":
             connection.request("GET", "/minio/health/cluster")
         else:

@@ -6,7 +6,8 @@ import confluent_kafka
 from confluent_kafka.cimpl import NewTopic
 
 from harness.cluster import Cluster
-from harness.topics import Reader, await_leaders, position
+from harness.metadata import await_metadata
+from harness.topics import Reader, position
 from harness.waiting import TIMEOUT_SECONDS
 
 PARTITIONS = 4
@@ -28,10 +29,7 @@ def create_topics(nodes: Cluster, application: str, *suffixes: str) -> None:
         # A request is repeated if the active controller changes, and then finds the topic that it has created.
         if (error := created.exception()) and error.args[0].code() != confluent_kafka.KafkaError.TOPIC_ALREADY_EXISTS:
             raise error
-    # Until a partition is ready, Apache Kafka can reject a producer's first batch and accept a later one.
-    # librdkafka then reports both as written.
-    for suffix in suffixes:
-        await_leaders(nodes, f"{application}.{suffix}", PARTITIONS)
+    await_metadata(nodes.brokers)
 
 
 def group_consumer(nodes: Cluster, group: str) -> Any:

@@ -3,8 +3,7 @@
 import socket
 import struct
 
-# Seconds that an answer may take.
-LIMIT = 60
+from harness.waiting import TIMEOUT_SECONDS
 
 
 def crc32c(data):
@@ -29,7 +28,7 @@ def write_by_hand(servers, topic, written_ms, transactional=False, sequence=0):
     request = struct.pack(">hhih5sh5shii", 0, 8, 1, 5, b"stray", 5, b"stray", -1, 10_000, 1)
     request += struct.pack(f">h{len(name)}siii", len(name), name, 1, 0, len(batch)) + batch
     host, port = servers.rsplit(":", 1)
-    with socket.create_connection((host, int(port)), timeout=LIMIT) as connection, connection.makefile("rb") as answers:
+    with socket.create_connection((host, int(port)), timeout=TIMEOUT_SECONDS) as connection, connection.makefile("rb") as answers:
         connection.sendall(struct.pack(">i", len(request)) + request)
         answer = answers.read(*struct.unpack(">i", answers.read(4)))
     # In front of the error stand the request's number, the topic, and the partition's number.

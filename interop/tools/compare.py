@@ -20,10 +20,9 @@ from harness.environment import VLTAVA
 from harness.kafka_tools import KafkaTools
 from harness.node import Node, voters
 from harness.ports import reserve_address, reserve_ports
-from harness.waiting import becomes_true
+from harness.waiting import TIMEOUT_SECONDS, becomes_true
 from tools.by_hand import write_by_hand
 
-LIMIT = 60
 # What an error means is said in words of our own where the broker gives none.
 WORDS = [r"(?<=Exception): .*"]
 RUN = secrets.token_hex(4)
@@ -86,7 +85,7 @@ class Comparison:
 
     def ours(self, tool, words, text=None):
         done = subprocess.run([VLTAVA, tool, *words], cwd=self.folder, input=text, capture_output=True, text=True,
-                              timeout=LIMIT)
+                              timeout=TIMEOUT_SECONDS)
         return done.returncode, done.stdout, done.stderr
 
     def theirs(self, tool, words, text=None):
@@ -117,7 +116,7 @@ class Comparison:
             return sorted(lines) if sort else lines, status, err
 
         before, own = result("a", self.theirs), result("b", self.ours)
-        deadline = time.monotonic() + LIMIT
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         # A difference counts unless the output of Kafka's own tool has changed meanwhile.
         while live and before[0] != own[0] and time.monotonic() < deadline and (after := result("a", self.theirs))[0] != before[0]:
             before, own = after, result("b", self.ours)
@@ -518,7 +517,7 @@ vltava.metrics.listener=
     listeners = f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"
     # As it may be installed: under the tool's own name.
     named = shutil.copy(VLTAVA, Path(it.folder, "kafka-server-start.sh"))
-    begun = subprocess.run([named, "-daemon", file, "--override", listeners], cwd=it.folder, timeout=LIMIT)
+    begun = subprocess.run([named, "-daemon", file, "--override", listeners], cwd=it.folder, timeout=TIMEOUT_SECONDS)
     asked = ["describe", "--bootstrap-server", f"127.0.0.1:{port}", "--timeout-ms", "1000"]
     it.holds("kafka-server-start -daemon starts a node", begun.returncode == 0 and becomes_true(lambda: it.ours("cluster", asked)[0] == 0))
     stopped = it.ours("kafka-server-stop", ["--node-id", str(number)])
