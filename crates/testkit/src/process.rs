@@ -13,6 +13,9 @@ use tokio::net::TcpStream;
 
 use crate::Host;
 
+/// How much of a kept log a failed test prints.
+const PRINTED_LOG_LINES: usize = 50;
+
 /// A broker process with a directory of its own.
 #[derive(Debug)]
 pub struct BrokerProcess {
@@ -306,6 +309,13 @@ impl Drop for BrokerProcess {
             // A process that has ended by itself needs no killing.
             let _ = child.kill();
             let _ = child.wait();
+        }
+        // The directory is deleted next. Other nodes have logged to the test's standard error.
+        if self.keeps_log && std::thread::panicking() {
+            let log = self.log();
+            let lines: Vec<&str> = log.lines().collect();
+            let last = lines[lines.len().saturating_sub(PRINTED_LOG_LINES)..].join("\n");
+            eprintln!("the end of the log of the node at {}:\n{last}", self.address());
         }
     }
 }

@@ -17,6 +17,8 @@ use wire::{
 
 /// No delay behind failures: nothing here measures it.
 const QUICK: (&str, &str) = ("connection.failed.authentication.delay.ms", "0");
+/// Beyond the deadline, so that this timeout is never what closes a connection.
+const NO_LOGIN_TIMEOUT: (&str, &str) = ("vltava.unauthenticated.timeout.ms", "3600000");
 const SALT: &[u8] = b"0123456789abcdef";
 
 fn code(number: i16) -> ErrorCode {
@@ -32,8 +34,7 @@ async fn token(client: &mut Client, token: Vec<u8>) -> SaslAuthenticateResponse 
 }
 
 async fn is_closed(client: &mut Client) -> bool {
-    let received = tokio::time::timeout(Duration::from_secs(20), client.receive_raw()).await;
-    received.expect("an answer or an end").is_none()
+    client.receive_raw().await.is_none()
 }
 
 async fn can_ask(client: &mut Client) -> bool {
@@ -68,7 +69,7 @@ async fn scram(client: &mut Client, mechanism: &str, user: &str, password: &str)
 #[tokio::test(start_paused = true)]
 async fn plain_opens_with_the_right_password_only() {
     testkit::simulate();
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     assert!(can_ask(&mut Client::login(broker.sasl_address(), "alice").await).await);
     for wrong in
         [plain_token("alice", "x"), plain_token("carol", "alice-secret"), b"bob\0alice\0alice-secret".to_vec(), vec![]]
@@ -92,7 +93,7 @@ async fn gets_in(broker: &TestBroker, user: &str) -> bool {
 #[tokio::test(start_paused = true)]
 async fn users_of_plain_come_and_go_at_run_time() {
     testkit::simulate();
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
     let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"admin-secret\" \
                  user_carol=\"carol-secret\";";
@@ -114,7 +115,7 @@ async fn users_of_plain_come_and_go_at_run_time() {
 #[tokio::test(start_paused = true)]
 async fn scram_credentials_come_work_and_go() {
     testkit::simulate();
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let upsertions = vec![upsertion("sam", ScramHash::Sha256, "one"), upsertion("tom", ScramHash::Sha512, "two")];
     let answer = admin.ask(0, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await;
@@ -161,7 +162,7 @@ async fn salt_and_iterations(broker: &TestBroker, user: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_restart_does_not_show_which_users_there_are() {
     testkit::simulate();
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let salted_password = ScramHash::Sha256.salted_password("one", SALT, 8192).into();
     let upsertions =
@@ -222,7 +223,7 @@ async fn credentials_that_do_not_fit_are_refused_one_by_one() {
 #[tokio::test(start_paused = true)]
 async fn nothing_but_authentication_is_served_before_it() {
     testkit::simulate();
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let mut client = Client::connect(broker.sasl_address()).await;
     let name = ApiVersionsRequest {
         client_software_name: "t".into(),
@@ -252,7 +253,8 @@ async fn nothing_but_authentication_is_served_before_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_sent_along_with_a_failing_token_are_not_served() {
-    let broker = TestBroker::secured_with(&[("connection.failed.authentication.delay.ms", "50")]).await;
+    let broker =
+        TestBroker::secured_with(&[("connection.failed.authentication.delay.ms", "50"), NO_LOGIN_TIMEOUT]).await;
     let mut client = Client::connect(broker.sasl_address()).await;
     handshake(&mut client, "PLAIN").await;
     let wrong = SaslAuthenticateRequest { auth_bytes: plain_token("alice", "x").into(), ..Default::default() };
@@ -269,7 +271,7 @@ async fn requests_sent_along_with_a_failing_token_are_not_served() {
 #[tokio::test(start_paused = true)]
 async fn a_mechanism_that_is_not_enabled_is_answered_with_those_that_are() {
     testkit::simulate();
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     for name in ["GSSAPI", "plain", ""] {
         let mut client = Client::connect(broker.sasl_address()).await;
         let answer = handshake(&mut client, name).await;
@@ -283,7 +285,7 @@ async fn a_mechanism_that_is_not_enabled_is_answered_with_those_that_are() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_without_headers_follow_handshake_0() {
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let framed = |token: &[u8]| [&(token.len() as u32).to_be_bytes()[..], token].concat();
     let hello = SaslHandshakeRequest { mechanism: "PLAIN".into() };
     let mut client = Client::connect(broker.sasl_address()).await;
@@ -300,7 +302,7 @@ async fn tokens_without_headers_follow_handshake_0() {
 #[tokio::test(start_paused = true)]
 async fn a_session_ends_unless_it_is_renewed_by_the_same_user() {
     testkit::simulate();
-    let broker = TestBroker::secured_with(&[QUICK, ("connections.max.reauth.ms", "1500")]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT, ("connections.max.reauth.ms", "1500")]).await;
     let mut client = Client::connect(broker.sasl_address()).await;
     handshake(&mut client, "PLAIN").await;
     assert_eq!(token(&mut client, plain_token("alice", "alice-secret")).await.session_lifetime_ms, 1500);
@@ -336,7 +338,7 @@ async fn a_session_ends_unless_it_is_renewed_by_the_same_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strangers_may_not_announce_much() {
-    let broker = TestBroker::secured_with(&[QUICK, ("sasl.server.max.receive.size", "1000")]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT, ("sasl.server.max.receive.size", "1000")]).await;
     let mut client = Client::connect(broker.sasl_address()).await;
     client.send_raw(&1001u32.to_be_bytes()).await;
     assert!(is_closed(&mut client).await);
@@ -366,7 +368,7 @@ async fn strangers_take_no_memory_from_those_who_are_known() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_tokens_end_the_connection_that_sent_them() {
-    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         for bytes in [&b""[..], b"n,,n=alice", b"p=tls-unique,,n=a,r=b", &[0xff; 300], &[0; 9]] {
             let mut client = Client::connect(broker.sasl_address()).await;

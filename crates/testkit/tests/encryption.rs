@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use testkit::{Authority, Client, TestBroker, eventually, produce_request, values_of};
+use testkit::{Authority, Client, TestBroker, eventually, in_time, produce_request, values_of};
 use tls::rustls::ClientConfig;
 use tls::{Choice, ClientTls, client_config, store};
 use tokio::io::AsyncReadExt;
@@ -278,18 +278,18 @@ async fn only_the_cipher_suites_that_are_named_are_spoken() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_stays_silent_is_sent_away() {
-    // The other limit is far beyond the patience of this test each time.
-    for (key, listeners) in [
-        ("vltava.unauthenticated.timeout.ms", &["SSL", "SASL_SSL", "SASL_PLAINTEXT"][..]),
-        ("connections.max.idle.ms", &["PLAINTEXT"]),
-    ] {
-        let broker = broker(&Authority::default(), &[(key, "1000")]).await;
+    let (login, idle) = ("vltava.unauthenticated.timeout.ms", "connections.max.idle.ms");
+    for (key, other, listeners) in
+        [(login, idle, &["SSL", "SASL_SSL", "SASL_PLAINTEXT"][..]), (idle, login, &["PLAINTEXT"])]
+    {
+        // The other limit is beyond the deadline.
+        let broker = broker(&Authority::default(), &[(key, "1000"), (other, "3600000")]).await;
         // Also in the middle of a frame.
         for (listener, begun) in listeners.iter().flat_map(|it| [(it, &[][..]), (it, &[0, 0, 1, 0, 0][..])]) {
             let mut silent = Client::connect(broker.address_of(listener)).await;
             silent.send_raw(begun).await;
-            let ended = tokio::time::timeout(Duration::from_secs(20), silent.receive_raw()).await;
-            assert_eq!(ended, Ok(None), "{key}, {listener}");
+            let case = format!("{key}, {listener}");
+            assert_eq!(in_time(&case, silent.receive_raw()).await, None, "{case}");
         }
     }
 }
@@ -297,14 +297,14 @@ async fn who_stays_silent_is_sent_away() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_no_handshake_ends_and_disturbs_nobody() {
     let authority = Authority::default();
-    let broker = broker(&authority, &[]).await;
+    // The timeout must not be what ends the connections.
+    let broker = broker(&authority, &[("vltava.unauthenticated.timeout.ms", "3600000")]).await;
     let mut waiting = Vec::new();
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff], &[0xff; 20_000]]
     {
         let mut client = Client::connect(broker.address_of("SSL")).await;
         client.send_raw(bytes).await;
-        let ended = tokio::time::timeout(Duration::from_secs(20), client.receive_raw()).await;
-        assert_eq!(ended.expect("the connection ends"), None);
+        assert_eq!(client.receive_raw().await, None);
     }
     for _ in 0..50 {
         // The beginning of a handshake, and then nothing.

@@ -1,8 +1,6 @@
 //! Bytes from nowhere: the connection that sends them ends, everybody else is served.
 
-use std::time::Duration;
-
-use testkit::{Client, ClientError, TestBroker, eventually, produce_request};
+use testkit::{Client, ClientError, TestBroker, eventually, in_time, produce_request};
 use wire::fetch_request::{Partition, Topic};
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
 use wire::{CreateTopicsRequest, FetchRequest, OffsetFetchRequest, ProduceRequest, create_topics_request as topics};
@@ -16,8 +14,7 @@ async fn still_serves(broker: &TestBroker) {
 async fn closes(broker: &TestBroker, name: &str, bytes: &[u8]) {
     let mut client = Client::connect(broker.address()).await;
     client.send_raw(bytes).await;
-    let answer = tokio::time::timeout(Duration::from_secs(20), client.receive_raw()).await;
-    assert_eq!(answer.unwrap_or_else(|_| panic!("{name}: the connection stays open")), None, "{name}");
+    assert_eq!(in_time(name, client.receive_raw()).await, None, "{name}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,8 +183,7 @@ async fn who_does_not_read_its_answers_keeps_nobody_from_memory() {
     });
     eventually("it is answered", async || broker.metric(FETCHED) == Some(1.0)).await;
     drop(holder);
-    let written = tokio::time::timeout(Duration::from_secs(20), write_much(&mut client)).await;
-    assert_eq!(written.expect("nobody is before it"), 0);
+    assert_eq!(in_time("no request waits before this one", write_much(&mut client)).await, 0);
     deaf.abort();
 }
 
@@ -204,8 +200,7 @@ async fn who_holds_memory_and_does_not_read_its_answers_is_cut() {
         broker.metric(FETCHED) == Some(1.0)
     })
     .await;
-    let written = tokio::time::timeout(Duration::from_secs(60), write_much(&mut client)).await;
-    assert_eq!(written.expect("the memory is given back"), 0);
+    assert_eq!(in_time("the memory is given back", write_much(&mut client)).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use runtime::SimulatedDisk;
-use testkit::{Client, TestBroker, produce_request, values_of};
+use testkit::{Client, TestBroker, in_time, produce_request, values_of};
 use types::ErrorCode;
 use wire::create_topics_request::Topic as NewTopic;
 use wire::fetch_request::{Partition, Topic};
@@ -58,10 +58,10 @@ async fn a_waiting_fetch_is_answered_by_the_next_record() {
     let mut writer = Client::connect(broker.address()).await;
     create(&mut writer, "t", 2).await;
     let mut reader = Client::connect(broker.address()).await;
-    let waiting = tokio::spawn(async move { reader.ask(11, &fetch("t", 1, 0, 60_000)).await });
-    // The reader waits a minute unless it is woken; the test's own patience is far shorter.
+    let waiting = tokio::spawn(async move { reader.ask(11, &fetch("t", 1, 0, i32::MAX)).await });
+    // The reader waits for weeks unless it is woken.
     writer.ask(9, &produce_request("t", 1, &["now"])).await;
-    let answer = tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("woken").expect("not cancelled");
+    let answer = in_time("the fetch is woken", waiting).await.expect("not cancelled");
     assert_eq!(values(&answer), ["now"]);
 }
 
@@ -83,8 +83,7 @@ async fn a_waiting_fetch_leaves_its_memory_to_others() {
     let large = "x".repeat(500_000);
     for offset in 0..5 {
         let request = produce_request("t", 0, &[&large]);
-        let answer = tokio::time::timeout(Duration::from_secs(30), writer.ask(9, &request)).await;
-        let answer = answer.expect("the writer does not wait for the reader");
+        let answer = in_time("the writer does not wait for the reader", writer.ask(9, &request)).await;
         assert_eq!(answer.responses[0].partition_responses[0].base_offset, offset);
     }
 }
@@ -241,7 +240,7 @@ async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
     }
     let asked = client.send(11, &fetch("busy", 0, 0, 0)).await;
     let free = produce_request("free", 0, &["second"]);
-    let answer = tokio::time::timeout(Duration::from_secs(30), other.ask(9, &free)).await.expect("nobody waits");
+    let answer = in_time("the other partition does not wait", other.ask(9, &free)).await;
     assert_eq!(answer.responses[0].partition_responses[0].base_offset, 1);
 
     disk.let_writes_go();
@@ -262,16 +261,17 @@ async fn a_reader_that_is_behind_does_not_wait_for_more_than_fits() {
         client.ask(9, &produce_request("t", 0, &[&"x".repeat(600_000)])).await;
     }
     let greedy = FetchRequest { min_bytes: 1 << 20, ..fetch("t", 0, 0, i32::MAX) };
-    let answer = tokio::time::timeout(Duration::from_secs(20), client.ask(11, &greedy)).await.expect("not held");
+    let answer = in_time("the fetch is not delayed", client.ask(11, &greedy)).await;
     assert_eq!(values(&answer).len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_just_been_answered_is_not_idle() {
-    let broker = TestBroker::in_memory_with(&[("connections.max.idle.ms", "3000")]).await;
+    // Longer than a stall of the client and one of the node together.
+    let broker = TestBroker::in_memory_with(&[("connections.max.idle.ms", "7000")]).await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
-    client.ask(11, &fetch("t", 0, 0, 3_100)).await;
+    client.ask(11, &fetch("t", 0, 0, 7_100)).await;
     // Long enough for the node to look at the connection, and far below its limit.
     tokio::time::sleep(Duration::from_millis(100)).await;
     create(&mut client, "u", 1).await;

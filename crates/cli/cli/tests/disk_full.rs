@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use batch::BatchBuilder;
-use testkit::{BrokerProcess, Client, SmallDisk, records_of};
+use testkit::{BrokerProcess, Client, SmallDisk, eventually, records_of, wait_until};
 use types::ErrorCode;
 use wire::produce_request::{PartitionData, TopicData};
 use wire::{CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, ProduceRequest};
@@ -82,20 +82,11 @@ async fn a_full_disk_refuses_producers_and_nothing_else() {
     disk.fill();
     let request = DeleteTopicsRequest { topic_names: vec!["large".into()], timeout_ms: 10_000, ..Default::default() };
     assert_eq!(client.ask(5, &request).await.responses[0].error_code, 0);
-    let again = async {
-        while produced(&mut client, "small", 500_000).await != ErrorCode::None {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(30), again).await.expect("freed space is used");
+    let again = async || produced(&mut client, "small", 500_000).await;
+    wait_until("freed space is used", again, |code: &ErrorCode| *code == ErrorCode::None).await;
     // A start without any room has the reserve of the process before. The next has none: it says so, and calls nothing damaged.
     let reserve = disk.path().join("data/vltava-reserve");
-    let made_again = async {
-        while !reserve.exists() {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(30), made_again).await.expect("the reserve is made again");
+    eventually("the reserve is made again", async || reserve.exists()).await;
     process.kill();
     disk.make_room();
     disk.fill();

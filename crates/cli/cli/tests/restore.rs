@@ -19,7 +19,8 @@ type Acknowledged = Arc<Mutex<Vec<(i64, i64, String)>>>;
 /// Runs a command until it succeeds, and returns its output.
 fn vltava(line: &str) -> String {
     let mut errors = Vec::new();
-    for _ in 0..240 {
+    let began = tokio::time::Instant::now();
+    while began.elapsed() < testkit::DEADLINE {
         let output = Command::new(PROGRAM).args(line.split(' ')).output().expect("the binary runs");
         if output.status.success() {
             return String::from_utf8(output.stdout).expect("the output is text");
@@ -90,11 +91,12 @@ async fn cluster_health_names_the_broker_with_another_store() {
     assert!(!health().contains("store-mismatch"), "no topic needs the store");
     vltava(&format!("topics create logs --if-not-exists -b {at} --replication-factor 3 --config diskless.enable=true"));
     let expected = ["store-mismatch".to_owned(), format!("{one} on brokers 1"), format!("{other} on broker 3")];
-    let mut reports = (0..600).map(|_| {
-        std::thread::sleep(Duration::from_millis(100));
+    let report = async || {
+        tokio::time::sleep(Duration::from_millis(100)).await;
         health()
-    });
-    assert!(reports.any(|report| expected.iter().all(|it| report.contains(it))), "{}", health());
+    };
+    let names_both = |report: &String| expected.iter().all(|it| report.contains(it.as_str()));
+    testkit::wait_until("the report names both stores", report, names_both).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

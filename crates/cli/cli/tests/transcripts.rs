@@ -12,7 +12,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use testkit::{Client, TestBroker, produce_request};
+use testkit::{Client, TestBroker, produce_request, wait_until};
 use wire::{FindCoordinatorRequest, OffsetCommitRequest};
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
@@ -129,9 +129,8 @@ async fn act(words: &[String], client: &mut Client, files: &Path) {
 
 async fn commit(client: &mut Client, group: &str, topic: &str, partition_index: i32, committed_offset: i64) {
     let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-    while client.ask(3, &find).await.error_code != 0 {
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    wait_until("the coordinator is found", async || client.ask(3, &find).await.error_code, |code: &i16| *code == 0)
+        .await;
     let partition = wire::offset_commit_request::Partition { partition_index, committed_offset, ..Default::default() };
     let topic =
         wire::offset_commit_request::Topic { name: topic.into(), partitions: vec![partition], ..Default::default() };
@@ -141,14 +140,9 @@ async fn commit(client: &mut Client, group: &str, topic: &str, partition_index: 
         topics: vec![topic],
         ..Default::default()
     };
-    loop {
-        let code = client.ask(7, &request).await.topics[0].partitions[0].error_code;
-        if code == 0 {
-            return;
-        }
-        assert!(types::ErrorCode::from_code(code).is_retriable(), "{code}");
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    let attempt = async || client.ask(7, &request).await.topics[0].partitions[0].error_code;
+    let is_final = |code: &i16| *code == 0 || !types::ErrorCode::from_code(*code).is_retriable();
+    assert_eq!(wait_until("the offset is committed", attempt, is_final).await, 0);
 }
 
 fn said(output: &Output, broker: &TestBroker, files: &Path) -> String {

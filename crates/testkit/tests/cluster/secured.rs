@@ -58,6 +58,7 @@ async fn allow_creating(cluster: &TestCluster, user: &str, prefix: &str) {
     };
     let request = CreateAclsRequest { creations: vec![acl], ..Default::default() };
     assert_eq!(Client::login(cluster.address(1), "admin").await.ask(3, &request).await.results[0].error_code, 0);
+    cluster.await_metadata().await;
 }
 
 #[tokio::test]

@@ -36,7 +36,7 @@ const REQUEST_MEMORY: u64 = 128 << 20;
 /// The memory that the node may have: twice its budget for requests, and room for itself.
 const MEMORY: u64 = 2 * REQUEST_MEMORY + (256 << 20);
 /// Nobody waits longer for an answer, or for the end of a connection.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = testkit::DEADLINE;
 
 const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL,\
     CONTROLLER:PLAINTEXT,CONTROLLER_SASL:SASL_PLAINTEXT";

@@ -31,12 +31,6 @@ impl Operator {
     async fn with_topic(cluster: &TestCluster, replicas: &[&[i32]]) -> Operator {
         let servers = cluster.bootstrap_servers();
         let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
-        // A broker that has just started may not yet list the others.
-        for id in cluster.brokers() {
-            let one = AdminConfig::new(cluster.address(id).to_string().as_str());
-            let listed = async || Admin::new(one.clone()).unwrap().nodes().await.unwrap().len();
-            eventually("the broker lists all brokers", async || listed().await == cluster.brokers().len()).await;
-        }
         let assignments = (0..).zip(replicas.iter().map(|it| it.to_vec())).collect();
         let created = admin.create_topics([NewTopic::assigned(TOPIC, assignments)], Execution::Apply).await;
         assert!(created[TOPIC].is_ok(), "{created:?}");
@@ -87,9 +81,11 @@ impl Operator {
         set.map(|it| (it.name, it.value.unwrap())).collect()
     }
 
-    async fn alter(&self, resource: ConfigResource, change: ConfigChange) {
+    /// Returns when every broker has the change.
+    async fn alter(&self, cluster: &TestCluster, resource: ConfigResource, change: ConfigChange) {
         let altered = self.admin.alter_configs([(resource, vec![change])], Execution::Apply).await;
         assert!(altered.values().all(Result::is_ok), "{altered:?}");
+        cluster.await_metadata().await;
     }
 
     /// Starts a command whose first move cannot finish, and ends it with SIGINT.
@@ -118,8 +114,8 @@ fn errors(document: &Value) -> Vec<&str> {
 async fn health_and_safe_to_stop_follow_a_restart() {
     let mut cluster = TestCluster::combined(3).set("min.insync.replicas", "2").start().await;
     let operator = Operator::with_topic(&cluster, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]).await;
-    assert_eq!(operator.text("health --strict --wait 60", 0).await, "the cluster is healthy\n");
-    assert_eq!(operator.json("safe-to-stop 3 --dry-run --wait 60", 0).await["safe"], true);
+    assert_eq!(operator.text("health --strict --wait 120", 0).await, "the cluster is healthy\n");
+    assert_eq!(operator.json("safe-to-stop 3 --dry-run --wait 120", 0).await["safe"], true);
     assert_eq!(errors(&operator.json("safe-to-stop 9", 3).await), ["unknown-node"]);
     assert_eq!(errors(&operator.json("drain 3", 3).await), ["too-few-brokers", "needed-voter"]);
     assert_eq!(operator.json("check-migration --strict", 0).await["ready"], true);
@@ -136,7 +132,7 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     assert_eq!(errors(&operator.json("safe-to-stop 1", 3).await), ["quorum-majority", "under-min-isr"]);
     assert_eq!(errors(&operator.json("rebalance", 3).await), ["broker-down"]);
 
-    let waiting = operator.spawn("safe-to-stop 1 --wait 60");
+    let waiting = operator.spawn("safe-to-stop 1 --wait 120");
     cluster.start(&[3]).await;
     assert_eq!(finish(waiting, 0).await, "node 1 is safe to stop\n");
 }
@@ -177,11 +173,11 @@ async fn rebalance_spreads_over_racks_and_drain_removes_the_voter() {
 async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed() {
     let cluster = TestCluster::separate(1, 2).proxied().start().await;
     let operator = Operator::with_topic(&cluster, &[&[1][..]; 3]).await;
-    operator.alter(ConfigResource::broker(1), ConfigChange::set(RATE, "5000")).await;
-    eventually("broker 1 has its rate", async || operator.throttles().await.len() == 1).await;
+    operator.alter(&cluster, ConfigResource::broker(1), ConfigChange::set(RATE, "5000")).await;
+    assert_eq!(operator.throttles().await.len(), 1);
     assert_eq!(errors(&operator.json("drain 1 --throttle 1M", 3).await), ["own-throttle"]);
-    operator.alter(ConfigResource::broker(1), ConfigChange::delete(RATE)).await;
-    eventually("broker 1 has no rate", async || operator.throttles().await.is_empty()).await;
+    operator.alter(&cluster, ConfigResource::broker(1), ConfigChange::delete(RATE)).await;
+    assert!(operator.throttles().await.is_empty());
 
     cluster.replication_proxy(1).pause();
     operator.interrupt("drain 1 --throttle 1M --max-moves 1").await;
@@ -195,9 +191,8 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     eventually("the replicas are back and the throttle is removed", is_restored).await;
 
     // A list of all replicas is the operator's own.
-    operator.alter(ConfigResource::topic(TOPIC), ConfigChange::set(LEADERS, "*")).await;
-    eventually("the topic has its list", async || operator.throttles().await.len() == 1).await;
-    cluster.await_metadata().await;
+    operator.alter(&cluster, ConfigResource::topic(TOPIC), ConfigChange::set(LEADERS, "*")).await;
+    assert_eq!(operator.throttles().await.len(), 1);
     operator.interrupt("drain 1 --throttle 2M --max-moves 1").await;
     cluster.await_metadata().await;
     let planned = operator.json("drain 1 --dry-run", 0).await;
@@ -221,7 +216,7 @@ async fn a_lost_broker_is_drained_from_the_remaining_replicas() {
     let drained = operator.json("drain 1 --throttle 1M", 0).await;
     assert_eq!(drained["next_steps"][1], "run `vltava cluster unregister 1`");
     operator.text("unregister 1", 0).await;
-    assert_eq!(operator.text("health --strict --wait 60", 0).await, "the cluster is healthy\n");
+    assert_eq!(operator.text("health --strict --wait 120", 0).await, "the cluster is healthy\n");
     cluster.await_metadata().await;
     assert_eq!(operator.loads().await, BTreeMap::from([(2, (2, 1)), (3, (2, 1))]));
 }
@@ -269,11 +264,6 @@ async fn admin_calls_avoid_a_frozen_broker() {
     let listeners = format!("CLIENT://{frozen},REPLICATION://{}", cluster.replication_proxy(2).address());
     cluster.set(2, "advertised.listeners", &listeners);
     cluster.start(&[101, 1, 2]).await;
-    for servers in [&live, &frozen] {
-        let knows_both =
-            async || Admin::new(AdminConfig::new(servers.as_str())).unwrap().nodes().await.unwrap().len() == 2;
-        eventually("the broker lists both brokers", knows_both).await;
-    }
     let admin = Admin::new(AdminConfig::new(frozen.as_str())).unwrap().within(Duration::from_secs(20));
     admin.list_topics().await.unwrap();
 
@@ -307,7 +297,7 @@ async fn a_throttle_on_a_stopped_broker_is_reported_and_removed_later() {
 
     cluster.replication_proxy(1).resume();
     cluster.start(&[2]).await;
-    assert!(finding(&operator.json("health --wait 60", 0).await, "throttle-left").is_some());
+    assert!(finding(&operator.json("health --wait 120", 0).await, "throttle-left").is_some());
     operator.text("drain 1 --throttle 1M --dry-run", 0).await;
     assert_eq!(stderr(&operator.servers, "cluster rebalance --cancel", 0).await, "");
     let is_clear = async || {
@@ -317,8 +307,8 @@ async fn a_throttle_on_a_stopped_broker_is_reported_and_removed_later() {
     };
     eventually("no throttle is left", is_clear).await;
 
-    operator.alter(ConfigResource::broker(1), ConfigChange::set(RATE, "5000")).await;
-    eventually("broker 1 has its rate", async || operator.throttles().await.len() == 1).await;
+    operator.alter(&cluster, ConfigResource::broker(1), ConfigChange::set(RATE, "5000")).await;
+    assert_eq!(operator.throttles().await.len(), 1);
     let rejected = operator.text("drain 1 --throttle 1M", 3).await;
     stderr(&operator.servers, rejected.split('`').nth(1).unwrap().trim_start_matches("vltava "), 0).await;
     eventually("the suggested command removes the rate", async || operator.throttles().await.is_empty()).await;

@@ -24,6 +24,7 @@ async fn create(cluster: &TestCluster, replicas: &[i32], (key, value): (&str, &s
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).unwrap();
     let topic = NewTopic::assigned("t", [(0, replicas.to_vec())].into()).config(key, value);
     admin.create_topics([topic], Execution::Apply).await["t"].as_ref().unwrap();
+    cluster.await_metadata().await;
 }
 
 async fn write(cluster: &TestCluster, broker: i32, value: &'static str) {

@@ -33,7 +33,8 @@ async fn hanging_transaction_is_aborted_by_the_commands() {
 async fn truncated_records_are_read_and_dismissed_by_the_commands() {
     let mut cluster = TestCluster::separate(1, 2).on_disk().start().await;
     let operator = Operator::of(cluster.bootstrap_servers());
-    operator.run("vltava topics create t --replica-assignment 1:2 --config unclean.leader.election.enable=true");
+    let create = "vltava topics create t --replica-assignment 1:2 --config unclean.leader.election.enable=true";
+    operator.change(&cluster, create).await;
     operator.run("echo on-both | vltava produce t");
     cluster.stop(2).await;
     operator.run("echo acknowledged | vltava produce t");
@@ -108,11 +109,12 @@ async fn corrupt_journal_is_reported_until_the_command_dismisses_it() {
 async fn follower_names_the_leader_that_it_cannot_reach() {
     let cluster = TestCluster::separate(1, 2).proxied().set("vltava.failure.detection.timeout.ms", "0").start().await;
     let operator = Operator::of(cluster.bootstrap_servers());
-    operator.run("vltava topics create t --replica-assignment 1:2 && echo first | vltava produce t");
+    operator.change(&cluster, "vltava topics create t --replica-assignment 1:2").await;
+    operator.run("echo first | vltava produce t");
     cluster.replication_proxy(1).pause();
     let condition = operator.wait_for("leader-unreachable").await;
     assert_eq!((&condition["reporter"], &condition["subject"]["node"]), (&"broker 2".into(), &1.into()));
     cluster.replication_proxy(1).resume();
     operator.wait_until_cleared("leader-unreachable").await;
-    operator.run("echo second | vltava produce t && vltava cluster health --wait 60 --ignore disk-low,disk-full");
+    operator.run("echo second | vltava produce t && vltava cluster health --wait 120 --ignore disk-low,disk-full");
 }

@@ -18,7 +18,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use testkit::{BrokerProcess, eventually};
+use testkit::{BrokerProcess, TestCluster, eventually, wait_until};
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
 /// Each look starts a process.
@@ -73,6 +73,12 @@ impl Operator {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Runs a command line that changes the metadata, and returns when every broker of the cluster serves the change.
+    async fn change(&self, cluster: &TestCluster, line: &str) {
+        self.run(line);
+        cluster.await_metadata().await;
+    }
+
     /// Starts a command line that does not end by itself.
     fn spawn(&self, line: &str) -> Background {
         Background(self.shell(&format!("exec {line}")).stdout(Stdio::null()).spawn().unwrap())
@@ -99,11 +105,12 @@ impl Operator {
     }
 
     async fn wait_until_cleared(&self, name: &str) {
-        eventually(&format!("{name} is cleared"), async || {
+        let look = async || {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            self.conditions(name).is_some_and(|all| all.is_empty())
-        })
-        .await;
+            self.conditions(name)
+        };
+        let is_cleared = |found: &Option<Vec<Value>>| found.as_ref().is_some_and(Vec::is_empty);
+        wait_until(&format!("{name} is cleared"), look, is_cleared).await;
     }
 
     /// Runs the remedy's first command, and returns its output.

@@ -63,6 +63,38 @@ async fn node_at_a_limit_restarts_with_a_higher_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejected_work_names_its_key_and_passes_after_the_command() {
+    let mut node = start_node(&[("vltava.max.partitions", "100"), ("offsets.topic.num.partitions", "1")]).await;
+    let operator = Operator::of(node.address());
+    let group = "g".repeat(300);
+    operator.run("vltava topics create small --partitions 1 --config max.message.bytes=200");
+    operator.run("vltava groups reset first --topic small --to earliest --execute");
+    operator.run("vltava configs alter --topic __consumer_offsets --set max.message.bytes=200");
+
+    let attempts = [
+        ("batch-too-large", format!("echo {group} | vltava produce small -X compression.type=none")),
+        ("state-too-large", format!("vltava groups reset {group} --topic small --to earliest --execute")),
+    ];
+    for (name, attempt) in attempts {
+        eventually("the attempt fails", async || !operator.try_run(&attempt).status.success()).await;
+        let condition = operator.wait_for(name).await;
+        assert_eq!(condition["subject"]["key"], "max.message.bytes");
+        operator.run_command(&condition);
+        operator.wait_until_cleared(name).await;
+        operator.run(&attempt);
+    }
+
+    // The node is far from this limit.
+    assert!(!operator.try_run("vltava topics create wide --partitions 150").status.success());
+    let condition = operator.wait_for("limit-reached").await;
+    assert_eq!(condition["subject"]["key"], "vltava.max.partitions");
+    node.stop();
+    let _restarted = operator.spawn(condition["command"].as_str().unwrap());
+    operator.wait_until_cleared("limit-reached").await;
+    operator.run("vltava topics create wide --partitions 150");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejected_connections_are_accepted_after_the_command() {
     let node = start_node(&[("max.connections.per.ip", "12")]).await;
     let accepted = async || {
@@ -181,7 +213,7 @@ async fn broker_that_ignores_group_denials_is_reported_until_it_has_the_claim() 
     cluster.set(2, CLAIM, "groups");
     cluster.restart(2).await;
     operator.wait_until_cleared("group-denials-ignored").await;
-    operator.run(&format!("{DENY} payments"));
+    operator.change(&cluster, &format!("{DENY} payments")).await;
     assert!(operator.run("vltava cluster check-migration").contains("Apache Kafka would ignore"));
 }
 

@@ -167,8 +167,10 @@ async fn writes_below_the_minimum_isr_are_named_and_continue_after_the_commands(
     let replicated = "--replica-assignment 1:2 --config min.insync.replicas=2";
     operator.run(&format!("vltava topics create __share_group_state {replicated} && {CREATE_DLQ} {replicated}"));
     operator.run("vltava topics create __consumer_offsets --replica-assignment 1 --config cleanup.policy=compact");
-    operator.run("vltava topics create jobs --replica-assignment 1 && echo job | vltava produce jobs");
+    operator.change(&cluster, "vltava topics create jobs --replica-assignment 1").await;
+    operator.run("echo job | vltava produce jobs");
     operator.configure("share.auto.offset.reset=earliest --set errors.deadletterqueue.topic.name=dlq.jobs");
+    cluster.await_metadata().await;
     cluster.stop(2).await;
     let _worker = operator.spawn(&format!("{WORK} --ack reject"));
     let unassigned = operator.wait_for("share-state-failing").await;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use testkit::{BrokerProcess, eventually};
+use testkit::{BrokerProcess, eventually, in_time};
 use tokio::io::AsyncReadExt;
 
 use super::{Operator, start_node};
@@ -226,9 +226,8 @@ async fn node_uses_the_new_keys_in_its_file_without_a_restart() {
             break;
         }
     };
-    let limit = std::time::Duration::from_secs(120);
-    tokio::time::timeout(limit, await_key("first-key")).await.unwrap();
+    in_time("a request with the first key", await_key("first-key")).await;
     let text = std::fs::read_to_string(node.configuration()).unwrap();
     std::fs::write(node.configuration(), text.replace("first-key", "second-key")).unwrap();
-    tokio::time::timeout(limit, await_key("second-key")).await.unwrap();
+    in_time("a request with the second key", await_key("second-key")).await;
 }

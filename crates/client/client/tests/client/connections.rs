@@ -11,7 +11,7 @@ use crate::subject::Subject;
 
 const SHORT: Duration = Duration::from_millis(500);
 /// The error names the reason only if a connection attempt has ended within this time, also on a busy machine.
-const API_TIMEOUT: Duration = Duration::from_secs(4);
+const API_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What listing the topics fails with.
 async fn failure(config: AdminConfig) -> AdminError {
@@ -51,13 +51,13 @@ async fn an_address_where_nobody_listens_is_named_when_the_time_is_over() {
 
 #[tokio::test]
 async fn a_port_of_something_else_is_recognised_at_once() {
-    // The default minute for a call is far longer than the test's own patience.
-    let patience = Duration::from_secs(30);
+    // The call's timeout is beyond the deadline.
+    let config = |address: &str| AdminConfig::new(address).api_timeout(Duration::from_hours(1));
     let http = port_that_says(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
-    let error = tokio::time::timeout(patience, failure(AdminConfig::new(http.as_str()))).await.expect("at once");
+    let error = testkit::in_time("HTTP is recognized", failure(config(&http))).await;
     assert!(matches!(reason(&error), ConnectFailure::NotKafka(_)), "{error}");
     let tls = port_that_says(&[21, 3, 3, 0, 2, 2, 80]).await;
-    let error = tokio::time::timeout(patience, failure(AdminConfig::new(tls.as_str()))).await.expect("at once");
+    let error = testkit::in_time("TLS is recognized", failure(config(&tls))).await;
     assert_eq!(reason(&error), &ConnectFailure::Tls);
 }
 

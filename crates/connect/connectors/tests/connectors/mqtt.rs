@@ -2,7 +2,6 @@
 
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
 
 use connect_api::testing::TestHost;
 use connect_api::{Config, ConnectorContext, SourceTask, Task, TaskContext};
@@ -101,6 +100,6 @@ async fn trial_does_not_join_a_shared_subscription() {
     context.is_trial = true;
     let Task::Source(mut task) = connector.start(context).await.unwrap() else { panic!("a sink") };
     // A shared subscription gets no retained messages.
-    let batch = tokio::time::timeout(Duration::from_secs(60), task.poll()).await.unwrap().unwrap();
+    let batch = tokio::time::timeout(testkit::DEADLINE, task.poll()).await.unwrap().unwrap();
     assert_eq!(batch.records[0].key.value.to_string(), "sensors/r");
 }

@@ -15,18 +15,19 @@ fn column<'a>(rows: &'a Value, field: &str) -> Vec<&'a Value> {
     rows.as_array().expect("a list").iter().map(|row| &row[field]).collect()
 }
 
-async fn create(admin: &Admin, name: &str, replicas: &[i32], min_isr: &str) {
+/// Returns when every broker serves the topic.
+async fn create(cluster: &TestCluster, name: &str, replicas: &[i32], min_isr: &str) {
+    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
     let topic = NewTopic::assigned(name, BTreeMap::from([(0, replicas.to_vec())]));
     let created = admin.create_topics([topic.config("min.insync.replicas", min_isr)], Execution::Apply).await;
     created[name].as_ref().expect("the topic is created");
+    cluster.await_metadata().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let mut cluster = TestCluster::combined(3).start().await;
-    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
-    create(&admin, "orders", &[3, 1, 2], "2").await;
-    cluster.await_metadata().await;
+    create(&cluster, "orders", &[3, 1, 2], "2").await;
     let browser = support::start(&cluster.address(1).to_string(), &[]).await;
     eventually("the cluster is healthy", async || browser.json("/").await["health"]["tone"] == "ok").await;
     let overview = browser.json("/").await;
@@ -57,7 +58,7 @@ async fn a_throttled_reassignment_shows_what_is_left_to_copy() {
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
     let browser = support::start(&cluster.bootstrap_servers(), &[]).await;
     assert!(browser.html("/operations/reassignments").await.contains("No reassignment is in progress"));
-    create(&admin, "big", &[1], "1").await;
+    create(&cluster, "big", &[1], "1").await;
     let (mut client, batch) =
         (Client::connect(cluster.address(1)).await, produce_request("big", 0, &[&"x".repeat(900_000)]));
     for _ in 0..5 {
@@ -69,6 +70,7 @@ async fn a_throttled_reassignment_shows_what_is_left_to_copy() {
         (ConfigResource::broker(1), vec![ConfigChange::set("leader.replication.throttled.rate", "1")]),
     ];
     assert!(admin.alter_configs(throttles, Execution::Apply).await.values().all(Result::is_ok));
+    cluster.await_metadata().await;
     admin.alter_partition_reassignments([(TopicPartition::new("big", 0), Some(vec![2]))]).await;
 
     let row = async || browser.json("/operations/reassignments").await["reassignments"][0].clone();
@@ -144,10 +146,8 @@ async fn no_node_is_safe_to_stop_while_topics_are_hidden() {
 async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     // The leader's lease lasts for twice this time.
     let mut cluster = TestCluster::combined(3).set("vltava.failure.detection.timeout.ms", "2000").start().await;
-    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
-    create(&admin, "orders", &[2, 3, 1], "2").await;
-    create(&admin, "local", &[1], "1").await;
-    cluster.await_metadata().await;
+    create(&cluster, "orders", &[2, 3, 1], "2").await;
+    create(&cluster, "local", &[1], "1").await;
     let browser = support::start(&cluster.address(1).to_string(), &[("page.timeout.ms", "1000")]).await;
     eventually("the overview loads", async || browser.get("/").await.text.contains("3 of 3")).await;
     cluster.kill(2).await;

@@ -1,8 +1,6 @@
 //! Dead letters of share groups and of connectors: their pages, the redrive, and the masking that follows them.
 #![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
-use std::time::Duration;
-
 use serde_json::json;
 use testkit::{TestBroker, eventually};
 use vltava_client::{
@@ -30,7 +28,7 @@ async fn reject_first(broker: &TestBroker, group: &str, topic: &str, letters: &s
     assert!(admin.alter_share_group_offsets(group, &start).await.unwrap().values().all(Result::is_ok));
     let mut consumer = ShareConsumer::new(ShareConsumerConfig::new(broker.address().to_string(), group)).unwrap();
     consumer.subscribe([topic]);
-    consumer.poll(Duration::from_secs(60)).await.unwrap().remove(0).reject();
+    consumer.poll(testkit::DEADLINE).await.unwrap().remove(0).reject();
     consumer.close().await.unwrap();
 }
 

@@ -293,6 +293,7 @@ async fn a_partition_without_a_leader_leaves_the_rest_of_the_lag() {
         .await;
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).unwrap();
     create_topic(&admin, "orders", 2).await;
+    cluster.await_metadata().await;
     commit(&admin, "billing", 0, 0).await;
     commit(&admin, "billing", 1, 0).await;
     let coordinator = admin.describe_groups(["billing"]).await["billing"].as_ref().unwrap().coordinator;

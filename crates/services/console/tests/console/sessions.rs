@@ -1,7 +1,5 @@
 //! Logging in and out, and the path prefix.
 
-use std::time::Duration;
-
 use reqwest::Method;
 use security::{Operation, ResourceType};
 use testkit::{IdentityProvider, TestBroker, eventually};
@@ -103,7 +101,7 @@ async fn deletion_and_password_change_end_sessions_and_their_live_tails() {
     alter("deleted", ScramChange::Delete(mechanism)).await;
     alter("changed", set("other")).await;
     for (browser, tail) in sessions.split_off(1) {
-        tokio::time::timeout(Duration::from_mins(2), tail.text()).await.expect("the tail ends").unwrap();
+        tokio::time::timeout(testkit::DEADLINE, tail.text()).await.expect("the tail ends").unwrap();
         assert_eq!(browser.get("/records/orders?as=json").await.status, 401);
     }
     sessions[0].0.html("/records/orders").await;

@@ -1,7 +1,5 @@
 //! Starts proxies and calls them.
 
-use std::time::Duration;
-
 use access::{HttpSettings, Service};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -106,7 +104,7 @@ impl Api {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        request.body(body.to_owned()).timeout(Duration::from_secs(90)).send().await.unwrap()
+        request.body(body.to_owned()).timeout(testkit::DEADLINE).send().await.unwrap()
     }
 
     pub async fn call(&self, request: &str, body: &str) -> Reply {
@@ -190,7 +188,7 @@ pub fn list(value: &Value) -> &Vec<Value> {
 pub async fn read_until(socket: &mut TcpStream, wanted: &str) -> String {
     let mut text = Vec::with_capacity(64 << 10);
     while !String::from_utf8_lossy(&text).contains(wanted) {
-        let read = tokio::time::timeout(Duration::from_secs(60), socket.read_buf(&mut text)).await;
+        let read = tokio::time::timeout(testkit::DEADLINE, socket.read_buf(&mut text)).await;
         assert!(matches!(read, Ok(Ok(1..))), "no {wanted} in {}", String::from_utf8_lossy(&text));
     }
     String::from_utf8_lossy(&text).into_owned()

@@ -17,7 +17,7 @@ use connect_api::{
 
 use crate::servers::postgres::{Database, PASSWORD, USER};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = testkit::DEADLINE;
 
 /// A database, and a connector whose offsets survive restarts of its task.
 struct Fixture {

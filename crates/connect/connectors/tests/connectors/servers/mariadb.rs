@@ -42,8 +42,7 @@ impl Database {
                 }
             }
         };
-        let mut connection =
-            tokio::time::timeout(Duration::from_secs(120), ready).await.expect("MariaDB did not start");
+        let mut connection = tokio::time::timeout(testkit::DEADLINE, ready).await.expect("MariaDB did not start");
         let name = format!("test_{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let setup = format!("CREATE DATABASE {name}; USE {name}; SET sql_mode = 'ANSI_QUOTES', time_zone = '+00:00'");
         connection.query_drop(setup).await.unwrap();

@@ -54,7 +54,7 @@ impl Bucket {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), ready).await.expect("MinIO did not start");
+        tokio::time::timeout(testkit::DEADLINE, ready).await.expect("MinIO did not start");
         Some(Bucket { url, name, client })
     }
 

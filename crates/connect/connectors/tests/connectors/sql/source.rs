@@ -30,7 +30,7 @@ impl Source {
 
     /// The batch may have only the table's identity.
     async fn poll_once(&mut self) -> Result<SourceBatch> {
-        let batch = tokio::time::timeout(Duration::from_secs(60), self.task.poll()).await.unwrap()?;
+        let batch = tokio::time::timeout(testkit::DEADLINE, self.task.poll()).await.unwrap()?;
         self.host.store(&batch);
         Ok(batch)
     }
@@ -273,7 +273,7 @@ async fn name_without_a_table_and_a_recreated_table_are_reported() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), is_reported).await.unwrap();
+        tokio::time::timeout(testkit::DEADLINE, is_reported).await.unwrap();
     }
 }
 

@@ -17,6 +17,7 @@ async fn survives_kills(seed: u64, protocol: GroupProtocol) {
     let mut cluster = builder.set("broker.session.timeout.ms", "2000").start().await;
     let app = App::on(cluster.bootstrap_servers());
     app.create(&[("lines", 3), ("totals", 2)]).await;
+    cluster.await_metadata().await;
     let topology = || app.word_count(Materialized::new("counts").emit_every_update());
     let start = async |index: usize| {
         let config = app.config(&index.to_string()).exactly_once().threads(index + 1).group_protocol(protocol);
