@@ -117,12 +117,30 @@ def behind(it: Pipeline) -> None:
     expect(rows == [{"id": 1, "n": -1, "note": "a"}, {"e": "y", "id": 2, "n": 2}, None,
                     {"e": "y", "id": 3, "m": 4294967295}, {"id": 4}], str(rows))
     it.shows("behind.t (DDL)")
+    found = column_ids(it, len(rows))
+    expect(found == [None, None, None, {"m": ["n", 0]}, {}], str(found))
 
+
+def column_ids(it: Pipeline, count: int) -> list[object]:
     with closing(consumer(it.node)) as reader:
         reader.assign([position(it.reader("t").topic, 0, 0)])
-        headers: list[Any] = [message.headers() or [] for message in reader.consume(len(rows), TIMEOUT_SECONDS)]
-    former_names = [dict(pairs).get("__vltava.former.names") for pairs in headers]
-    expect(former_names == [None, None, None, b'{"m":["n"]}', None], str(former_names))
+        headers: list[Any] = [message.headers() or [] for message in reader.consume(count, TIMEOUT_SECONDS)]
+    texts = [dict(pairs).get("__vltava.column.ids") for pairs in headers]
+    return [text and json.loads(text)["ids"] for text in texts]
+
+
+def identity(it: Pipeline) -> None:
+    """A column's id survives renames and restarts, and a new column of the same name gets another."""
+    it.sql("CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
+    it.stream()
+    swap = "CHANGE A b int, CHANGE b a int"
+    for number, change in enumerate([swap, swap, "DROP a, ADD a int", "DROP a, ADD a int"]):
+        it.sql(f"ALTER TABLE t {change}; INSERT INTO t VALUES ({number}, 1, 2)")
+        it.catch_up()
+        it.stop()
+        it.stream()
+    found = column_ids(it, 4)
+    expect(found == [{"a": ["b", 0], "b": ["a", 0]}, *({"a": ["a", n], "b": ["b", 0]} for n in (0, 3, 4))], str(found))
 
 
 def settings(it: Pipeline) -> None:
@@ -276,7 +294,7 @@ def merged_keys(it: Pipeline) -> None:
     it.fails("share a key")
 
 
-SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged,
+SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, identity, settings, mysql_failures.purged,
                                            mysql_edges.swapped, truncated, mysql_history.history,
                                            mysql_pipelines.copied, mysql_pipelines.coverage,
                                            mysql_failures.reset_while_running]

@@ -1,9 +1,9 @@
 //! Debezium's keys, records and types, as far as the connectors for PostgreSQL and MySQL share them.
 
+pub(crate) mod column_ids;
 pub(crate) mod coverage;
 pub(crate) mod envelopes;
 pub(crate) mod keys;
-pub(crate) mod renames;
 pub(crate) mod selection;
 pub(crate) mod time;
 pub(crate) mod topics;

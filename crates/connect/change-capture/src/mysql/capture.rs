@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::binlog::FIRST_POSITION;
 use super::catalog::{Catalog, Column, Definition, Name, SqlType};
+use super::column_ids::AlteredColumns;
 use super::config::Settings;
 use super::events::{Events, Source};
 use super::history::{self, History};
@@ -21,7 +22,6 @@ use super::wire::Wire;
 use super::{coverage, partition, schema_changes, snapshot};
 use crate::debezium::coverage::{Names, OFFSET_KEY as LISTS_KEY, Unmatched, lists};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
-use crate::debezium::renames::FormerNames;
 use crate::debezium::topics::Topics;
 use crate::debezium::waiting::{LOCK_TIMEOUT, is_blocked};
 use crate::incremental::topic::Received;
@@ -52,8 +52,7 @@ pub(super) struct Capture {
     /// The columns that the catalog has shown, newest first. The binlog can still have those that are gone.
     pub known: HashMap<Name, Vec<Column>>,
     pub history: History,
-    /// The renames of columns that this task has streamed, by the stored name of their table.
-    pub former_names: HashMap<Name, FormerNames>,
+    pub columns: AlteredColumns,
     /// The connection that holds the lock of `snapshot.locking.mode=extended`, until the task has to wait.
     pub lock: Option<Wire>,
     unmatched: Unmatched,
@@ -88,7 +87,7 @@ impl Capture {
             signals: None,
             known: HashMap::new(),
             history: History::default(),
-            former_names: HashMap::new(),
+            columns: AlteredColumns::default(),
             lock: None,
             unmatched: Unmatched::default(),
             lists: lists(&settings.config, "database"),
@@ -144,6 +143,7 @@ impl Capture {
             coverage::report_added(self, previous, &tables).await?;
         }
         self.history = History::load(&server, &*self.host, previous.as_ref()).await?;
+        self.columns = AlteredColumns::load(previous.as_ref());
         match stored {
             Some(offset) => Box::pin(self.resume(offset)).await?,
             None if mode.ends_with("recovery") => {
@@ -311,8 +311,8 @@ impl Capture {
         let Definition { name, columns, .. } = &definition;
         self.unmatched
             .note(&Names::new(&name.database, &name.table, columns.iter().map(|it| &it.name)), &self.settings.config);
-        let former_names = self.former_names.get(&self.server.stored_name(name.clone())).cloned().unwrap_or_default();
-        Table::new(definition, &former_names, &self.settings, &self.events.envelopes)
+        let ids = self.columns.get(&self.server.stored_name(name.clone()));
+        Table::new(definition, ids, &self.settings, &self.events.envelopes)
     }
 
     /// The `source` of rows that a query has read.
@@ -343,6 +343,7 @@ impl Capture {
         let mut written = self.offset.write();
         written.extend(self.queue.write().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
         written.insert(LISTS_KEY.to_owned(), self.lists.as_str().into());
+        self.columns.write(&mut written, &self.settings.config);
         let mut offsets = self.history.take_changes(&mut written, &self.settings.config);
         offsets.push((self.partition.clone(), Some(written)));
         if self.lock.is_some() && is_blocked(&self.batches).await {

@@ -322,6 +322,35 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
+    /// Applies a statement's renames and drops to the ids of a table's columns.
+    fn follow_columns(&mut self, name: &Name, sql: &str) {
+        let Capture { server, history, known, columns, .. } = &mut *self.capture;
+        // With this setting, MariaDB logs an ALTER twice.
+        if server.variable("binlog_alter_two_phase") == "ON" {
+            return;
+        }
+
+        // The statement need not spell a name as the events do. The best source comes first. The catalog may be ahead of the stream.
+        let is_same = |other: &Name| server.stored_name(other.clone()) == *name;
+        let tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
+        let mapped = tables.filter(|it| is_same(&it.definition.name)).flat_map(|it| &it.definition.columns);
+        let shape = history.known(name).unwrap_or_default();
+        let described = known.iter().filter(|(other, _)| is_same(other)).flat_map(|(_, columns)| columns);
+        let mut spellings = Vec::from_iter(mapped.map(|column| column.name.as_str()));
+        spellings.extend(shape.columns.iter().map(|column| column.name.as_str()));
+        let is_exact = !spellings.is_empty();
+        if !is_exact {
+            spellings.extend(described.map(|column| column.name.as_str()));
+        }
+
+        let exists = |column: &str| {
+            let is_listed = spellings.iter().any(|it| it.to_lowercase() == column.to_lowercase());
+            is_listed && (is_exact || !columns.get(name).is_some_and(|ids| ids.is_vacated(column)))
+        };
+        let changes = Parsed::new(sql, server.is_mariadb).column_changes(exists);
+        columns.alter(name, changes, &spellings, self.source.time_us);
+    }
+
     async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
         let settings = self.capture.settings.clone();
         for name in ddl.names.iter().filter(|_| ddl.changes_rows) {
@@ -332,6 +361,11 @@ impl<'a> Changes<'a> {
             if has_copies {
                 self.report_ddl(name, "DDL", CHANGED_ROWS, sql).await?;
             }
+        }
+        if let Some(name) = ddl.names.first()
+            && settings.captures(name)?
+        {
+            self.follow_columns(name, sql);
         }
         let capture = &mut *self.capture;
         let has_all_tables = !settings.config.flag("schema.history.internal.store.only.captured.tables.ddl");
@@ -354,12 +388,6 @@ impl<'a> Changes<'a> {
                 continue;
             }
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
-            let renamed_columns = Parsed::new(sql, capture.server.is_mariadb).renamed_columns();
-            if ddl.renames || ddl.action == "DROP" {
-                capture.former_names.remove(name);
-            } else if !renamed_columns.is_empty() && capture.former_names.len() < MAX_CACHED {
-                capture.former_names.entry(name.clone()).or_default().rename(&renamed_columns);
-            }
             capture.server.check_cascades(name, sql)?;
             if ddl.has_boolean {
                 capture.warn_of_booleans(name);

@@ -147,19 +147,30 @@ impl<'a> Parsed<'a> {
         self.body().is_some_and(|body| body.split().into_iter().any(renames))
     }
 
-    /// The old and the new name of each column that ALTER TABLE renames.
-    pub(super) fn renamed_columns(&self) -> Vec<(String, String)> {
-        let renamed = |mut clause: Words<'_>| {
-            let is_change = clause.eat("CHANGE");
-            let is_rename = !is_change && clause.eat("RENAME");
+    /// The old name of each column that ALTER TABLE changes, with its new name unless it is dropped.
+    ///
+    /// The binlog also has a clause with IF EXISTS that had no effect. A needless drop does no harm.
+    pub(super) fn column_changes(&self, exists: impl Fn(&str) -> bool) -> Vec<(String, Option<String>)> {
+        let change = |mut clause: Words<'_>| {
+            let verb = clause.peek("DROP MODIFY CHANGE RENAME").then(|| clause.next())??.to_ascii_uppercase();
             let has_column = clause.eat("COLUMN");
-            clause.condition();
-            let from = clause.next().filter(|_| is_change || (is_rename && has_column))?;
-            let to = if is_change || clause.eat("TO") { clause.next()? } else { return None };
-            (from != to).then(|| (from.to_owned(), to.to_owned()))
+            let is_other = verb == "RENAME" || clause.is_constraint() || clause.peek("PARTITION");
+            if is_other && !has_column {
+                return None;
+            }
+            let is_conditional = clause.condition();
+
+            let old = clause.next().filter(|old| !is_conditional || verb == "DROP" || exists(old))?;
+            let new = match &*verb {
+                "DROP" => None,
+                "MODIFY" => Some(old),
+                "RENAME" => Some(clause.after("TO")?.next()?),
+                _ => Some(clause.next()?),
+            };
+            Some((old.to_owned(), new.map(str::to_owned)))
         };
         let clauses = self.body().filter(|_| self.starts_with("ALTER")).map(Words::split);
-        clauses.into_iter().flatten().filter_map(renamed).collect()
+        clauses.into_iter().flatten().filter_map(change).collect()
     }
 
     /// The character set of CREATE DATABASE or ALTER DATABASE.

@@ -122,7 +122,7 @@ impl Events {
         }
         let transaction = self.envelopes.count(&table.id, || source.transaction_id());
         let source = self.source(source, table.database.clone(), table.name.clone().into());
-        let headers = [header, table.former_names.clone()];
+        let headers = [header, table.column_ids.clone()];
         self.envelopes.change(op, &table.topic, &table.envelope, key, [before, after, source, transaction], headers);
     }
 

@@ -16,7 +16,7 @@ use super::capture::{Capture, MAX_CACHED};
 use super::catalog::{Definition, Name};
 use super::ddl::Parsed;
 use super::events::Source;
-use super::offset::{Position, checksum};
+use super::offset::{Position, checksum, position_text};
 use super::schema_changes::{MAX_LOOKAHEAD_BYTES, definition_after};
 use super::server::Server;
 use super::shape::{Shape, charset_of, check_labels};
@@ -83,8 +83,7 @@ impl History {
     }
 
     fn seal(&self, offset: &SourceOffset) -> Value {
-        let position = json!(["file", "pos", "gtids"].map(|key| offset.get(key))).to_string();
-        (self.checksum ^ checksum(&position)).into()
+        (self.checksum ^ checksum(&position_text(offset))).into()
     }
 
     pub(super) fn has_changes(&self) -> bool {
@@ -119,7 +118,7 @@ impl History {
         }
     }
 
-    fn known(&self, name: &Name) -> Option<Shape> {
+    pub(super) fn known(&self, name: &Name) -> Option<Shape> {
         self.shapes.get(name).filter(|shape| !shape.columns.is_empty()).cloned()
     }
 }

@@ -15,6 +15,7 @@ mod capture;
 mod catalog;
 mod changes;
 mod charset;
+mod column_ids;
 mod config;
 mod connection;
 mod coverage;

@@ -63,6 +63,11 @@ impl Cursor {
     }
 }
 
+/// The keys of a written offset that say where the stream continues.
+pub(super) fn position_text(offset: &SourceOffset) -> String {
+    json!(["file", "pos", "gtids"].map(|key| offset.get(key))).to_string()
+}
+
 pub(super) fn checksum(text: &str) -> u32 {
     let mut crc = flate2::Crc::new();
     crc.update(text.as_bytes());

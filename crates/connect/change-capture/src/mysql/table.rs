@@ -11,8 +11,8 @@ use super::config::Settings;
 use super::rows::Cell;
 use super::source_type::SourceType;
 use super::types::Codec;
+use crate::debezium::column_ids::ColumnIds;
 use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
-use crate::debezium::renames::FormerNames;
 use crate::debezium::selection::Mask;
 use crate::debezium::topics::topic;
 
@@ -45,8 +45,8 @@ pub(super) struct Table {
     pub name: Text,
     pub topic: Text,
     pub envelope: Schema,
-    /// The header of its events, if a column has been renamed.
-    pub former_names: Option<Header>,
+    /// The header of its events, if a name has passed from one column to another or was changed.
+    pub column_ids: Option<Header>,
     key: Fields,
     row: Fields,
     is_strict: bool,
@@ -56,7 +56,7 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(
         definition: Definition,
-        former_names: &FormerNames,
+        ids: Option<&ColumnIds>,
         settings: &Arc<Settings>,
         envelopes: &Envelopes,
     ) -> Result<Table> {
@@ -117,7 +117,7 @@ impl Table {
             fields(&captured, false)?,
         );
         Ok(Table {
-            former_names: former_names.header(&row.schema, config),
+            column_ids: ids.and_then(|ids| ids.header(&row.schema, config)),
             envelope: envelopes.envelope(&row.schema).named(schema_name(config, &topic, "Envelope")),
             database: definition.name.database.as_str().into(),
             name: definition.name.table.as_str().into(),

@@ -19,11 +19,13 @@ fn random(mut state: u64) -> impl FnMut() -> u8 {
 }
 
 #[test]
-fn alter_table_names_its_renamed_columns() {
-    let sql = "ALTER TABLE t RENAME COLUMN a TO b, CHANGE `c c` d int, CHANGE COLUMN e e text, RENAME INDEX f TO g, \
-        MODIFY h int, RENAME TO u";
-    let expected = [("a", "b"), ("c c", "d")].map(|(from, to)| (from.to_owned(), to.to_owned()));
-    assert_eq!(Parsed::new(sql, false).renamed_columns(), expected);
+fn alter_table_names_its_changed_and_dropped_columns() {
+    let sql = "ALTER TABLE t RENAME COLUMN a TO b, CHANGE `c c` d int, RENAME INDEX f TO g, MODIFY h int, RENAME TO u, \
+        DROP i, DROP COLUMN IF EXISTS `key`, DROP PRIMARY KEY, DROP INDEX j, ADD k int, ALTER l DROP DEFAULT, \
+        CHANGE IF EXISTS m n int";
+    let expected = [("a", Some("b")), ("c c", Some("d")), ("h", Some("h")), ("i", None), ("key", None)];
+    let expected = expected.map(|(old, new)| (old.to_owned(), new.map(str::to_owned)));
+    assert_eq!(Parsed::new(sql, false).column_changes(|_| false), expected);
 }
 
 #[test]

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use super::backlog::Unread;
 use super::catalog::{Catalog, Definition, Listed, get};
+use super::column_ids::KnownColumns;
 use super::config::Settings;
 use super::events::{Events, now_us};
 use super::offset::{self, Lsn, Offset, Progress};
-use super::renames::ColumnNames;
 use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
@@ -59,8 +59,8 @@ pub(super) struct Capture {
     pub details: SourceOffset,
     /// See [`incarnation::COMMIT_KEY`].
     pub last_commit: Option<Lsn>,
+    pub columns: KnownColumns,
     unmatched: Unmatched,
-    column_names: ColumnNames,
     queue: Queue,
     queue_text: Option<String>,
     has_queue_changed: bool,
@@ -90,7 +90,7 @@ impl Capture {
             details: SourceOffset::new(),
             last_commit: None,
             unmatched: Unmatched::default(),
-            column_names: ColumnNames::default(),
+            columns: KnownColumns::default(),
             queue: Queue::default(),
             queue_text: None,
             has_queue_changed: false,
@@ -172,6 +172,7 @@ impl Capture {
     async fn start_new(&mut self) -> Result<()> {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
+        self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, None).await?;
         slot::remove(&self.catalog, self.settings.slot()).await?;
         self.set_phase("creating the slot");
         let exported = slot::create(&self.settings).await?;
@@ -188,6 +189,7 @@ impl Capture {
 
     async fn resume(&mut self, mut offset: Offset) -> Result<()> {
         self.publish().await?;
+        self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, self.previous.as_ref()).await?;
         offset.snapshot = offset.snapshot.filter(|_| self.settings.takes_snapshot());
         let last_commit = Some(offset.resume);
         if offset.snapshot.is_none() && self.settings.snapshot_mode() != "always" {
@@ -232,7 +234,6 @@ impl Capture {
         self.check_publication().await?;
         let tables = self.tables().await?;
         add_topics(&mut self.topics, &tables, &self.settings)?;
-        self.read_column_names(&Vec::from_iter(tables.iter().map(|table| table.oid))).await?;
         if self.catalog.value("SELECT current_setting('synchronous_standby_names') LIKE '%*%'").await? {
             let message = "`*` in synchronous_standby_names matches this connector, so commits may wait for it; list \
                 the standbys by name";
@@ -267,17 +268,11 @@ impl Capture {
         &mut self.queue
     }
 
-    /// A table's records name the renames that the catalog has shown by the last such call.
-    pub(super) async fn read_column_names(&mut self, tables: &[u32]) -> Result<()> {
-        self.column_names.read(&self.catalog, tables).await
-    }
-
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
         let names = Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|it| &it.name));
         self.unmatched.note(&names, &self.settings.config);
-        let former_names = self.column_names.former_names(&definition);
-        Table::new(definition, &former_names, &self.settings, &self.events)
+        Table::new(definition, &self.settings, &self.events)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -299,6 +294,7 @@ impl Capture {
         }
         let mut written = offset.write();
         written.extend(self.details.clone());
+        self.columns.write(&mut written, &self.settings.config);
         written.extend(self.last_commit.map(|commit| (incarnation::COMMIT_KEY.to_owned(), commit.0.into())));
         written.extend(self.queue_text.as_deref().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
         if let Some(fingerprint) = &mut self.fingerprint {

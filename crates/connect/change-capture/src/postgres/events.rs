@@ -160,7 +160,7 @@ impl Events {
         }
         let parts =
             [before, after, self.source(source, &table.schema_name, &table.name), self.count(&table.id, source)];
-        self.envelopes.change(op, &table.topic, &table.envelope, key, parts, [header, table.former_names.clone()]);
+        self.envelopes.change(op, &table.topic, &table.envelope, key, parts, [header, table.column_ids.clone()]);
     }
 
     fn skip(&self, table: &Table, source: &Source, reason: &str) {

@@ -8,11 +8,13 @@
 //!      └──────────────────── positions whose offsets are stored ──────┘
 //! ```
 
+mod attributes;
 mod backfill;
 mod backlog;
 mod capture;
 mod catalog;
 mod chunks;
+mod column_ids;
 mod config;
 pub mod connection;
 mod drift;
@@ -22,7 +24,6 @@ mod incarnation;
 mod offset;
 mod pgoutput;
 mod publication;
-mod renames;
 mod replication;
 mod signals;
 mod slot;

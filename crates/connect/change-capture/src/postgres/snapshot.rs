@@ -246,8 +246,9 @@ impl Scan {
         query: Option<&str>,
     ) -> Result<Scan> {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
-        capture.read_column_names(&[definition.oid]).await?;
-        let table = capture.table(definition)?;
+        let (ids, _) = capture.columns.identify(&capture.catalog, &definition, None).await?;
+        let mut table = capture.table(definition)?;
+        table.set_ids(&ids);
         if capture.catalog.value(&format!("SELECT row_security_active({}::oid)", listed.oid)).await? {
             table.copy_differs(
                 "row security",

@@ -17,7 +17,7 @@ use super::pgoutput::{Cell, Change, Event, Relation};
 use super::replication::{Feed, Item};
 use super::table::Table;
 use super::visibility::Streamed;
-use super::{signals, slot};
+use super::{column_ids, signals, slot};
 
 /// The pause after the socket was empty. It turns many small reads and batches into a few large ones.
 const LINGER: Duration = Duration::from_millis(2);
@@ -38,6 +38,8 @@ pub(super) struct Stream<'a> {
     backlog: Option<Backlog>,
     /// `None` for a table that is not captured.
     tables: HashMap<u32, Option<(Relation, Table)>>,
+    /// By table, the next transaction that has changed its columns, if the catalog was ahead of its description.
+    next_ddl: HashMap<u32, u32>,
     /// The OID of the signal table, once the server has described it.
     signal_table: Option<u32>,
     backfill: Backfill,
@@ -68,6 +70,7 @@ impl<'a> Stream<'a> {
             offset,
             backlog,
             tables: HashMap::new(),
+            next_ddl: HashMap::new(),
             source: Source::new("false"),
             last_commit,
             commit: Lsn::default(),
@@ -267,18 +270,38 @@ impl<'a> Stream<'a> {
             return Ok(());
         }
         let definition = self.capture.catalog.definition(&relation).await?;
-        self.capture.read_column_names(&[relation.oid]).await?;
-        self.define(relation, definition)
+        self.define(relation, definition).await
     }
 
-    fn define(&mut self, relation: Relation, definition: Definition) -> Result<()> {
+    async fn define(&mut self, relation: Relation, definition: Definition) -> Result<()> {
+        let streamed = self.current.map(|current| column_ids::Streamed {
+            position: (self.commit.0, current.lsn.0),
+            xid: current.xid,
+            time_us: self.source.time_us,
+        });
+        let (ids, next_xid) = self.capture.columns.identify(&self.capture.catalog, &definition, streamed).await?;
+        self.next_ddl.remove(&relation.oid);
+        self.next_ddl.extend(next_xid.map(|xid| (relation.oid, xid)));
+
         // The server repeats the message after each ANALYZE, for example. The old schemas are cached downstream.
-        let table = match self.tables.remove(&relation.oid).flatten() {
+        let mut table = match self.tables.remove(&relation.oid).flatten() {
             Some((_, table)) if table.definition == definition => table,
             _ => self.capture.table(definition)?,
         };
+        table.set_ids(&ids);
         self.tables.insert(relation.oid, Some((relation, table)));
         Ok(())
+    }
+
+    /// DDL can commit before a transaction with a lower id. Then no further message comes to correct the columns' ids.
+    async fn check_ids(&mut self, oid: u32) -> Result<()> {
+        let Some((ddl, current)) = self.next_ddl.get(&oid).zip(self.current) else { return Ok(()) };
+        match self.tables.get(&oid) {
+            Some(Some((relation, table))) if current.xid.wrapping_sub(*ddl).cast_signed() > 0 => {
+                self.define(relation.clone(), table.definition.clone()).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Widens a table's schema for a new row with a null in a column that is required by now, or a new enum label.
@@ -292,10 +315,11 @@ impl<'a> Stream<'a> {
         for ((column, current), cell) in definition.columns.iter_mut().zip(current.columns).zip(cells) {
             column.widen(current.sql, cell);
         }
-        self.define(relation, definition)
+        self.define(relation, definition).await
     }
 
     async fn change(&mut self, change: &Change) -> Result<()> {
+        self.check_ids(change.table).await?;
         if let Some(new) = &change.new {
             self.fit(change.table, new).await?;
         }

@@ -11,8 +11,8 @@ use super::config::Settings;
 use super::pgoutput::Cell;
 use super::publication::PARTIAL_KEY;
 use super::types::{self, Codec, SqlType};
+use crate::debezium::column_ids::ColumnIds;
 use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
-use crate::debezium::renames::FormerNames;
 use crate::debezium::selection::Mask;
 use crate::debezium::topics::topic;
 
@@ -58,8 +58,8 @@ pub(super) struct Table {
     pub name: Text,
     pub topic: Text,
     pub envelope: Schema,
-    /// The header of its events, if a column has been renamed.
-    pub former_names: Option<Header>,
+    /// The header of its events, if a name has passed from one column to another or was changed.
+    pub column_ids: Option<Header>,
     /// Whether old rows contain all columns of the key.
     has_old_key: bool,
     key: Option<Fields>,
@@ -69,12 +69,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(
-        definition: Definition,
-        former_names: &FormerNames,
-        settings: &Arc<Settings>,
-        schemas: &Envelopes,
-    ) -> Result<Table> {
+    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, schemas: &Envelopes) -> Result<Table> {
         let (config, selection) = (&settings.config, &settings.selection);
         let id = format!("{}.{}", definition.schema, definition.name);
         let topic = topic(&definition.schema, &definition.name, config);
@@ -110,7 +105,7 @@ impl Table {
             settings.warn(&id, "identity", NO_OLD_KEY);
         }
         Ok(Table {
-            former_names: former_names.header(&row.schema, config),
+            column_ids: None,
             envelope: schemas.envelope(&row.schema).named(schema_name("Envelope")),
             has_old_key,
             settings: settings.clone(),
@@ -123,6 +118,10 @@ impl Table {
             topic: topic.into(),
             definition,
         })
+    }
+
+    pub(super) fn set_ids(&mut self, ids: &ColumnIds) {
+        self.column_ids = ids.header(&self.row.schema, &self.settings.config);
     }
 
     /// Whether a key or value contains the column at `index`.

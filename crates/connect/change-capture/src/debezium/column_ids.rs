@@ -1,0 +1,141 @@
+//! Tells consumers which column a field is. In Debezium's events, a rename looks like a dropped and an added column, and
+//! a replaced column looks like the old one.
+//!
+//! A column's id is its first name with a number, which is 0 unless an earlier column had that name. So the events of most
+//! tables need no header, and the header of the others has only the fields whose id is not their name with 0.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use connect_api::{Config, Data, Header, Schema, SourceOffset, Text, Type};
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::envelopes::field_name;
+
+const HEADER: &str = "__vltava.column.ids";
+/// The key of the source offset for the ids of all tables, as compressed JSON. It is stored together with the position.
+pub(crate) const OFFSET_KEY: &str = "vltava_columns";
+const MAX_STORED_BYTES: usize = 64 << 10;
+const MAX_DECOMPRESSED_BYTES: u64 = 64 << 20;
+/// A table with more renamed or dropped names starts a new lineage.
+const MAX_NAMES: usize = 4096;
+
+pub(crate) type ColumnId = (String, i64);
+
+/// The ids of one table's columns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ColumnIds {
+    /// Ids and versions can be compared only within a lineage. A connector that has lost its offset starts another one.
+    pub lineage: i64,
+    /// Counts the statements that have renamed or dropped columns.
+    pub version: i64,
+    /// The id that a column with this name has, or gets when it is added.
+    pub by_name: BTreeMap<String, ColumnId>,
+}
+
+impl ColumnIds {
+    pub(crate) fn new(lineage: i64) -> ColumnIds {
+        ColumnIds { lineage, ..ColumnIds::default() }
+    }
+
+    pub(crate) fn id_of(&self, name: &str) -> ColumnId {
+        self.by_name.get(name).cloned().unwrap_or_else(|| (name.to_owned(), 0))
+    }
+
+    /// Whether a column has given up this name. A new column may have taken it since.
+    pub(crate) fn is_vacated(&self, name: &str) -> bool {
+        self.by_name.get(name).is_some_and(|(first_name, number)| first_name == name && *number != 0)
+    }
+
+    /// Applies changes at once, so they may swap names. Each has a column's old name, and its new one unless it is dropped.
+    pub(crate) fn alter(&mut self, changes: &[(String, Option<String>)]) {
+        if changes.is_empty() {
+            return;
+        }
+        if self.by_name.len() >= MAX_NAMES {
+            *self = ColumnIds::new(self.lineage.wrapping_add(1));
+        }
+
+        self.version = self.version.saturating_add(1);
+        let freed = changes.iter().map(|(old, _)| (old.clone(), (old.clone(), self.version)));
+        let taken = changes.iter().filter_map(|(old, new)| Some((new.clone()?, self.id_of(old))));
+        let entries: Vec<_> = freed.chain(taken).collect();
+        self.by_name.extend(entries);
+    }
+
+    /// The header for the events of a table with this row.
+    pub(crate) fn header(&self, row: &Schema, config: &Config) -> Option<Header> {
+        let mut ids = BTreeMap::new();
+        for (name, (first_name, number)) in &self.by_name {
+            let field = field_name(config, name);
+            if row.field_index(&field).is_some() {
+                ids.insert(field, (field_name(config, first_name), *number));
+            }
+        }
+        // Once events have had a header, later ones keep it. Otherwise they would look like those of a new lineage.
+        if ids.is_empty() && self.version <= 1 {
+            return None;
+        }
+
+        let text = json!({"lineage": self.lineage, "version": self.version, "ids": ids}).to_string();
+        Some(Header { key: Text::from_static(HEADER), data: Data::new(Schema::of(Type::String), text) })
+    }
+}
+
+/// The value for [`OFFSET_KEY`]. `None` if it is too large.
+pub(crate) fn encode(tables: &impl Serialize) -> Option<String> {
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(&serde_json::to_vec(tables).ok()?).ok()?;
+    Some(STANDARD.encode(encoder.finish().ok()?)).filter(|text| text.len() <= MAX_STORED_BYTES)
+}
+
+/// `None` for an offset of Debezium or of an earlier release.
+pub(crate) fn decode<T: DeserializeOwned>(offset: &SourceOffset) -> Option<T> {
+    let compressed = STANDARD.decode(offset.get(OFFSET_KEY)?.as_str()?).ok()?;
+    let mut text = Vec::new();
+    DeflateDecoder::new(&compressed[..]).take(MAX_DECOMPRESSED_BYTES).read_to_end(&mut text).ok()?;
+    serde_json::from_slice(&text).ok()
+}
+
+pub(crate) fn warn_of_size(config: &Config) {
+    let message = "the offset cannot hold the column names of all tables, so an Iceberg table can miss a rename around a \
+        restart of the task; divide the tables among several connectors";
+    config.warnings().warn("database (column ids)", message);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn alter(ids: &mut ColumnIds, changes: &[(&str, Option<&str>)]) {
+        ids.alter(&Vec::from_iter(changes.iter().map(|(old, new)| ((*old).to_owned(), new.map(str::to_owned)))));
+    }
+
+    #[test]
+    fn id_survives_renames_and_is_never_given_to_another_column() {
+        let mut ids = ColumnIds::new(7);
+        for first_name in ["b", "a", "b"] {
+            alter(&mut ids, &[("a", Some("b")), ("b", Some("a"))]);
+            assert_eq!(ids.id_of("a"), (first_name.to_owned(), 0));
+        }
+
+        let mut seen = vec![ids.id_of("a"), ids.id_of("b")];
+        for _ in 0..3 {
+            let new = ids.id_of("new");
+            alter(&mut ids, &[("a", None), ("new", Some("a"))]);
+            assert_eq!(ids.id_of("a"), new);
+            assert!(!seen.contains(&new));
+            seen.push(new);
+        }
+
+        let offset = SourceOffset::from_iter([(OFFSET_KEY.to_owned(), encode(&ids).into())]);
+        assert_eq!(decode(&offset), Some(ids));
+    }
+}
