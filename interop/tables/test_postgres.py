@@ -18,7 +18,7 @@ from registry.registries import call
 from tables.engines import Engines
 from tables.expected import is_same
 from tables.lake import SEED, Lake
-from tables.migrations import KINDS, Items
+from tables.migrations import KINDS, REPEATED_KINDS, Items
 from tables.shapes import SCALARS
 from tables.writers import in_node
 
@@ -125,15 +125,21 @@ def verify_items(lake, topic, items):
 
 def write_with_another_engine(lake, topic, items, step):
     """A commit of the service can make that of the engine fail, so it is repeated."""
-    number = items.chance.choice([row["id"] for row in lake.engines.duckdb_rows(topic.name)])
+    key = items.key
+    number = items.chance.choice([row[key] for row in lake.engines.duckdb_rows(topic.name)])
     table = f'lake.kafka."{topic.name}"'
-    statements = [lambda: lake.engines.database.execute(f"DELETE FROM {table} WHERE id = {number}"),
-                  lambda: lake.engines.database.execute(f"UPDATE {table} SET id = id WHERE id >= {number}"),
-                  lambda: lake.engines.table(topic.name).delete(f"id = {number}")]
+    statements = [lambda: lake.engines.database.execute(f"DELETE FROM {table} WHERE {key} = {number}"),
+                  lambda: lake.engines.database.execute(f"UPDATE {table} SET {key} = {key} WHERE {key} >= {number}"),
+                  lambda: lake.engines.table(topic.name).delete(f"{key} = {number}")]
     wait_for("the engine's commit", lambda: [statements[step % 3]()],
              transient=(duckdb.TransactionException, CommitFailedException, ValidationException))
     if step % 3 != 1:
         items.erased.add(number)
+
+
+def paste(lake, command):
+    return subprocess.run([VLTAVA, *shlex.split(command)[1:]], env={"VLTAVA_TABLES_URL": lake.url}, check=False,
+                          stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
 
 
 def apply_remedy(lake, worker, items):
@@ -144,8 +150,15 @@ def apply_remedy(lake, worker, items):
 
     empty, snapshot, _ = wait_for("the condition", remedies)[0].split("`")[1::2]
     for command in (empty, snapshot):
-        subprocess.run([VLTAVA, *shlex.split(command)[1:]], env={"VLTAVA_TABLES_URL": lake.url}, check=True,
-                       stdin=subprocess.DEVNULL)
+        paste(lake, command).check_returncode()
+    items.erased.clear()
+
+
+def rebuild(lake, topic, items):
+    rejected = paste(lake, f"vltava tables rebuild {topic.name}")
+    assert rejected.returncode != 0
+    assert "another engine has deleted" in rejected.stderr
+    paste(lake, rejected.stderr.split("`")[-2]).check_returncode()
     items.erased.clear()
 
 
@@ -164,6 +177,20 @@ def test_table_equals_its_source_under_migrations_and_the_writes_of_other_engine
                 items.migrate(kind)
                 items.change()
                 verify_items(lake, topic, items)
+        for kind in topic.chance.sample(REPEATED_KINDS, len(REPEATED_KINDS)):
+            with checks.step(f"twice, while the connector runs: {kind}"):
+                for _ in items.migrate_twice(kind):
+                    verify_items(lake, topic, items)
+            with checks.step(f"twice, while the connector is stopped: {kind}"):
+                worker.call("PUT", "/connectors/stock/stop")
+                worker.wait_for_states("stock", "STOPPED")
+                list(items.migrate_twice(kind))
+                worker.call("PUT", "/connectors/stock/resume")
+                verify_items(lake, topic, items)
+        with checks.step("a rebuild brings erased rows back only after its printed command"):
+            write_with_another_engine(lake, topic, items, 0)
+            rebuild(lake, topic, items)
+            verify_items(lake, topic, items)
         with checks.step("the remedy removes the rows of a skipped TRUNCATE"):
             postgres.sql("TRUNCATE items")
             items.erased.clear()

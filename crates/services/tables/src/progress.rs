@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use iceberg::Table;
+use iceberg::metadata::Snapshot;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::options::{ADOPTED_ROWS_PROPERTY, Mode};
 use crate::rows::{KafkaColumn, Renames, Report, check_schema, kafka_field};
 use crate::topics::Topic;
+use crate::writer::KeyNames;
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 pub(crate) const KEY: &str = "vltava.progress";
@@ -69,6 +71,12 @@ pub(crate) struct Progress {
     pub(crate) columns_commit: Option<String>,
     #[serde(default, skip_serializing_if = "Renames::is_empty")]
     pub(crate) renames: Renames,
+    #[serde(default, skip_serializing_if = "KeyNames::is_empty")]
+    pub(crate) key_names: KeyNames,
+    /// Whether another engine has changed rows since the table was created or reset. It outlives that engine's snapshot.
+    /// Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) is_edited: Option<bool>,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -128,6 +136,8 @@ impl Progress {
             was_reset: false,
             columns_commit: None,
             renames: Renames::default(),
+            key_names: KeyNames::default(),
+            is_edited: Some(false),
         }
     }
 
@@ -165,6 +175,8 @@ impl Progress {
             }
         }
 
+        progress.is_edited = Some(progress.is_edited == Some(true) || progress.finds_edit(table));
+
         // A rollback changes neither the schema nor the properties, so these have what belongs to the schema.
         let latest = table.metadata.properties.get(KEY).filter(|text| in_snapshot.is_some_and(|own| own != *text));
         if let Some(latest) = latest.and_then(|text| serde_json::from_str::<Progress>(text).ok()) {
@@ -176,6 +188,27 @@ impl Progress {
             progress.renames = latest.renames;
         }
         Ok(Some(progress))
+    }
+
+    /// Looks for another engine's change of rows in the snapshots that `is_edited` does not cover.
+    fn finds_edit(&self, table: &Table) -> bool {
+        let is_own = |snapshot: &Snapshot| snapshot.summary.contains_key(KEY);
+        let is_covered = |snapshot: &Snapshot| {
+            let may_be_reset = self.was_reset && snapshot.count("total-records") == Some(0);
+            is_own(snapshot) && (self.is_edited.is_some() || may_be_reset)
+        };
+        let keeps_rows = |snapshot: &Snapshot| snapshot.summary.get("operation").is_some_and(|it| it == "replace");
+        table.metadata.ancestors().take_while(|it| !is_covered(it)).any(|it| !is_own(it) && !keeps_rows(it))
+    }
+
+    /// Why a rebuild may bring deleted rows back, or undo other changes of rows.
+    pub(crate) fn edits(&self, topic: &Topic) -> Option<&'static str> {
+        if self.is_edited == Some(true) {
+            return Some("another engine has deleted, updated or inserted rows");
+        }
+        let has_old_keys = topic.tombstone_retention_ms.is_some() && !self.key_names.is_empty();
+        has_old_keys
+            .then_some("a key column was renamed, and compaction keeps the old keys' records after their deletes")
     }
 
     /// Whether files may have values in columns that the schema has lost. A merge would drop those for good.
@@ -263,6 +296,8 @@ impl Progress {
             was_reset: self.was_reset,
             columns_commit: self.columns_commit.clone(),
             renames: self.renames.clone(),
+            key_names: self.key_names.clone(),
+            is_edited: self.is_edited,
             lost_below: self.lost_below.clone(),
             newest_lost_ms: self.newest_lost_ms,
             ..Progress::initial(topic, now_ms)

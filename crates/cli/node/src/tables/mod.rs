@@ -38,6 +38,9 @@ enum Verb {
         /// Rebuild the table even if its topic no longer has the records of all rows.
         #[arg(long)]
         discard_rows: bool,
+        /// Rebuild the table even if that brings back deleted rows, or undoes other engines' updates and inserts.
+        #[arg(long)]
+        undo_edits: bool,
         #[command(flatten)]
         named: Named,
     },
@@ -78,7 +81,10 @@ impl Tables {
         let mut report = Report::new();
         let discards_rows =
             matches!(self.verb, Verb::Drop { discard_rows: true, .. } | Verb::Rebuild { discard_rows: true, .. });
-        let query = discards_rows.then_some("discard-rows=true");
+        let undoes_edits = matches!(self.verb, Verb::Rebuild { undo_edits: true, .. });
+        let flags = [discards_rows.then_some("discard-rows=true"), undoes_edits.then_some("undo-edits=true")];
+        let query = flags.into_iter().flatten().collect::<Vec<_>>().join("&");
+        let query = Some(query.as_str()).filter(|query| !query.is_empty());
         let (named, method, suffix, show): (_, _, _, fn(&Value, &mut Report)) = match self.verb {
             Verb::Serve(serve) => return serve.run(),
             Verb::List(request) => {

@@ -111,7 +111,7 @@ async fn check_drop(shared: &Shared, name: &str, table_name: &str, discards_rows
     let loss = match shared.describe_whole(name).await? {
         Some(topic) => {
             progress.check_not_moved(&topic)?;
-            progress.loss(&table, &topic)
+            progress.loss(&table, &topic).or_else(|| progress.edits(&topic).map(str::to_owned))
         }
         None => Some("the topic has been deleted".to_owned()),
     };

@@ -109,7 +109,8 @@ async fn empty(shared: State, caller: Caller, Path(topic): Path<String>) -> Resu
 }
 
 async fn rebuild(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {
-    reset_table(&shared, &caller, &topic, Reset::Rebuild { discards_rows: discards_rows(&uri) }).await
+    let reset = Reset::Rebuild { discards_rows: discards_rows(&uri), undoes_edits: has_flag(&uri, "undo-edits=true") };
+    reset_table(&shared, &caller, &topic, reset).await
 }
 
 async fn reset_table(shared: &Shared, caller: &Caller, topic: &str, reset: Reset) -> Result<Response, HttpError> {
@@ -121,7 +122,11 @@ async fn reset_table(shared: &Shared, caller: &Caller, topic: &str, reset: Reset
 }
 
 fn discards_rows(uri: &Uri) -> bool {
-    uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "discard-rows=true"))
+    has_flag(uri, "discard-rows=true")
+}
+
+fn has_flag(uri: &Uri, flag: &str) -> bool {
+    uri.query().is_some_and(|query| query.split('&').any(|pair| pair == flag))
 }
 
 async fn drop_table(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {

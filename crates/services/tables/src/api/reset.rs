@@ -28,8 +28,8 @@ const MAX_TAIL_BYTES: usize = 4 << 20;
 pub(super) enum Reset {
     /// The table continues at the log's end.
     Empty,
-    /// It reads the log again. Without the flag, the log must have the records of all rows.
-    Rebuild { discards_rows: bool },
+    /// It reads the log again. Without the flags, the log must have the records of all rows, and of no deleted ones.
+    Rebuild { discards_rows: bool, undoes_edits: bool },
 }
 
 /// Returns whether there was a table.
@@ -63,15 +63,29 @@ async fn attempt(shared: &Shared, name: &str, reset: Reset) -> Result<bool> {
     stored.check_not_moved(&topic)?;
     let progress = match reset {
         Reset::Empty => Progress::emptied(&topic, now_ms),
-        Reset::Rebuild { discards_rows } => {
+        Reset::Rebuild { discards_rows, undoes_edits } => {
             check_enabled(&topic)?;
-            check_loss(stored.loss(&table, &topic).filter(|_| !discards_rows), "rebuild", name)?;
+            let loss = stored.loss(&table, &topic);
+            if let Some(cause) = stored.edits(&topic).filter(|_| !undoes_edits || (loss.is_some() && !discards_rows)) {
+                return Err(edits_error(name, cause, loss));
+            }
+            check_loss(loss.filter(|_| !discards_rows), "rebuild", name)?;
             stored.rebuilding(&topic, now_ms)
         }
     };
 
     start_over(lake, &table, &topic, progress, &newest).await?;
     Ok(true)
+}
+
+/// The printed command has all flags that the rebuild needs.
+fn edits_error(name: &str, cause: &str, loss: Option<String>) -> Error {
+    let flag = if loss.is_some() { " --discard-rows" } else { "" };
+    let loss = loss.map(|cause| format!(", and it may have the only copy of some rows ({cause})")).unwrap_or_default();
+    Error::Stopped(format!(
+        "a rebuild of the table {name} can bring deleted rows back and undo other edits ({cause}){loss}; to accept that, \
+         run `vltava tables rebuild {name} --undo-edits{flag}`, and then repeat the edits"
+    ))
 }
 
 /// Nothing would write the rows of a disabled table again.
@@ -118,13 +132,15 @@ pub(crate) async fn start_over(
         if let Value::Json(text, None) = &value {
             strays.count(text);
         }
-        values.push((record, value));
+        let Ok(envelope) = decoder.decode(record, topic.options.format) else { continue };
+        values.push((record, envelope, value));
         if !is_json {
             break;
         }
     }
 
-    for (record, value) in values {
+    for (record, envelope, value) in values {
+        rows.note_envelope(record, &envelope);
         let appended = match &value {
             Value::Json(text, None) if !rows.has_valid_types => {
                 rows.append(record, &Value::Json(&strays.remove_from(text), None))

@@ -25,6 +25,8 @@ pub(super) enum SchemaChange {
     Rename { parent: i32, from: String, to: String },
     /// Renames top-level fields at once. Each new name is free, or is given up by another of them.
     RenameAll(Vec<(String, String)>),
+    /// These top-level names now belong to their own fields, so they no longer lead to columns that have had them.
+    Unlink(Vec<String>),
     /// Adds a field to the struct with this id.
     Add(i32, Field),
     /// Adds a further column for a field, in which the part with this id has this type.
@@ -72,6 +74,7 @@ impl Rows {
             match change {
                 SchemaChange::Rename { parent, from, to } => draft.rename(parent, &from, &to),
                 SchemaChange::RenameAll(renames) => draft.rename_all(0, &renames),
+                SchemaChange::Unlink(names) => draft.unlink(&names),
                 SchemaChange::Add(parent, field) => draft.add(parent, field)?,
                 SchemaChange::Split(id, field) => draft.split(id, field)?,
                 SchemaChange::Widen(id, kind) => draft.widen(id, kind)?,
@@ -219,6 +222,14 @@ impl Draft<'_> {
                 former.push(from.to_owned());
             }
             sources::link(column, to, &former);
+        }
+    }
+
+    fn unlink(&mut self, names: &[String]) {
+        for column in self.root.children.iter_mut().filter(|column| sources::is_linked(column)) {
+            let source = sources::source_name(column).into_owned();
+            let former = Vec::from_iter(sources::former_names(column).filter(|name| !names.contains(name)));
+            sources::link(column, &source, &former);
         }
     }
 

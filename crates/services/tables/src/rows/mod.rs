@@ -9,6 +9,7 @@ mod chosen;
 mod convert;
 mod errors;
 mod evolve;
+mod identity;
 mod json;
 mod names;
 mod rebuild;
@@ -34,12 +35,13 @@ use self::chosen::Layout;
 pub(crate) use self::errors::{Errors, Problem, Report};
 pub(crate) use self::evolve::Full;
 use self::evolve::{MAX_COLUMNS, SchemaChange};
+use self::identity::Translation;
 use self::json::{NO_COLUMN, OTHER_TYPE};
 use self::renames::PresentNames;
 pub(crate) use self::renames::Renames;
 pub(crate) use self::sources::first_of_field;
 pub(crate) use self::strays::Strays;
-use crate::options::ADOPTED_PROPERTY;
+use crate::options::{ADOPTED_PROPERTY, has_rows};
 use crate::values::{MAX_CACHED_SHAPES, Shape, Value};
 
 /// The struct with what Kafka knows about a record.
@@ -161,6 +163,16 @@ pub(crate) struct Rows {
     pub(crate) renames: Renames,
     /// The last header with renames that has been applied.
     applied_header: Option<Bytes>,
+    /// That of the last change event.
+    translation: Option<Translation>,
+    /// When the database has committed the next event, if that is needed.
+    source_ms: Option<i64>,
+    /// The columns' former names have been removed since the last rename.
+    is_unlinked: bool,
+    /// No column has values of change events.
+    pub(crate) is_blank: bool,
+    /// The ids and names of the top-level columns in the table's schemas, where the name has changed since.
+    earlier_names: BTreeSet<(i32, String)>,
     /// Why values may be in the wrong columns, until the writer has taken it.
     pub(crate) difference: Option<String>,
 }
@@ -242,7 +254,7 @@ impl Row<'_> {
 impl Rows {
     /// Rows for a table, with its schema.
     pub(crate) fn of(table: &Table) -> crate::error::Result<Rows> {
-        Rows::with_schema(table, writable_schema(table)?)
+        Ok(Rows { is_blank: !has_rows(table), ..Rows::with_schema(table, writable_schema(table)?)? })
     }
 
     fn with_schema(table: &Table, schema: Schema) -> crate::error::Result<Rows> {
@@ -251,6 +263,7 @@ impl Rows {
         rows.partition_fields =
             metadata.partition_specs.iter().flat_map(|it| &it.fields).map(|it| it.name.clone()).collect();
         rows.last_adopted_id = last_adopted_id(table);
+        rows.earlier_names = identity::earlier_names(table, &rows.schema);
         rows.follow_schema();
         Ok(rows)
     }
@@ -278,6 +291,11 @@ impl Rows {
             has_valid_types: false,
             renames: Renames::default(),
             applied_header: None,
+            translation: None,
+            source_ms: None,
+            is_unlinked: false,
+            is_blank: true,
+            earlier_names: BTreeSet::new(),
             difference: None,
         })
     }
@@ -316,7 +334,7 @@ impl Rows {
         other: Option<&str>,
     ) -> Result<bool, Full> {
         let is_change = self.has_valid_types && matches!(value, Value::Json(..) | Value::Typed(..));
-        let present_names = if is_change { self.follow_renames(record, value) } else { Vec::new() };
+        let present_names = if is_change { self.follow_columns(record, value) } else { Vec::new() };
 
         let mut keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
         let error = match self.append_value(value, present_names)? {

@@ -1,4 +1,4 @@
-//! Follows the renames that a header of change events names.
+//! Follows the renames in the header `__vltava.former.names`, which change events had before they got column ids.
 //!
 //! A name can pass from one field to another, and records from before a rename still come after it: from another
 //! partition, or in a rebuild. So the table remembers each rename with a record that has shown it. A record whose header
@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 use vltava_client::ConsumerRecord;
 
 use super::evolve::{MAX_COLUMNS, MAX_FIELD_NAME_BYTES, SchemaChange};
+use super::identity::Lineage;
 use super::{Rows, sources};
 use crate::values::Value;
 use crate::values::debezium::{self, FormerNames};
 
 /// Each snapshot has all remembered renames.
 const MAX_RENAMES: usize = MAX_COLUMNS;
-const TOO_MANY: &str = "its source has had too many renames of columns, so it follows no further ones";
+pub(super) const TOO_MANY: &str = "its source has had too many renames of columns, so it follows no further ones";
 
 /// Pairs of a field's name in a record and its present name.
 pub(super) type PresentNames = Vec<(String, String)>;
@@ -26,8 +27,11 @@ pub(crate) struct Renames {
     /// The oldest is first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     migrations: Vec<Migration>,
-    /// The newest timestamp of a change event that has had columns.
-    newest_ms: Option<i64>,
+    /// The oldest is first. They follow the migrations.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) lineages: Vec<Lineage>,
+    /// The newest timestamp of a change event that has had columns, but no ids.
+    pub(super) newest_ms: Option<i64>,
 }
 
 /// The renames that one record was the first to show. They apply at once, so they may swap names.
@@ -89,6 +93,12 @@ impl Renames {
         Renames { newest_ms: None, ..self }
     }
 
+    /// The timestamp of the last event that has shown a migration or begun a lineage.
+    #[inline]
+    pub(super) fn last_ms(&self) -> Option<i64> {
+        self.migrations.last().map(|it| it.time_ms).max(self.lineages.last().map(|it| it.time_ms))
+    }
+
     fn all(&self) -> impl Iterator<Item = &Rename> {
         self.migrations.iter().flat_map(|migration| &migration.renames)
     }
@@ -130,7 +140,7 @@ impl Renames {
         if self.migrations.last().is_none_or(|last| last.precedes(record)) {
             return Vec::new();
         }
-        let header = debezium::renames_header(record).map(|it| debezium::parse_renames(it)).unwrap_or_default();
+        let header = debezium::renames_header(record).and_then(|it| debezium::parse_header(it)).unwrap_or_default();
         let later = self.migrations.iter().rev().take_while(|it| !it.precedes(record));
         let later: Vec<_> = later.map(|it| it.changes(&header)).take_while(|changes| !changes.is_empty()).collect();
 
@@ -161,14 +171,16 @@ impl Rows {
         {
             self.applied_header = Some(Bytes::copy_from_slice(header));
         }
-        self.renames.newest_ms = self.renames.newest_ms.max(Some(record.timestamp_ms));
+        if self.renames.lineages.is_empty() {
+            self.renames.newest_ms = self.renames.newest_ms.max(Some(record.timestamp_ms));
+        }
         self.renames.present_names(record)
     }
 
     /// Returns false if a later record with the same header must decide.
     #[cold]
     fn migrate(&mut self, record: &ConsumerRecord, value: &Value<'_>, header: &[u8]) -> bool {
-        let mut renames = self.renames.unseen(record, debezium::parse_renames(header));
+        let mut renames = self.renames.unseen(record, debezium::parse_header(header).unwrap_or_default());
         if renames.is_empty() {
             return true;
         }
@@ -177,7 +189,7 @@ impl Rows {
             return true;
         }
         for rename in &mut renames {
-            rename.dropped = self.name_for_dropped(rename.new_name());
+            rename.dropped = self.name_for_dropped(rename.new_name(), 1);
         }
 
         let has_columns = |name: &str| !sources::named(self.schema.root(), name).is_empty();
@@ -186,8 +198,11 @@ impl Rows {
         };
         let moved = || renames.iter().filter(|rename| has_columns(rename.old_name()));
         // The columns may have values from after the rename, of events that a restarted task has written.
-        let is_late = self.renames.newest_ms > Some(record.timestamp_ms);
-        let unclear = if is_late {
+        let has_ids = !self.renames.lineages.is_empty();
+        let is_late = has_ids || self.renames.newest_ms > Some(record.timestamp_ms);
+        let unclear = if has_ids {
+            renames.first().filter(|_| !self.is_blank)
+        } else if is_late {
             moved().find(|rename| self.is_replayed || has_columns(rename.new_name()))
         } else {
             // A connector that is behind its database can name a rename before the events have it.
@@ -206,7 +221,7 @@ impl Rows {
             if !is_late {
                 return false;
             }
-        } else {
+        } else if !has_ids {
             let renamed = moved().map(|it| (it.old_name().to_owned(), it.new_name().to_owned()));
             let dropped = moved().filter(|it| displaces(it)).map(|it| (it.new_name().to_owned(), it.dropped.clone()));
             let change = SchemaChange::RenameAll(renamed.chain(dropped).collect());
@@ -220,17 +235,17 @@ impl Rows {
         true
     }
 
-    fn name_for_dropped(&self, name: &str) -> String {
-        let is_taken = |name: &str| {
-            !sources::named(self.schema.root(), name).is_empty() || self.renames.all().any(|it| it.dropped == name)
+    /// A free name for the columns of a dropped field: `NAME_dropped` for 1, and otherwise with the number or a higher one.
+    pub(super) fn name_for_dropped(&self, name: &str, first_number: usize) -> String {
+        let is_free = |name: &String| {
+            sources::named(self.schema.root(), name).is_empty()
+                && self.renames.all().all(|it| it.dropped != *name)
+                && !self.has_id_named(name)
         };
-        let mut dropped = format!("{name}_dropped");
-        for number in 2.. {
-            if !is_taken(&dropped) {
-                break;
-            }
-            dropped = format!("{name}_dropped_{number}");
-        }
-        dropped
+        // The result is the name of a field too.
+        let stem = &name[..name.floor_char_boundary(MAX_FIELD_NAME_BYTES - 32)];
+        let with_number =
+            |number| if number == 1 { format!("{stem}_dropped") } else { format!("{stem}_dropped_{number}") };
+        (first_number..).map(with_number).find(is_free).expect("only some names are taken")
     }
 }

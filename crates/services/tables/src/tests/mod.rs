@@ -5,6 +5,7 @@
 mod choices;
 mod formats;
 mod histories;
+mod identity;
 mod json;
 mod keys;
 mod limits;

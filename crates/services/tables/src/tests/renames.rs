@@ -18,12 +18,13 @@ fn event(partition: i32, offset: i64, key: &str, after: &Value, renames: &str) -
 }
 
 /// The same event with Connect's schema. All its fields are strings.
-fn with_schema(record: &ConsumerRecord) -> ConsumerRecord {
+pub(super) fn with_schema(record: &ConsumerRecord) -> ConsumerRecord {
     let payload: Value = serde_json::from_slice(record.value.as_ref().unwrap()).unwrap();
     let text = |name: &str| json!({"field": name, "type": "string", "optional": true});
     let structure = |name: &str, fields: Vec<Value>| json!({"field": name, "type": "struct", "fields": fields});
     let row = payload["after"].as_object().map(Map::keys).unwrap().map(|name| text(name)).collect();
-    let schema = structure("", vec![structure("after", row), structure("source", vec![text("db")]), text("op")]);
+    let source = structure("source", vec![json!({"field": "ts_ms", "type": "int64", "optional": true})]);
+    let schema = structure("", vec![structure("after", row), source, text("op")]);
     ConsumerRecord { value: Some(format!(r#"{{"schema":{schema},"payload":{payload}}}"#).into()), ..record.clone() }
 }
 

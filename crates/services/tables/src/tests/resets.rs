@@ -33,6 +33,33 @@ async fn rows_of_an_adopted_table_are_its_only_copy_until_they_are_discarded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn edit_of_another_engine_is_remembered_until_a_rebuild() {
+    let world = World::new(1, &[], None);
+    let log = [r#"{"n":1}"#, r#"{"n":2}"#].map(Vec::from);
+    world.commit_values(log.clone()).await;
+    let is_edited = async || world.progress().await.edits(&world.topic).is_some();
+
+    let compaction = iceberg::Change { keeps_rows: true, ..iceberg::Change::default() };
+    world.lake.commit(&world.table().await.unwrap(), compaction, None).await.unwrap();
+    assert!(!is_edited().await);
+
+    // The writer is open during the delete, and its later commits expire that snapshot.
+    let mut writer = world.open(&world.process()).await.unwrap();
+    let delete = iceberg::Change { removes_all: true, ..iceberg::Change::default() };
+    world.lake.commit(&world.table().await.unwrap(), delete, None).await.unwrap();
+    for offset in 2..9 {
+        assert!(is_edited().await);
+        append(&mut writer, &record(0, offset, None, Some("{}".into()))).await.unwrap();
+        writer.commit().await.unwrap();
+    }
+    assert!(world.table().await.unwrap().metadata.snapshots.iter().all(|it| it.summary.contains_key(progress::KEY)));
+    assert!(is_edited().await);
+
+    world.rebuild(&log).await;
+    assert!(!is_edited().await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn compacted_topic_cannot_bring_back_unchanged_values() {
     let mut world = World::new(1, &[], None);
     world.topic.tombstone_retention_ms = Some(86_400_000);

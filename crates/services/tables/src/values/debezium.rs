@@ -8,13 +8,16 @@ use bytes::Bytes;
 use formats::wire::Guid;
 use iceberg::{Column, Field, Kind};
 use md5::{Digest, Md5};
-use serde::de::IgnoredAny;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use vltava_client::ConsumerRecord;
 
 use super::{Datum, Value, payload_of, scanner, split_envelope};
 use crate::options::Mode;
 
-/// Vltava's connectors add this header after a column has been renamed. It has the former names of each such column.
+/// Vltava's connectors add this header once a column has been renamed, or has taken the name of another.
+const IDS_HEADER: &str = "__vltava.column.ids";
+/// Earlier builds added this one instead. It has the former names of each renamed column.
 const RENAMES_HEADER: &str = "__vltava.former.names";
 
 /// What a value asks an upsert table to do.
@@ -105,11 +108,56 @@ pub(crate) fn renames_header(record: &ConsumerRecord) -> Option<&Bytes> {
 /// The former names of fields, the oldest first, by their present names.
 pub(crate) type FormerNames = BTreeMap<String, Vec<String>>;
 
-/// The header is JSON text, which a header converter may have quoted.
-pub(crate) fn parse_renames(header: &[u8]) -> FormerNames {
-    let unquoted = serde_json::from_slice::<String>(header).ok();
-    let text = unquoted.as_ref().map_or(header, String::as_bytes);
-    serde_json::from_slice(text).unwrap_or_default()
+#[inline]
+pub(crate) fn ids_header(record: &ConsumerRecord) -> Option<&Bytes> {
+    record.headers.iter().rfind(|header| header.key == IDS_HEADER)?.value.as_ref()
+}
+
+/// A column's first name, and a number that tells it from earlier columns with that name.
+pub(crate) type ColumnId = (String, i64);
+
+/// The content of [`IDS_HEADER`].
+#[derive(Deserialize)]
+pub(crate) struct ColumnIds {
+    /// Ids and versions can be compared only within a lineage.
+    pub(crate) lineage: i64,
+    /// It rises with each rename and drop. 0 is older than all others.
+    pub(crate) version: i64,
+    /// By field. The id of any other field is its name with 0.
+    pub(crate) ids: BTreeMap<String, ColumnId>,
+}
+
+/// Both headers are JSON text, which a header converter may have quoted and put into an envelope.
+pub(crate) fn parse_header<T: DeserializeOwned>(header: &[u8]) -> Option<T> {
+    let payload = key_payload(header);
+    let unquoted = serde_json::from_slice::<String>(payload).ok();
+    serde_json::from_slice(unquoted.as_ref().map_or(payload, String::as_bytes)).ok()
+}
+
+/// When the database has committed a change.
+pub(crate) fn source_ms(envelope: &Value<'_>) -> Option<i64> {
+    #[derive(Deserialize)]
+    struct Envelope {
+        source: Source,
+    }
+    #[derive(Deserialize)]
+    struct Source {
+        ts_ms: i64,
+    }
+
+    match envelope {
+        Value::Json(text, _) => serde_json::from_str::<Envelope>(text).ok().map(|it| it.source.ts_ms),
+        Value::Typed(Datum::Items(fields), shape) => {
+            let position = shape.position("source")?;
+            let Datum::Items(source) = fields.get(position)? else { return None };
+            match source.get(shape.children[position].position("ts_ms")?)? {
+                Datum::Integer(time_ms) => i64::try_from(*time_ms).ok(),
+                Datum::Number(text) => text.parse().ok(),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
 }
 
 /// Whether a row has a top-level field, which may be null.

@@ -63,7 +63,9 @@ impl Writer {
             tracing::debug!(topic = self.topic.name, %error, "retrying a commit");
             self.lake.back_off(failures).await;
         };
-        self.progress.difference = Progress::of(&table)?.and_then(|progress| progress.difference);
+        let stored = Progress::of(&table)?;
+        self.progress.is_edited = stored.as_ref().and_then(|progress| progress.is_edited);
+        self.progress.difference = stored.and_then(|progress| progress.difference);
         self.committed = self.progress.clone();
         self.log_keys.take_if(|_| reconciles);
         self.state.commits.fetch_add(1, Relaxed);
@@ -102,7 +104,8 @@ impl Writer {
     async fn attempt(&self) -> Result<Table> {
         let mut index = self.state.index.lock().await;
         let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
-        if Progress::of(&table)?.is_some_and(|progress| progress.commit == self.progress.commit) {
+        let stored = Progress::of(&table)?;
+        if stored.as_ref().is_some_and(|progress| progress.commit == self.progress.commit) {
             return Ok(table);
         }
         self.check(Some(&table))?;
@@ -126,6 +129,7 @@ impl Writer {
             change.schema = Some((&target.rows.schema, target.rows.last_id));
         }
         let mut progress = self.progress.clone();
+        progress.is_edited = stored.map_or(Some(false), |stored| stored.is_edited);
         if findings.late_ms.is_some() && findings.late_ms <= progress.newest_placeholder_ms {
             progress.difference.get_or_insert_with(|| REORDERED.to_owned());
         }

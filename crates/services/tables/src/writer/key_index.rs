@@ -13,11 +13,13 @@ use std::hash::Hasher;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use iceberg::data_file::DataReader;
 use iceberg::{DataFile, Files, LiveFiles, Schema};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
+use super::{KeyNames, Target};
 use crate::error::Result;
 use crate::options::Mode;
 use crate::rows::{KafkaColumn, kafka_field};
@@ -53,16 +55,24 @@ pub(super) fn partition_of(entry: Entry) -> i32 {
     (entry as u16).into()
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct KeyHasher(SipHasher13);
+#[derive(Clone)]
+pub(crate) struct KeyHasher {
+    keyed: SipHasher13,
+    /// Hashes can be compared only if they were made with the same ones.
+    pub(super) names: Arc<KeyNames>,
+}
 
 impl KeyHasher {
+    pub(super) fn with_names(self, names: &KeyNames) -> KeyHasher {
+        KeyHasher { names: Arc::new(names.clone()), ..self }
+    }
+
     #[inline]
-    pub(super) fn hash(self, mode: Mode, partition: i32, key: &[u8]) -> Entry {
-        let mut hasher = self.0;
+    pub(super) fn hash(&self, mode: Mode, partition: i32, key: &[u8]) -> Entry {
+        let mut hasher = self.keyed;
         match mode {
             Mode::ChangesByNumber if key.len() == size_of::<i64>() => hasher.write(key),
-            Mode::Changes | Mode::ChangesByNumber => hasher.write(key_payload(key)),
+            Mode::Changes | Mode::ChangesByNumber => hasher.write(&self.names.identity(key_payload(key))),
             Mode::Upsert => hasher.write(key),
             Mode::Append | Mode::UpsertByPartition => {
                 hasher.write_i32(partition);
@@ -163,16 +173,21 @@ pub(crate) struct KeyIndex {
 
 impl KeyIndex {
     pub(crate) fn new(directory: PathBuf, secret: [u8; 16]) -> KeyIndex {
-        let hasher = KeyHasher(SipHasher13::new_with_key(&secret));
+        let hasher = KeyHasher { keyed: SipHasher13::new_with_key(&secret), names: Arc::default() };
         KeyIndex { hasher, local: RunFile::new(directory), runs: HashMap::new() }
     }
 
     pub(super) fn hasher(&self) -> KeyHasher {
-        self.hasher
+        self.hasher.clone()
     }
 
     /// Indexes the data files that are new, and forgets those that are gone.
-    pub(super) async fn follow(&mut self, live: &LiveFiles, files: &Files, schema: &Schema, mode: Mode) -> Result<()> {
+    pub(super) async fn follow(&mut self, live: &LiveFiles, target: &Target) -> Result<()> {
+        if self.hasher.names != target.upserts.hasher.names {
+            self.hasher = target.upserts.hasher.clone();
+            self.runs.clear();
+        }
+        let schema = &target.rows.schema;
         let paths: HashSet<&str> = live.data.iter().map(|data| data.file.path.as_str()).collect();
         self.runs.retain(|path, _| paths.contains(path.as_str()));
         self.compact()?;
@@ -180,7 +195,7 @@ impl KeyIndex {
         let keys = schema.project(|leaf| ids.contains(&leaf.id));
         for data in &live.data {
             if !self.runs.contains_key(&data.file.path) {
-                let runs = self.index(&data.file, files, &keys, mode).await?;
+                let runs = self.index(&data.file, &target.files, &keys, target.mode).await?;
                 self.runs.insert(data.file.path.clone(), runs);
             }
         }

@@ -10,6 +10,7 @@
 mod commit;
 mod create;
 mod key_index;
+mod key_names;
 mod new_files;
 mod order;
 mod reconcile;
@@ -19,6 +20,7 @@ mod upserts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use formats::wire::SchemaId;
 use iceberg::{DataFile, Files, Table};
 use vltava_client::ConsumerRecord;
@@ -27,6 +29,7 @@ use self::key_index::KeyHasher;
 pub(crate) use self::key_index::KeyIndex;
 #[cfg(test)]
 pub(crate) use self::key_index::MAX_RUN_ENTRIES;
+pub(crate) use self::key_names::KeyNames;
 use self::new_files::NewFiles;
 pub(crate) use self::reconcile::{LogKeys, LogScan};
 use self::upserts::Upserts;
@@ -107,6 +110,8 @@ struct Target {
     /// When the first pending file was begun.
     pending_since_ms: Option<i64>,
     upserts: Upserts,
+    /// The last header with column ids whose key has been checked for a rename.
+    key_header: Option<Bytes>,
 }
 
 impl Writer {
@@ -220,6 +225,7 @@ impl Writer {
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
+        self.follow_key_names(record)?;
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         let mut has_placeholder = false;
         match &mut self.target {
@@ -372,6 +378,8 @@ impl Target {
         rows.declare(&topic.options.columns);
         rows.errors = Errors::new(&committed.errors, rows.schema.root());
         rows.renames = committed.renames.clone();
+        // The rows of a table that was created in advance are from no event.
+        rows.is_blank |= committed.commit.is_empty();
         rows.has_valid_types = mode.has_change_events();
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),
@@ -383,7 +391,8 @@ impl Target {
             rows,
             pending: Vec::new(),
             pending_since_ms: None,
-            upserts: Upserts::new(hasher),
+            upserts: Upserts::new(hasher.with_names(&committed.key_names)),
+            key_header: None,
         })
     }
 
@@ -412,7 +421,10 @@ impl Target {
         let event = match self.mode {
             Mode::Append => return self.rows.append(record, &value),
             Mode::Upsert | Mode::UpsertByPartition => Event::Plain(value),
-            Mode::Changes | Mode::ChangesByNumber => debezium::unwrap(value),
+            Mode::Changes | Mode::ChangesByNumber => {
+                self.rows.note_envelope(record, &value);
+                debezium::unwrap(value)
+            }
         };
         self.upserts.append(&mut self.rows, self.mode, record, event, &lake.placeholder)
     }

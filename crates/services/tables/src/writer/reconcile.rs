@@ -23,7 +23,7 @@ use super::key_index::{
 };
 use super::order::{NO_TIME_MS, earliest, time_of};
 use super::upserts::Findings;
-use super::{Target, Writer, fetch_schema};
+use super::{KeyNames, Target, Writer, fetch_schema};
 use crate::error::{Error, Result};
 use crate::lake::Lake;
 use crate::options::Mode;
@@ -56,6 +56,8 @@ pub(crate) struct LogScan {
 
 /// The result of a scan.
 pub(crate) struct LogKeys {
+    /// Those with which the keys were hashed.
+    key_names: KeyNames,
     doubts: Doubts,
     /// Where the scan has ended.
     positions: Vec<Position>,
@@ -164,6 +166,7 @@ impl Writer {
         let mut doubts = self.progress.doubts.clone();
         doubts.gaps.retain(|partition| (*partition as usize) < positions.len());
         let keys = LogKeys {
+            key_names: self.progress.key_names.clone(),
             doubts,
             starts: BTreeMap::new(),
             lost_below: self.progress.lost_below.clone(),
@@ -178,7 +181,7 @@ impl Writer {
             lake: self.lake.clone(),
             topic: self.topic.clone(),
             mode: target.mode,
-            hasher: target.upserts.hasher,
+            hasher: target.upserts.hasher.clone(),
             decoder: Decoder::new(self.lake.registry.clone()),
             entries: Vec::new(),
             deletes: 0,
@@ -187,7 +190,8 @@ impl Writer {
     }
 
     pub(crate) fn end_scan(&mut self, keys: LogKeys) {
-        self.log_keys = Some(keys);
+        // Otherwise the doubts stay, and another scan begins.
+        self.log_keys = Some(keys).filter(|keys| keys.key_names == self.progress.key_names);
     }
 
     /// The scan that the next commit applies.

@@ -224,7 +224,7 @@ impl Writer {
             let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
             self.check(Some(&table))?;
             let live = table.live_files(0).await?;
-            index.follow(&live, &target.files, &target.rows.schema, target.mode).await?;
+            index.follow(&live, target).await?;
             for data in &live.data {
                 let mut rows = index.find(&data.file, &committed)?;
                 rows.retain(|row| !target.upserts.is_truncated(*row, None));

@@ -89,7 +89,7 @@ impl Upserts {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Upserts::new(self.hasher);
+        *self = Upserts::new(self.hasher.clone());
     }
 
     /// It is 0 only if there is nothing to delete.
@@ -255,7 +255,7 @@ impl Target {
         index: &mut KeyIndex,
         log: Option<&LogKeys>,
     ) -> Result<(Change<'a>, Findings)> {
-        index.follow(live, &self.files, &self.rows.schema, self.mode).await?;
+        index.follow(live, self).await?;
         let (mut change, flushed) = (Change::default(), &self.upserts.flushed);
         let mut findings = Findings { late_ms: self.upserts.late_ms, ..Findings::default() };
         // The keys whose committed row is newer than all their pending events.

@@ -1,0 +1,106 @@
+//! Keeps a row's identity when a key column is renamed. A key in JSON has its columns' names, so its bytes change then.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use vltava_client::ConsumerRecord;
+
+use super::{Need, Writer};
+use crate::values::debezium::{self, ColumnIds, key_payload};
+use crate::values::scanner;
+
+const MAX_RENAMED_KEYS: usize = 64;
+const MAX_NAME_BYTES: usize = 4096;
+const TOO_MANY: &str = "its source has had too many renames of key columns, so rows may be there twice";
+
+/// Pairs of a key's names and those that it had first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyNames(Vec<(Vec<String>, Vec<String>)>);
+
+impl KeyNames {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn first<'a>(&'a self, names: &'a [String]) -> &'a [String] {
+        self.0.iter().find(|(renamed, _)| renamed == names).map_or(names, |(_, first)| first)
+    }
+
+    /// The bytes that identify a key's row, whatever its columns were named at the time.
+    #[inline]
+    pub(super) fn identity<'a>(&self, payload: &'a [u8]) -> Cow<'a, [u8]> {
+        match if self.is_empty() { None } else { members(payload) } {
+            Some((names, values)) => {
+                serde_json::to_vec(&(self.first(&names), values)).expect("they are strings").into()
+            }
+            None => payload.into(),
+        }
+    }
+
+    /// `None` unless the header shows a new rename of this key's columns.
+    fn with(&self, payload: &[u8], header: &ColumnIds) -> Option<KeyNames> {
+        let (names, _) = members(payload)?;
+        let in_lineage = Vec::from_iter(names.iter().map(|name| header.ids.get(name).map_or(name, |id| &id.0).clone()));
+        let first = self.first(&in_lineage).to_vec();
+        if first == names || self.first(&names) != names {
+            return None;
+        }
+
+        let mut pairs = self.0.clone();
+        for (_, earlier) in pairs.iter_mut().filter(|(_, earlier)| *earlier == names) {
+            earlier.clone_from(&first);
+        }
+        pairs.push((names, first));
+        Some(KeyNames(pairs))
+    }
+
+    fn is_within_limits(&self) -> bool {
+        let bytes =
+            |(names, first): &(Vec<String>, Vec<String>)| names.iter().chain(first).map(|it| it.len() + 1).sum();
+        self.0.len() <= MAX_RENAMED_KEYS && self.0.iter().map(bytes).max() <= Some(MAX_NAME_BYTES)
+    }
+}
+
+/// The names and the values' text of a JSON object.
+fn members(payload: &[u8]) -> Option<(Vec<String>, Vec<&str>)> {
+    let mut scanner = scanner(std::str::from_utf8(payload).ok()?);
+    let mut names = Vec::new();
+    let mut values = Vec::new();
+    let mut has_more = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()?;
+    while has_more {
+        names.push(scanner.name().ok()?.into_owned());
+        values.push(scanner.skip().ok()?);
+        has_more = scanner.more(b'}').ok()?;
+    }
+    scanner.finish().ok()?;
+    (!names.is_empty()).then_some((names, values))
+}
+
+impl Writer {
+    /// Notes a rename of the record's key columns. That changes the keys' hashes, so the pending ones are committed first.
+    #[inline]
+    pub(super) fn follow_key_names(&mut self, record: &ConsumerRecord) -> Result<(), Need> {
+        let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
+        let Some((header, key)) = debezium::ids_header(record).zip(record.key.as_ref()) else { return Ok(()) };
+        if target.key_header.as_ref() == Some(header) {
+            return Ok(());
+        }
+
+        let renamed =
+            debezium::parse_header(header).and_then(|ids| self.progress.key_names.with(key_payload(key), &ids));
+        match renamed {
+            Some(names) if !names.is_within_limits() => _ = self.progress.difference.get_or_insert(TOO_MANY.to_owned()),
+            Some(_) if target.has_rows() => return Err(Need::Commit),
+            Some(names) => {
+                target.upserts.hasher.names = Arc::new(names.clone());
+                self.progress.key_names = names;
+                self.log_keys = None;
+            }
+            None => {}
+        }
+        target.key_header = Some(Bytes::copy_from_slice(header));
+        Ok(())
+    }
+}
