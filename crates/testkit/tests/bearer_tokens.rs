@@ -46,6 +46,40 @@ async fn is_refused(broker: &TestBroker, token: &str) {
     assert_eq!(client.receive_raw().await, None, "the connection ends");
 }
 
+/// The connection ends without a response, after which clients try again.
+async fn is_undecided(broker: &TestBroker, token: &str) {
+    let mut client = Client::connect(broker.sasl_address()).await;
+    assert_eq!(handshake(&mut client).await, ErrorCode::None);
+    let auth_bytes = bearer_token(token, &[].into()).expect("it can be sent").into();
+    assert!(client.try_ask(2, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn token_is_not_rejected_for_a_key_that_cannot_be_loaded() {
+    let provider = IdentityProvider::start().await;
+    provider.answer_instead(Some("down"));
+    let set = [
+        ("sasl.oauthbearer.jwks.endpoint.refresh.ms", "100"),
+        ("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "100"),
+    ];
+    let broker = provider.broker(&set).await;
+    let first = provider.token("alice");
+    is_undecided(&broker, &first).await;
+    is_refused(&broker, "nonsense").await;
+
+    provider.answer_instead(None);
+    let asked = provider.asked_for_keys();
+    eventually("the keys are loaded", async || provider.asked_for_keys() > asked + 1).await;
+    let unknown = SigningKey::ec("second").sign("{}");
+    is_refused(&broker, &unknown).await;
+
+    provider.answer_instead(Some("down"));
+    let asked = provider.asked_for_keys();
+    eventually("a refresh has failed", async || provider.asked_for_keys() > asked + 1).await;
+    is_undecided(&broker, &unknown).await;
+    assert!(can_ask(&mut login(&broker, &first).await.0).await);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_opens_a_connection_for_as_long_as_it_is_valid() {
     let provider = IdentityProvider::start().await;
@@ -170,5 +204,5 @@ async fn node_is_unhealthy_while_a_listener_has_no_keys() {
     eventually("the keys are loaded", async || health_is("200").await).await;
     provider.answer_instead(Some(r#"{"keys":[]}"#));
     eventually("the keys are withdrawn", async || health_is("503").await).await;
-    is_refused(&broker, &provider.token("alice")).await;
+    is_undecided(&broker, &provider.token("alice")).await;
 }

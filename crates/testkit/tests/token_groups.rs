@@ -26,8 +26,8 @@ async fn authenticates(client: &mut Client, token: &str) -> bool {
     let handshake = SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() };
     eventually("the handshake succeeds", async || client.ask(1, &handshake).await.error_code == 0).await;
     let auth_bytes = bearer_token(token, &[].into()).expect("no extensions").into();
-    let response = client.ask(2, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).await;
-    response.error_code == 0 && response.auth_bytes.is_empty()
+    let response = client.try_ask(2, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).await;
+    response.is_ok_and(|response| response.error_code == 0 && response.auth_bytes.is_empty())
 }
 
 async fn connect(address: std::net::SocketAddr, token: &str) -> Client {

@@ -148,6 +148,13 @@ impl Bearer {
         }
     }
 
+    /// Whether the token may be signed with a key that the provider has not delivered. It is then neither valid nor invalid.
+    pub fn lacks_key_for(&self, token: &str) -> bool {
+        let (Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys)) = self else { return false };
+        let known = keys.now();
+        (known.is_empty() || keys.failure().is_some()) && known.may_lack_key_of(token)
+    }
+
     /// Whether the keys are too old for new connections (`oauth.jwks.expiry.seconds`).
     pub fn has_stale_keys(&self) -> bool {
         matches!(self, Bearer::Strimzi(_, keys) if keys.are_stale())

@@ -3,6 +3,7 @@
 //! Behaviour: a failure is answered after `connection.failed.authentication.delay.ms`, and the connection ends. The client hears
 //! why only where that gives nothing away. OAUTHBEARER has words of its own for that (RFC 7628 §3.2.2), which count as an answer; the failure
 //! follows when the client has taken note. Version notes: 1+ how long the session lasts (`connections.max.reauth.ms`).
+//! A broker that lacks the keys to judge a token closes the connection without a response, because clients give up at any error code.
 //! Authorization: none.
 
 use std::sync::Arc;
@@ -108,11 +109,14 @@ fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: 
     };
     let is_renewal = session.authentication().principal().is_some();
     let mut groups = None;
+    let mut is_undecided = false;
     let judge = |token: &str| {
         // An outage of the provider must not close a connection, so old keys still serve for re-authentication.
         if !is_renewal && session.door().bearer().is_some_and(Bearer::has_stale_keys) {
+            is_undecided = true;
             return Err(TokenError::StaleKeys);
         }
+        is_undecided = session.door().bearer().is_some_and(|bearer| bearer.lacks_key_for(token));
         let accepted = session.door().judge(token, node.clock.now_ms())?;
         if let Some(claim) = &node.authorization.groups_claim {
             groups = Some(claim.groups_of(token)?);
@@ -120,7 +124,12 @@ fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: 
         }
         Ok(accepted)
     };
-    let heard = session.authentication().hear(session.door(), bytes, now, credential, owner, judge);
+    let heard = match session.authentication().hear(session.door(), bytes, now, credential, owner, judge) {
+        Heard::RefusedByMechanism { reason, .. } if is_undecided => {
+            Heard::Retry { reason: format!("{reason}; the signing keys cannot be loaded, so the client may retry") }
+        }
+        heard => heard,
+    };
     match &heard {
         Heard::Done { .. } => {
             if let Some(groups) = &groups {
