@@ -22,12 +22,46 @@ pub(super) struct Ledger {
     pub(super) unconfirmed: BTreeMap<TopicPartition, i64>,
     /// Partitions whose records the ledger has dropped. The consumer keeps their positions until their last commit ends.
     pub(super) revoked: BTreeSet<TopicPartition>,
+    /// For each partition of which the caller has been sent records.
+    pub(super) progress: BTreeMap<TopicPartition, Progress>,
+    /// The instance has lost its membership, and has no new assignment yet.
+    pub(super) is_rejoining: bool,
+}
+
+/// How far the caller has got in a partition. It outlives a lost membership, unlike the consumer's position.
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    /// The offset and the timestamp of the first record that was sent.
+    pub(super) first: (i64, i64),
+    /// The offset after the last record that was sent.
+    pub(super) next: i64,
+    /// The instance's last commit since the first record.
+    pub(super) committed: Option<i64>,
+    /// The group has dropped the instance, and the consumer's position does not continue at `next` yet.
+    pub(super) is_lost: bool,
+}
+
+impl Progress {
+    /// The group's offset, unless another client has moved it.
+    pub(super) fn expected_offset(&self) -> i64 {
+        self.committed.unwrap_or(self.first.0)
+    }
 }
 
 impl Ledger {
     /// Moves the first records of the buffer into the last response.
     pub(super) fn hand_out(&mut self, count: usize) {
-        for record in self.buffer.drain(..count) {
+        let mut records = self.buffer.drain(..count).peekable();
+        while let Some(record) = records.next() {
+            // Only the last record of a run in one partition matters, so the others need no lookup.
+            let first = (record.offset, record.timestamp_ms);
+            let mut next = record.offset + 1;
+            while let Some(later) = records.next_if(|it| it.partition == record.partition && it.offset >= next) {
+                next = later.offset + 1;
+            }
+            let start = Progress { first, next, committed: None, is_lost: false };
+            self.progress.entry(record.partition.clone()).or_insert(start).next = next;
+
             // Offsets start again after a truncation, and in a recreated topic.
             let first = self.unconfirmed.entry(record.partition).or_insert(record.offset);
             *first = record.offset.min(*first);
@@ -36,7 +70,7 @@ impl Ledger {
 
     /// Lowers the consumer's positions to the commit points.
     pub(super) fn commit_points(&self, mut positions: Offsets) -> Offsets {
-        positions.retain(|partition, _| !self.revoked.contains(partition));
+        positions.retain(|partition, _| !self.revoked.contains(partition) && !self.is_lost(partition));
         let unconfirmed = self.unconfirmed.iter().filter(|_| !types::canary::planted("proxy-commits-unconfirmed"));
         for (partition, offset) in lowest_offsets(&self.buffer).iter().chain(unconfirmed) {
             if let Some(position) = positions.get_mut(partition).filter(|position| *offset < position.offset) {
@@ -46,10 +80,58 @@ impl Ledger {
         positions
     }
 
-    /// For partitions that are no longer assigned, or whose position is about to be set.
+    fn is_lost(&self, partition: &TopicPartition) -> bool {
+        self.progress.get(partition).is_some_and(|progress| progress.is_lost)
+    }
+
+    /// Whether the instance is a member again, and has lost partitions to continue.
+    pub(super) fn can_resume(&self) -> bool {
+        !self.is_rejoining && self.progress.values().any(|progress| progress.is_lost)
+    }
+
+    /// Whether the caller has confirmed records that the instance has not committed.
+    pub(super) fn has_uncommitted(&self) -> bool {
+        let confirmed = |partition, progress: &Progress| *self.unconfirmed.get(partition).unwrap_or(&progress.next);
+        self.progress.iter().any(|(partition, progress)| confirmed(partition, progress) > progress.expected_offset())
+    }
+
+    pub(super) fn note_commit(&mut self, offsets: &Offsets) {
+        for (partition, committed) in offsets {
+            if let Some(progress) = self.progress.get_mut(partition) {
+                progress.committed = Some(committed.offset);
+            }
+        }
+    }
+
+    /// Takes back the last response. Returns the offsets to which the consumer must seek.
+    pub(super) fn rewind(&mut self) -> BTreeMap<TopicPartition, i64> {
+        let mut offsets = std::mem::take(&mut self.unconfirmed);
+        for (partition, offset) in &offsets {
+            if let Some(progress) = self.progress.get_mut(partition) {
+                progress.next = *offset;
+            }
+        }
+        offsets.retain(|partition, _| !self.is_lost(partition));
+        offsets
+    }
+
+    /// For partitions whose position is about to be set.
+    pub(super) fn seek(&mut self, offsets: &BTreeMap<TopicPartition, i64>) {
+        self.buffer.retain(|record| !offsets.contains_key(&record.partition));
+        for (partition, offset) in offsets {
+            self.unconfirmed.remove(partition);
+            if let Some(progress) = self.progress.get_mut(partition) {
+                progress.next = *offset;
+                progress.is_lost = false;
+            }
+        }
+    }
+
+    /// For partitions that are no longer assigned.
     pub(super) fn forget(&mut self, is_gone: impl Fn(&TopicPartition) -> bool) {
         self.buffer.retain(|record| !is_gone(&record.partition));
         self.unconfirmed.retain(|partition, _| !is_gone(partition));
+        self.progress.retain(|partition, _| !is_gone(partition));
     }
 }
 
@@ -63,21 +145,28 @@ impl RebalanceListener for Listener {
     fn revoked(&mut self, partitions: &[TopicPartition], positions: &BTreeMap<TopicPartition, i64>) -> Offsets {
         let positions = positions.iter().filter(|_| self.commits);
         let positions = positions.map(|(partition, offset)| (partition.clone(), CommittedOffset::new(*offset)));
-        let points = self.ledger.lock().commit_points(positions.collect());
-        self.lost(partitions);
+        let gone = BTreeSet::from_iter(partitions);
+        let mut ledger = self.ledger.lock();
+        let points = ledger.commit_points(positions.collect());
+        ledger.forget(|partition| gone.contains(partition));
+        ledger.revoked.extend(partitions.iter().cloned());
         points
     }
 
+    /// These are all partitions of the instance. It may get them back before another member has read them.
     fn lost(&mut self, partitions: &[TopicPartition]) {
-        let gone = BTreeSet::from_iter(partitions);
         let mut ledger = self.ledger.lock();
-        ledger.forget(|partition| gone.contains(partition));
+        ledger.buffer.clear();
+        ledger.progress.values_mut().for_each(|progress| progress.is_lost = true);
         ledger.revoked.extend(partitions.iter().cloned());
+        ledger.is_rejoining = true;
     }
 
     /// The consumer calls this after the revoked partitions are gone.
     fn assigned(&mut self, _: &[TopicPartition]) {
-        self.ledger.lock().revoked.clear();
+        let mut ledger = self.ledger.lock();
+        ledger.revoked.clear();
+        ledger.is_rejoining = false;
     }
 }
 

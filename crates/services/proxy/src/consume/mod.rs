@@ -23,7 +23,7 @@ use vltava_client::{CommittedOffset, ConsumerConfig, OffsetSpec, TopicPartition}
 use vltava_http::{Operation, Resource, encode_segment};
 
 use self::sent::{Arrival, LastResponse};
-use self::task::{Action, Command, DeleteArrival, Mode, Page, Read, Target, Task};
+use self::task::{Action, Command, Deletion, Mode, Page, Read, Target, Task};
 use crate::call::{Call, JSON, V2, check_name, check_topic, no_content, response};
 use crate::callers::Owner;
 use crate::error::{Code, Error, Result};
@@ -61,7 +61,7 @@ struct Instance {
     login: Login,
     commands: mpsc::Sender<Command>,
     last_response: LastResponse,
-    delete_arrival: DeleteArrival,
+    deletion: Arc<Mutex<Deletion>>,
     /// Cancels the newest read.
     newest_read: Mutex<CancellationToken>,
     closing: CancellationToken,
@@ -161,7 +161,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
         login: Login::new(&mut config.client, &call.who),
         commands,
         last_response: LastResponse::default(),
-        delete_arrival: DeleteArrival::default(),
+        deletion: Arc::default(),
         newest_read: Mutex::default(),
         closing: shared.stopping.child_token(),
         closed: CancellationToken::new(),
@@ -181,7 +181,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
             config,
             printer,
             instance.last_response.clone(),
-            instance.delete_arrival.clone(),
+            instance.deletion.clone(),
             instance.closing.clone(),
         )?;
         own.insert(key.clone(), instance.clone());
@@ -242,10 +242,11 @@ async fn act(call: Call, parse: fn(&Call) -> Result<Action>) -> Result<Response>
 
 pub(crate) async fn delete(call: Call) -> Result<Response> {
     let instance = own_instance!(call);
-    *instance.delete_arrival.lock() = Some(arrival(&call)?);
+    instance.deletion.lock().arrival = Some(arrival(&call)?);
     instance.closing.cancel();
     instance.closed.cancelled().await;
-    no_content()
+    let failure = instance.deletion.lock().failure.clone();
+    failure.map_or_else(no_content, Err)
 }
 
 pub(crate) async fn records(call: Call) -> Result<Response> {

@@ -1,10 +1,14 @@
 //! The task of an instance. It runs one request at a time, and polls between requests, so that it follows rebalances.
+//! While a response is unconfirmed it does not, so a rebalance waits for the caller.
+
+mod commit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use runtime::Random;
 use serde_json::{Value, json};
@@ -16,6 +20,7 @@ use vltava_client::{
 };
 use vltava_http::{Operation, Outcome, Resource, Tracker};
 
+use self::commit::Commit;
 use super::ledger::{Ledger, Listener, Offsets};
 use super::sent::{Arrival, LastResponse, Sent};
 use crate::callers::Who;
@@ -32,19 +37,22 @@ const LINGER: Duration = Duration::from_millis(20);
 const MAX_RESETS: u32 = 3;
 /// How long an automatic commit may delay requests. It continues in the background.
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same before partitions are given up, when no later commit would make up for it.
-const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an idle instance waits for a fetch in flight before it looks at its group.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// The least time that a read waits for records which were dropped. Reads that are shorter than a fetch would never get them.
 const REFETCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a rebalance may wait for the confirmation of a response.
-const MAX_REBALANCE_DELAY: Duration = Duration::from_secs(5);
+/// The part of `max.poll.interval.ms` for which a rebalance may wait for the confirmation of a response.
+const REBALANCE_DELAY_FRACTION: f64 = 0.9;
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The DELETE that has closed an instance.
-pub(super) type DeleteArrival = Arc<Mutex<Option<Arrival>>>;
+#[derive(Default)]
+pub(super) struct Deletion {
+    pub(super) arrival: Option<Arrival>,
+    /// Why confirmed records have not been committed.
+    pub(super) failure: Option<Error>,
+}
 
 pub(super) enum Command {
     /// The result is `None` if a newer read has taken this one's place.
@@ -110,7 +118,7 @@ pub(super) struct Task {
     mode: Mode,
     ledger: Arc<Mutex<Ledger>>,
     last_response: LastResponse,
-    delete_arrival: DeleteArrival,
+    deletion: Arc<Mutex<Deletion>>,
     /// Of the last response with records. It starts at a random number, so that another instance's cursor confirms nothing.
     cursor: u64,
     requires_cursor: bool,
@@ -132,7 +140,7 @@ impl Task {
         mut config: ConsumerConfig,
         printer: Printer,
         last_response: LastResponse,
-        delete_arrival: DeleteArrival,
+        deletion: Arc<Mutex<Deletion>>,
         closing: CancellationToken,
     ) -> Result<Task> {
         let commits = std::mem::take(&mut config.auto_commit);
@@ -149,7 +157,7 @@ impl Task {
             mode: Mode::Nothing,
             ledger,
             last_response,
-            delete_arrival,
+            deletion,
             // JavaScript's numbers have 53 bits.
             cursor: Random::system().next_u64() >> 12,
             was_superseded: false,
@@ -187,9 +195,10 @@ impl Task {
             }
         }
         drop(commands);
-        let delete_arrival = self.delete_arrival.lock().take();
+        let delete_arrival = self.deletion.lock().arrival.take();
         if let Some(arrival) = delete_arrival {
-            self.confirm_before_leaving(arrival).await;
+            let failure = Box::pin(self.confirm_before_leaving(arrival)).await.err();
+            self.deletion.lock().failure = failure;
         }
         self.until_member_id().await;
         if let Err(error) = self.consumer.close().await {
@@ -224,20 +233,24 @@ impl Task {
         if let Mode::Nothing = self.mode {
             return sleep(poll_timeout).await;
         }
-        // A rebalance would hand the records of an unconfirmed response to another member, so it waits for the caller a while.
+        // A rebalance would hand the records of an unconfirmed response to another member, so it waits for the caller.
         let sent_at = self.last_response.lock().as_ref().map(|sent| sent.at);
-        let grace = sent_at
-            .zip(self.commit_interval)
-            .map(|(at, interval)| interval.min(MAX_REBALANCE_DELAY).saturating_sub(at.elapsed()));
-        if let Some(grace) = grace.filter(|grace| !grace.is_zero()) {
-            return sleep(grace.min(poll_timeout)).await;
+        let sent_at = sent_at.filter(|_| !self.ledger.lock().unconfirmed.is_empty());
+        let max_delay = self.shared.config.consumer.max_poll_interval.mul_f64(REBALANCE_DELAY_FRACTION);
+        let delay = sent_at.map_or(Duration::ZERO, |at| max_delay.saturating_sub(at.elapsed()));
+        if !delay.is_zero() {
+            return sleep(delay.min(poll_timeout)).await;
         }
-        let assignment = Vec::from_iter(self.consumer.assignment());
-        // The partitions are assigned.
-        let _ = self.consumer.pause(&assignment);
+        self.pause();
         if self.poll(poll_timeout).await.is_none() {
             sleep(ERROR_PAUSE).await;
         }
+    }
+
+    fn pause(&mut self) {
+        let assignment = Vec::from_iter(self.consumer.assignment());
+        // The partitions are assigned.
+        let _ = self.consumer.pause(&assignment);
     }
 
     /// Adds one poll to the buffer, and returns the memory that it takes. It is cancel safe.
@@ -252,19 +265,6 @@ impl Task {
                 self.failure = Some(error);
                 None
             }
-        }
-    }
-
-    async fn auto_commit(&mut self, limit: Duration) {
-        let points = self.ledger.lock().commit_points(self.consumer.positions());
-        let changed = points.iter().filter(|(partition, point)| self.committed.get(partition) != Some(point));
-        let changed: Offsets = changed.map(|(partition, point)| (partition.clone(), point.clone())).collect();
-        if changed.is_empty() {
-            return;
-        }
-        // After a failure, the next interval tries again.
-        if let Ok(Ok(())) = timeout(limit, self.consumer.commit_offsets(changed)).await {
-            self.committed = points;
         }
     }
 
@@ -288,10 +288,12 @@ impl Task {
         let is_reset = outcome == Outcome::Reset
             && (self.shared.config.redelivers_after_reset || types::canary::planted("proxy-repeats-after-reset"));
         self.resets = if is_reset { self.resets + 1 } else { 0 };
-        let unconfirmed = std::mem::take(&mut self.ledger.lock().unconfirmed);
         if outcome == Outcome::Lost || is_reset {
             self.shared.monitor.counters.lost.add(1);
-            self.seek(unconfirmed)?;
+            let offsets = self.ledger.lock().rewind();
+            self.seek(offsets)?;
+        } else {
+            self.ledger.lock().unconfirmed.clear();
         }
         if self.resets == MAX_RESETS {
             self.resets = 0;
@@ -306,19 +308,17 @@ impl Task {
     }
 
     /// Confirms the last response before the instance gives up partitions, and commits it if commits are automatic.
-    async fn confirm_before_leaving(&mut self, arrival: Arrival) {
+    async fn confirm_before_leaving(&mut self, arrival: Arrival) -> Result<()> {
         let has_evidence = arrival.cursor.is_some() || !self.requires_cursor;
         if has_evidence && self.last_response.lock().as_ref().is_some_and(|sent| sent.may_be_confirmed_by(arrival)) {
             // After an error the records stay uncommitted, and are delivered again.
             let _ = self.confirm(arrival).await;
         }
-        if self.commit_interval.is_some() {
-            self.auto_commit(LAST_COMMIT_TIMEOUT).await;
-        }
+        if self.commit_interval.is_some() { self.last_commit().await } else { Ok(()) }
     }
 
     fn seek(&mut self, offsets: BTreeMap<TopicPartition, i64>) -> Result<()> {
-        self.ledger.lock().forget(|partition| offsets.contains_key(partition));
+        self.ledger.lock().seek(&offsets);
         self.failure.take_if(|error| error.partition().is_some_and(|partition| offsets.contains_key(partition)));
         Ok(offsets.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
     }
@@ -332,15 +332,28 @@ impl Task {
         if let Mode::Nothing = self.mode {
             return Err(Code::IllegalState.with("the instance has no subscription and no assignment"));
         }
-        self.consumer.resume(&Vec::from_iter(self.consumer.assignment()))?;
+        if !self.ledger.lock().buffer.is_empty() {
+            // A caller that is served from the buffer alone must not hold up a rebalance.
+            self.pause();
+            self.poll(Duration::ZERO).now_or_never();
+        }
         self.printer.schemas = read.schemas.clone().or(self.printer.schemas.take());
         let closing = self.closing.clone();
-        tokio::select! {
-            biased;
-            () = reply.closed() => return Err(Code::TooSlow.with("the caller has left")),
-            () = closing.cancelled() => return Err(super::not_found()),
-            () = read.superseded.cancelled() => return Ok(None),
-            () = self.fill_buffer(read) => {}
+        let start = Instant::now();
+        loop {
+            // The buffer may have records that the caller had received before the instance lost its partitions.
+            self.resume_lost().await?;
+            self.consumer.resume(&Vec::from_iter(self.consumer.assignment()))?;
+            tokio::select! {
+                biased;
+                () = reply.closed() => return Err(Code::TooSlow.with("the caller has left")),
+                () = closing.cancelled() => return Err(super::not_found()),
+                () = read.superseded.cancelled() => return Ok(None),
+                () = self.fill_buffer(read, start) => {}
+            }
+            if !self.ledger.lock().can_resume() {
+                break;
+            }
         }
         if self.ledger.lock().buffer.is_empty()
             && let Some(error) = self.failure.take()
@@ -376,8 +389,7 @@ impl Task {
         self.shared.budget.page_bytes().min(read.max_page_bytes)
     }
 
-    async fn fill_buffer(&mut self, read: &Read) {
-        let start = Instant::now();
+    async fn fill_buffer(&mut self, read: &Read, start: Instant) {
         let first_timeout = if self.prefetch.has_dropped() { read.timeout.max(REFETCH_TIMEOUT) } else { read.timeout };
         let max_bytes = read.max_bytes.min(self.page_bytes(read));
         let mut bytes: usize = self.ledger.lock().buffer.iter().map(memory).sum();
@@ -446,8 +458,13 @@ impl Task {
             // Subscribing again would start a rebalance, which returns to the committed offsets.
             Action::Subscribe(mode, _) if mode == self.mode && self.failure.is_none() => None,
             Action::Subscribe(mode, arrival) => {
-                self.confirm_before_leaving(arrival).await;
-                self.subscribe(mode).await.map(|()| None)?
+                let committed = self.confirm_before_leaving(arrival).await;
+                self.subscribe(mode).await?;
+                // An error for a new subscription would suggest that it has failed.
+                if self.mode == Mode::Nothing {
+                    committed?;
+                }
+                None
             }
             Action::Seek(targets) => self.seek_to(targets).await.map(|()| None)?,
             Action::SeekAll(partitions, spec) => {
@@ -460,15 +477,14 @@ impl Task {
             Action::Assignment => {
                 Some(json!({"partitions": Vec::from_iter(self.consumer.assignment().iter().map(name))}))
             }
-            Action::Commit(offsets) => self.consumer.commit_offsets(offsets).await.map(|()| Some(json!([])))?,
+            Action::Commit(offsets) => self.commit(Commit::Given(offsets)).await.map(|()| Some(json!([])))?,
             Action::CommitReceived(arrival) => {
                 self.check_cursor(arrival)?;
                 // Otherwise the response may still be on its way, and the next read decides.
                 if self.last_response.lock().as_ref().is_some_and(|sent| sent.may_be_confirmed_by(arrival)) {
                     self.confirm(arrival).await?;
                 }
-                let offsets = self.ledger.lock().commit_points(self.consumer.positions());
-                self.consumer.commit_offsets(offsets).await?;
+                self.commit(Commit::Confirmed).await?;
                 Some(json!([]))
             }
             Action::Committed(partitions) => {

@@ -331,6 +331,44 @@ async fn run_sequences(rounds: u64, set: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rebalance_waits_for_a_caller_that_is_working_on_a_response() {
+    let broker = broker(2, &[]).await;
+    let (_proxy, api) = start(&broker, &[("consumer.auto.commit.interval.ms", "20")]).await;
+    api.produce(0..20, 2).await;
+    for (group, commits) in [("automatic", true), ("manual", false)] {
+        let first = api.subscriber(group, "a", commits).await;
+        let mut values = api.read(&first, 10).await;
+        let second = api.subscriber(group, "b", commits).await;
+        assert_eq!(api.get(&format!("{second}/records?timeout=700")).await, json!([]));
+
+        if !commits {
+            api.ok(&format!("POST {first}/offsets"), Null).await;
+        }
+        while values.len() < 20 {
+            for instance in [&first, &second] {
+                let records = api.get(&format!("{instance}/records?timeout=50")).await;
+                values.extend(list(&records).iter().map(|record| record["value"].as_i64().unwrap()));
+            }
+        }
+        values.sort_unstable();
+        assert_eq!(values, Vec::from_iter(0..20), "{group}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_whose_client_has_closed_its_side_takes_no_records() {
+    let broker = broker(1, &[]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
+    let instance = api.subscriber("g", "a", true).await;
+    // HAProxy does this with `option abortonclose`, and keeps reading.
+    let mut abandoned = api.raw(&format!("GET {instance}/records?timeout=60000"), "\r\n").await;
+    abandoned.shutdown().await.unwrap();
+    assert_eq!(abandoned.peek(&mut [0]).await.unwrap_or(0), 0, "the proxy closes the connection");
+    api.produce(10..11, 1).await;
+    assert_eq!(api.read(&instance, 100).await, [10]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_instance_follows_a_rebalance_and_expires() {
     let broker = broker(2, &[]).await;
     let (_proxy, api) = start(&broker, &[]).await;
@@ -340,6 +378,8 @@ async fn idle_instance_follows_a_rebalance_and_expires() {
     api.produce(0..20, 2).await;
     let idle = api.subscriber("g", "idle", false).await;
     assert!(!api.read(&idle, 1).await.is_empty(), "the first read waits for the assignment");
+    // Otherwise the rebalance would wait for the confirmation of that read.
+    api.ok(&format!("POST {idle}/positions/beginning"), json!({"partitions": []})).await;
     let second = "/consumers/g/instances/second";
     // On a busy machine, the instance can expire before its first read.
     eventually("the second instance gets a partition", async || {

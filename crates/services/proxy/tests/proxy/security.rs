@@ -5,7 +5,7 @@ use security::{Operation, ResourceType};
 use serde_json::Value::Null;
 use serde_json::json;
 use testkit::{AUDIENCE, Authority, ISSUER, IdentityProvider, TestBroker, eventually};
-use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
+use vltava_client::{Admin, AdminConfig, CommittedOffset, ScramChange, ScramMechanism, TopicPartition};
 
 use crate::harness::{Api, BROKER_KEYS, configure_queue, list, read_until, start};
 use crate::produce::start_registry;
@@ -241,6 +241,69 @@ async fn instance_and_jobs_outlive_the_token_that_got_them() {
     assert_eq!(results["results"][0]["error"], Null);
     writer.produce(1..2, 1).await;
     assert_eq!(renewed.read(&instance, 100).await, [1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instance_that_the_group_has_dropped_continues_unless_the_offsets_have_moved() {
+    let keys = [("connections.max.reauth.ms", "1000"), ("group.min.session.timeout.ms", "100")];
+    let broker = TestBroker::secured_with(&[&BROKER_KEYS[..], &keys].concat()).await;
+    let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
+    admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
+    broker.allow("carol", Operation::Read, ResourceType::Group, "*").await;
+    broker.allow("carol", Operation::Read, ResourceType::Topic, "t").await;
+    broker.allow("carol", Operation::Write, ResourceType::Topic, "t").await;
+    let keys = [
+        ("http.authentication.sasl.mechanism", "SCRAM-SHA-256"),
+        ("consumer.session.timeout.ms", "2000"),
+        ("consumer.auto.commit.interval.ms", "600000"),
+    ];
+    let (_proxy, api) = start_secured(&broker, &keys).await;
+    let with_password = async |password: &str| {
+        let change =
+            ScramChange::Set { mechanism: ScramMechanism::Sha256, password: password.into(), iterations: None };
+        admin.alter_scram_credentials([("carol".to_owned(), change)]).await.into_values().for_each(Result::unwrap);
+        let carol = api.password("carol", password);
+        until_allowed(&carol, "GET /topics/t/partitions", "").await;
+        carol
+    };
+    let set_offset = async |group: &str| {
+        let offsets = [(TopicPartition::new("t", 0), CommittedOffset::new(1))];
+        admin.alter_group_offsets(group, offsets).await.is_ok_and(|it| it.values().all(Result::is_ok))
+    };
+    let offset = async |group: &str| {
+        let offsets = admin.list_group_offsets(group, None).await.unwrap();
+        offsets.into_values().find_map(Result::unwrap).map(|committed| committed.offset)
+    };
+    let path = |group: &str| format!("/consumers/{group}/instances/a");
+
+    let carol = with_password("old").await;
+    carol.produce(10..20, 1).await;
+    for (group, commits) in [("reads", true), ("deletes", true), ("confirms", false), ("names", false), ("moved", true)]
+    {
+        assert_eq!(carol.read(&carol.subscriber(group, "a", commits).await, 4).await, [10, 11]);
+    }
+    // Like an expired token, this stops the heartbeats. Only an empty group accepts offsets from outside.
+    let carol = with_password("new").await;
+    eventually("the last group is empty", async || set_offset("moved").await).await;
+
+    assert!(carol.fails(&format!("DELETE {}", path("moved")), "", 40903).await.contains("without committing"));
+    assert_eq!(offset("moved").await, Some(1));
+
+    carol.ok(&format!("DELETE {}", path("deletes")), Null).await;
+    assert_eq!(offset("deletes").await, Some(2));
+
+    let given = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
+    for (group, body) in [("confirms", Null), ("names", given)] {
+        carol.ok(&format!("POST {}/offsets", path(group)), body).await;
+        assert_eq!(offset(group).await, Some(2));
+        assert_eq!(carol.read(&path(group), 1).await, [12]);
+    }
+
+    for value in 12..20 {
+        assert_eq!(carol.read(&path("reads"), 1).await, [value]);
+    }
+    carol.produce(20..21, 1).await;
+    assert_eq!(carol.read(&path("reads"), 1).await, [20]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

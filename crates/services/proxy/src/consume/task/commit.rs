@@ -1,0 +1,173 @@
+//! An instance's commits, also after the group has dropped it.
+//!
+//! That happens if its token expires during a pause, because it then sends no heartbeats. It joins again with the next
+//! request's token. Where it gets a partition back and nobody has moved the group's offset, it continues as if it had
+//! never left.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use vltava_client::{Admin, CommitError, ConsumerError, OffsetSpec, TopicPartition};
+
+use super::{ERROR_PAUSE, Mode, Task};
+use crate::consume::ledger::{Offsets, Progress};
+use crate::error::{Code, Error, Result};
+
+/// How long a commit may take before partitions are given up, when no later commit would make up for it.
+const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a commit waits for a new assignment.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often it looks for that assignment.
+const REJOIN_POLL_TIMEOUT: Duration = Duration::from_millis(20);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A cooperative rebalance has two rounds, and each can reject a commit.
+const MAX_ATTEMPTS: u32 = 3;
+
+pub(super) enum Commit {
+    /// The caller's offsets.
+    Given(Offsets),
+    /// The offsets after the confirmed records.
+    Confirmed,
+}
+
+fn reassigned() -> Error {
+    Code::IllegalState.with(
+        "the group has reassigned the instance's partitions, so their uncommitted records are delivered again. Read on. \
+         To keep the partitions, send the next request before the token expires and within consumer.max.poll.interval.ms",
+    )
+}
+
+impl Task {
+    pub(super) async fn auto_commit(&mut self, limit: Duration) {
+        let points = self.ledger.lock().commit_points(self.consumer.positions());
+        let changed = points.iter().filter(|(partition, point)| self.committed.get(partition) != Some(point));
+        let changed: Offsets = changed.map(|(partition, point)| (partition.clone(), point.clone())).collect();
+        if changed.is_empty() {
+            return;
+        }
+        // After a failure, the next interval tries again.
+        if let Ok(Ok(())) = timeout(limit, self.consumer.commit_offsets(changed)).await {
+            self.ledger.lock().note_commit(&points);
+            self.committed = points;
+        }
+    }
+
+    /// The automatic commit before partitions are given up. It fails if confirmed records stay uncommitted.
+    pub(super) async fn last_commit(&mut self) -> Result<()> {
+        if !self.ledger.lock().has_uncommitted() {
+            self.auto_commit(LAST_COMMIT_TIMEOUT).await;
+            return Ok(());
+        }
+
+        let cause = match timeout(REJOIN_TIMEOUT + LAST_COMMIT_TIMEOUT, self.commit(Commit::Confirmed)).await {
+            Ok(Ok(())) => return Ok(()),
+            // The records of a deleted topic cannot be delivered again.
+            Ok(Err(error)) if error.is(Code::NoTopic) => return Ok(()),
+            Ok(Err(error)) => error.message,
+            Err(_) => "the commit has timed out".into(),
+        };
+        Err(Code::IllegalState
+            .with(format_args!("the instance has left its group without committing its last records: {cause}")))
+    }
+
+    /// Commits for a request. If the group has moved on, it waits for the new assignment and commits what it has kept.
+    pub(super) async fn commit(&mut self, commit: Commit) -> Result<()> {
+        let mut is_complete = true;
+        for attempt in 0..MAX_ATTEMPTS {
+            self.until_assigned().await?;
+            is_complete &= self.resume_lost().await?;
+
+            let offsets = match &commit {
+                Commit::Confirmed => self.ledger.lock().commit_points(self.consumer.positions()),
+                Commit::Given(offsets) => {
+                    // The partitions may have been another member's since the caller read them.
+                    let is_kept = |partition| self.ledger.lock().progress.contains_key(partition);
+                    if (attempt > 0 || !is_complete) && !offsets.keys().all(is_kept) {
+                        break;
+                    }
+                    is_complete = true;
+                    offsets.clone()
+                }
+            };
+            match self.consumer.commit_offsets(offsets.clone()).await {
+                Ok(()) => {
+                    self.ledger.lock().note_commit(&offsets);
+                    return if is_complete { Ok(()) } else { Err(reassigned()) };
+                }
+                Err(CommitError::Fenced(_) | CommitError::Rebalancing)
+                    if matches!(self.mode, Mode::Topics(_) | Mode::Pattern(_)) =>
+                {
+                    self.ledger.lock().is_rejoining = true;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(reassigned())
+    }
+
+    async fn until_assigned(&mut self) -> Result<()> {
+        let deadline = Instant::now() + REJOIN_TIMEOUT;
+        while self.ledger.lock().is_rejoining {
+            if let Some(error) = self.failure.clone().filter(ConsumerError::is_fatal) {
+                return Err(error.into());
+            }
+            if Instant::now() >= deadline {
+                // An instance that still has partitions may have no assignment to wait for.
+                self.ledger.lock().is_rejoining = self.consumer.assignment().is_empty();
+                return Err(Code::Retriable.with("the instance is still joining its group; retry later"));
+            }
+            self.pause();
+            if self.poll(REJOIN_POLL_TIMEOUT).await.is_none() {
+                sleep(ERROR_PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Continues in the lost partitions that the instance has got back, and forgets the others. Returns false if the
+    /// group will deliver records again that the caller has been sent.
+    pub(super) async fn resume_lost(&mut self) -> Result<bool> {
+        if !self.ledger.lock().can_resume() {
+            return Ok(true);
+        }
+
+        let mut lost = self.ledger.lock().progress.clone();
+        lost.retain(|_, progress| progress.is_lost);
+        let admin = self.consumer.admin().within(LOOKUP_TIMEOUT);
+        let group = self.consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
+        let partitions = Vec::from_iter(lost.keys().cloned());
+        let mut offsets = admin.list_group_offsets(&group, Some(&partitions)).await?;
+        let assignment = self.consumer.assignment();
+
+        let mut is_complete = true;
+        for (partition, progress) in lost {
+            let offset = offsets.remove(&partition).transpose()?.flatten().map(|committed| committed.offset);
+            let is_unmoved = assignment.contains(&partition)
+                && match offset {
+                    Some(offset) => offset == progress.expected_offset(),
+                    None => progress.committed.is_none() && has_first_record(&admin, &partition, progress).await,
+                };
+
+            let mut ledger = self.ledger.lock();
+            if is_unmoved {
+                self.consumer.seek(&partition, progress.next)?;
+                ledger.buffer.retain(|record| record.partition != partition);
+                ledger.progress.insert(partition, Progress { is_lost: false, ..progress });
+            } else {
+                is_complete &= offset.is_some_and(|offset| offset >= progress.next);
+                // Buffered records are from the new assignment, and the consumer's position is behind them.
+                ledger.unconfirmed.remove(&partition);
+                ledger.progress.remove(&partition);
+            }
+        }
+        Ok(is_complete)
+    }
+}
+
+/// Without a committed offset, only a record shows that the topic has not been deleted and created again.
+async fn has_first_record(admin: &Admin, partition: &TopicPartition, progress: Progress) -> bool {
+    let (_, timestamp) = progress.first;
+    let lookup = [(partition.clone(), OffsetSpec::Timestamp(timestamp))];
+    let listed = Box::pin(admin.list_offsets(lookup, vltava_client::IsolationLevel::ReadUncommitted)).await;
+    listed.into_values().any(|listed| listed.is_ok_and(|it| it.timestamp_ms == Some(timestamp)))
+}
