@@ -81,6 +81,46 @@ async fn each_service_tries_its_login_from_the_jaas_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_connection_of_a_service_is_tried() {
+    let broker = TestBroker::secured_with(&[("sasl.enabled.mechanisms", "PLAIN")]).await;
+    let open = TestBroker::in_memory_with(&[]).await;
+    let login = |prefix: &str, password: &str| {
+        format!(
+            "{prefix}security.protocol=SASL_PLAINTEXT {prefix}sasl.mechanism=PLAIN {prefix}sasl.username=admin \
+             {prefix}sasl.password={password}"
+        )
+    };
+    let of_proxy = login("client.", "admin-secret");
+    let of_worker = login("", "admin-secret");
+
+    for (service, keys, result) in [
+        ("proxy", String::new(), "rejected"),
+        ("proxy", format!("{of_proxy} http.authentication.sasl.mechanism=PLAIN"), "ok"),
+        ("proxy", format!("{of_proxy} http.authentication.sasl.mechanism=SCRAM-SHA-512"), "rejected"),
+        ("proxy", format!("{of_proxy} http.authentication.bootstrap.servers={}", open.address()), "rejected"),
+        ("proxy", format!("{of_proxy} producer.sasl.password=guess"), "rejected"),
+        ("connect", format!("{of_worker} {}", login("producer.", "admin-secret")), "ok"),
+        ("connect", format!("{of_worker} {}", login("producer.", "guess")), "rejected"),
+        ("connect", format!("{of_worker} {}", login("consumer.", "guess")), "rejected"),
+        ("connect", format!("{of_worker} admin.sasl.password=guess"), "rejected"),
+    ] {
+        let keys = format!("bootstrap.servers={} {keys}", broker.sasl_address());
+        assert_result(check(&format!("{service} serve"), &Vec::from_iter(keys.split_whitespace()), ""), result);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn service_that_would_not_start_fails_the_check_of_its_node() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = format!("vltava.registry.listener={}", taken.local_addr().unwrap());
+    let node = ["listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", "vltava.metrics.listener="];
+    for key in ["vltava.registry.csrf.prevention.enable=true", &listener] {
+        let (has_passed, text) = check("serve --offline", &[node[0], node[1], key], "");
+        assert!(!has_passed && text.contains("would run without its registry service"), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_is_opened_without_a_change() {
     let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("vltava.store.endpoint=http://{}", server.local_addr().unwrap());

@@ -75,10 +75,11 @@ const ACCEPTED: [&str; 6] = [
 
 const USE_KRB5_CONF: &str = "set its counterpart in krb5.conf, and name that file in KRB5_CONFIG";
 const USE_TLS_KEYS: &str = "use ssl.enabled.protocols and ssl.cipher.suites";
+const FIXED_ALGORITHMS: &str = "the algorithms for certificates are fixed; limit the CAs with ssl.truststore.location";
 const NO_PROXY: &str = "give the login module the option https.proxyHost, and for an object store set HTTPS_PROXY";
 const NO_REVOCATION: &str = "certificates are not checked for revocation; deny a revoked principal with an ACL";
 /// The starts of the names of properties that have no effect, each with what to use instead. The first match counts.
-const IGNORED: [(&str, &str); 27] = [
+const IGNORED: [(&str, &str); 33] = [
     (
         "javax.net.ssl.keyStore",
         "use ssl.keystore.location, and for an identity provider the login module's ssl.* options",
@@ -91,6 +92,9 @@ const IGNORED: [(&str, &str); 27] = [
     ("sun.security.jgss.", USE_KRB5_CONF),
     ("jdk.security.krb5.", USE_KRB5_CONF),
     ("javax.security.", "name the keytab or the ticket cache in sasl.jaas.config"),
+    ("jdk.certpath.", FIXED_ALGORITHMS),
+    ("jdk.security.", FIXED_ALGORITHMS),
+    ("jdk.disabled.", FIXED_ALGORITHMS),
     ("jdk.tls.", USE_TLS_KEYS),
     ("jsse.", USE_TLS_KEYS),
     ("https.protocols", USE_TLS_KEYS),
@@ -107,6 +111,9 @@ const IGNORED: [(&str, &str); 27] = [
     ("java.net.useSystemProxies", NO_PROXY),
     ("org.apache.kafka.sasl.oauthbearer.allowed.", "limit connectors with connector.client.config.override.policy"),
     ("org.apache.kafka.disallowed.login.modules", "only the built-in login modules exist; use sasl.enabled.mechanisms"),
+    ("org.apache.kafka.allowed.login.modules", "only the built-in login modules exist; use sasl.enabled.mechanisms"),
+    ("org.apache.kafka.automatic.config.providers", "remove the unwanted providers from config.providers"),
+    ("org.apache.kafka.", "only the configuration's keys apply"),
     ("aws.", "use the AWS_* variables, the login module's options or vltava.store.*"),
     ("com.amazonaws.", "use the AWS_* variables, the login module's options or vltava.store.*"),
 ];

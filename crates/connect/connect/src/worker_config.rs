@@ -11,7 +11,7 @@ use vltava_client::{AdminConfig, ClientConfig, NewTopic};
 use crate::WorkerError;
 use crate::providers::Providers;
 use crate::secrets::Secrets;
-use crate::tasks::TaskSettings;
+use crate::tasks::{Client, TaskSettings};
 
 /// The directory with the manifests of subprocess connectors.
 pub(crate) const MANIFESTS_KEY: &str = "vltava.connector.manifests";
@@ -217,6 +217,11 @@ impl WorkerConfig {
         let mut http =
             HttpSettings::from_properties(Service::Connect, values.properties(), DEFAULT_LISTENER, &admin.client)
                 .map_err(WorkerError::config)?;
+        for client in Client::ALL {
+            if let Ok((config, _)) = AdminConfig::from_properties(tasks.client_properties(client, &Properties::new())) {
+                http.include_client(values.properties(), client.prefix(), &config.client);
+            }
+        }
         let admin_routes = AdminRoutes::read(given, &admin.client);
         if let AdminRoutes::Apart(apart) = &admin_routes {
             http.include_exposure_of(apart);

@@ -123,7 +123,11 @@ impl Acls {
                 *self.retry_at.lock() = Duration::ZERO;
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot read the ACLs for HTTP callers; the service needs DESCRIBE on the cluster");
+                let remedy = match error.code() {
+                    Some(ErrorCode::ClusterAuthorizationFailed) => "the service needs DESCRIBE on the cluster",
+                    _ => "check the service's own connection and credentials",
+                };
+                tracing::warn!(%error, "cannot read the ACLs for HTTP callers; {remedy}");
                 *self.retry_at.lock() = self.clock.monotonic() + RETRY_BACKOFF;
             }
         }

@@ -13,9 +13,11 @@
 //! | Which keys are there, and when must callers authenticate? | `settings.rs` |
 //! | Which keys of the originals stop a start? | `restrictions.rs` |
 //! | How is a password or a token verified? | `login.rs`; remembered in `verifier.rs` |
+//! | Which logins does `--check` try? | `check.rs` |
 //! | Where do the ACLs come from? | `acls.rs` |
 
 mod acls;
+mod check;
 mod login;
 mod restrictions;
 mod service;
@@ -27,6 +29,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use vltava_http::{Access, Credentials, Grant, HttpError};
 
+pub use check::LoginCheck;
 pub use login::log_in;
 pub use service::Service;
 pub use settings::{HttpSettings, is_http_key};

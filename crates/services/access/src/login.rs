@@ -28,10 +28,10 @@ pub(crate) struct Login {
     /// The addresses and TLS settings, without the service's own SASL credentials.
     client: ClientConfig,
     uses_tls: bool,
-    password_mechanism: Option<Mechanism>,
+    pub(crate) password_mechanism: Option<Mechanism>,
 }
 
-enum Failure {
+pub(crate) enum Failure {
     Rejected,
     Unavailable(String),
 }
@@ -81,6 +81,13 @@ impl Login {
         Some(client)
     }
 
+    /// The settings of a connection that stops before SaslHandshake.
+    pub(crate) fn client_without_sasl(&self) -> ClientConfig {
+        let mut client = self.client.clone();
+        client.security_protocol = if self.uses_tls { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext };
+        client
+    }
+
     pub(crate) async fn with_password(&self, user: &str, password: &str) -> Result<Option<Principal>, HttpError> {
         let credentials = Credentials::Basic { user: user.to_owned(), password: password.to_owned() };
         let Some(client) = self.client_of(credentials) else {
@@ -95,9 +102,7 @@ impl Login {
     /// Returns the token's principal with its groups, if the broker reports it. Apache Kafka does not. The client does not
     /// ask for that, so this connects without SASL and sends the two SASL requests itself.
     pub(crate) async fn with_token(&self, token: &str) -> Result<Option<Principal>, HttpError> {
-        let mut client = self.client.clone();
-        client.security_protocol = if self.uses_tls { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext };
-        let dialer = RawDialer::for_brokers(client, SOFTWARE_NAME);
+        let dialer = RawDialer::for_brokers(self.client_without_sasl(), SOFTWARE_NAME);
         let mut failure = Failure::Unavailable("timed out".to_owned());
         for server in self.client.bootstrap_servers.chunks(1) {
             let attempt = async { present_token(log_in(&dialer, server).await?, token).await };
@@ -128,7 +133,7 @@ impl From<Failure> for HttpError {
             return HttpError::new(401, "authentication failed: the cluster rejected the credentials");
         };
         tracing::debug!(cause, "cannot verify the credentials of an HTTP caller");
-        HttpError::new(503, "cannot verify the credentials because no broker is reachable; retry later")
+        HttpError::new(503, "no broker is reachable and able to verify the credentials; retry later")
     }
 }
 
@@ -161,7 +166,7 @@ fn reported_principal(tags: &UnknownTags) -> Result<Option<Principal>, Failure> 
     principal.map(Some).ok_or_else(|| Failure::Unavailable("the response has an invalid principal".to_owned()))
 }
 
-async fn call<R: Request>(stream: &mut dyn Stream, version: i16, request: &R) -> Result<R::Response, Failure> {
+pub(crate) async fn call<R: Request>(stream: &mut dyn Stream, version: i16, request: &R) -> Result<R::Response, Failure> {
     fn failed(error: impl std::fmt::Display) -> Failure {
         Failure::Unavailable(error.to_string())
     }

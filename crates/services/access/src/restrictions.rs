@@ -16,9 +16,11 @@ enum Restricts {
     WithClasses,
     /// A detail of `authentication.method`. It names the users of a JAAS realm, or some of them.
     WithMethod,
+    /// If it is on beside `access.control.allow.origin`. Without that key, no OPTIONS request is served anyway.
+    WithOrigins,
 }
 
-use Restricts::{UnlessItIs, WithClasses, WithMethod};
+use Restricts::{UnlessItIs, WithClasses, WithMethod, WithOrigins};
 
 const NO_JAVA: &str = "Java classes cannot be loaded; see `http.authentication`";
 const USE_QUOTAS: &str = "set quotas in the cluster";
@@ -44,7 +46,7 @@ const UNSUPPORTED: [(&str, Restricts, &str); 23] = [
     ("csrf.prevention.enable", UnlessItIs("false"), "`access.control.allow.origin` decides which pages may call"),
     ("sni.check.enabled", UnlessItIs("false"), "check the server name in a load balancer"),
     ("reject.invalid.sni.headers", UnlessItIs("false"), "check the server name in a load balancer"),
-    ("proxy.protocol.enabled", UnlessItIs("false"), "turn the PROXY protocol off in the load balancer"),
+    ("reject.options.request", WithOrigins, "to reject OPTIONS, remove `access.control.allow.origin` instead"),
     ("ssl.spire.enabled", UnlessItIs("false"), "use `ssl.truststore.location` and `ssl.client.auth`"),
     ("http.consumer.enabled", UnlessItIs("true"), USE_ENDPOINTS),
     ("http.producer.enabled", UnlessItIs("true"), USE_ENDPOINTS),
@@ -60,7 +62,9 @@ const HARMLESS_CLASSES: [&str; 3] = ["Debezium", "DekRegistryResourceExtension",
 const FOREIGN_PREFIXES: [&str; 6] =
     ["catalog.", "config.providers.", "header.converter.", "key.converter.", "store.", "value.converter."];
 const CLIENT_AUTH_KEYS: [&str; 2] = ["ssl.client.authentication", "ssl.client.auth"];
-/// The prefixes under which those two work.
+/// The further keys of a listener that exclude callers.
+const LIMITING_TLS_KEYS: [&str; 3] = ["ssl.enabled.protocols", "ssl.cipher.suites", "ssl.principal.mapping.rules"];
+/// The prefixes under which `CLIENT_AUTH_KEYS` work.
 const TLS_PREFIXES: [&str; 4] = ["", "listeners.https.", "listener.name.https.", "admin.listeners.https."];
 
 fn is_form_of(key: &str, name: &str) -> bool {
@@ -99,6 +103,9 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
         let mut restricting = forms(properties, name).filter(|(key, value)| match restricts {
             UnlessItIs(inert) => !value.eq_ignore_ascii_case(inert),
             WithClasses => !value.split(',').all(|class| is_harmless(key, class)),
+            WithOrigins => {
+                !value.eq_ignore_ascii_case("false") && get(properties, "access.control.allow.origin").is_some()
+            }
             WithMethod => (service == Service::Proxy || has_method(properties)) && !matches!(*value, "*" | "**"),
         });
         if let Some((key, _)) = restricting.next() {
@@ -118,22 +125,25 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
     Ok(())
 }
 
-/// With a key that starts with `listeners.https.`, Connect ignores the plain `ssl.*` keys. Confluent's services do not know
-/// that prefix, so their demand for certificates must still apply.
-pub(crate) fn with_client_auth(service: Service, properties: &Properties) -> Properties {
+/// With a key that starts with `listeners.https.`, the listeners take no plain `ssl.*` keys. Those that exclude callers
+/// must still apply, unless they have that prefix too.
+pub(crate) fn with_tls_restrictions(service: Service, properties: &Properties) -> Properties {
     let prefixed = |name: &str| format!("listeners.https.{name}");
     let has_prefix = properties.keys().any(|key| key.starts_with("listeners.https."));
-    let is_decided = CLIENT_AUTH_KEYS.iter().any(|name| get(properties, &prefixed(name)).is_some());
 
     let mut all = properties.clone();
+    for names in LIMITING_TLS_KEYS.chunks(1).chain([&CLIENT_AUTH_KEYS[..]]) {
+        if has_prefix && names.iter().all(|name| get(properties, &prefixed(name)).is_none()) {
+            all.extend(names.iter().filter_map(|name| Some((prefixed(name), properties.get(*name)?.clone()))));
+        }
+    }
+
     if service == Service::Connect {
         let prefix = if has_prefix { "listeners.https." } else { "" };
+        let own = all.clone();
         all.retain(|key, value| {
-            key.strip_prefix("listener.name.https.")
-                .is_none_or(|name| applies_in_connect(properties, prefix, name, value))
+            key.strip_prefix("listener.name.https.").is_none_or(|name| applies_in_connect(&own, prefix, name, value))
         });
-    } else if has_prefix && !is_decided {
-        all.extend(CLIENT_AUTH_KEYS.iter().filter_map(|name| Some((prefixed(name), properties.get(*name)?.clone()))));
     }
     all
 }
@@ -185,8 +195,20 @@ mod tests {
         ] {
             let key = format!("listener.name.https.{name}");
             let given = properties(&format!("{own} {key}={value}"));
-            assert_eq!(with_client_auth(Service::Connect, &given).contains_key(&key), applies, "{own} {key}");
-            assert!(with_client_auth(Service::Registry, &given).contains_key(&key));
+            assert_eq!(with_tls_restrictions(Service::Connect, &given).contains_key(&key), applies, "{own} {key}");
+            assert!(with_tls_restrictions(Service::Registry, &given).contains_key(&key));
+        }
+    }
+
+    #[test]
+    fn plain_restriction_applies_beside_the_prefix() {
+        for service in [Service::Connect, Service::Registry, Service::Proxy, Service::Tables, Service::Console] {
+            for name in LIMITING_TLS_KEYS.iter().chain(&CLIENT_AUTH_KEYS) {
+                let key = format!("listeners.https.{name}");
+                let value = |own: &str| with_tls_restrictions(service, &properties(&format!("{own} {name}=plain")));
+                assert_eq!(value("listeners.https.ssl.keystore.location=a")[&key], "plain", "{service:?}");
+                assert_eq!(value(&format!("{key}=own"))[&key], "own", "{service:?}");
+            }
         }
     }
 
@@ -194,7 +216,7 @@ mod tests {
     fn every_restriction_stops_the_start_under_every_prefix() {
         for (name, restricts, _) in UNSUPPORTED {
             for prefix in ["", "kafka.rest.", "schema.registry.", "listener.name.https."] {
-                let error = checked(&format!("authentication.method=BASIC {prefix}{name}=x")).unwrap_err();
+                let error = checked(&format!("authentication.method=BASIC access.control.allow.origin=* {prefix}{name}=x")).unwrap_err();
                 assert!(error.0.starts_with(&format!("`{prefix}{name}`")), "{error}");
             }
             let inert = if let UnlessItIs(inert) = restricts { inert } else { "" };
@@ -209,6 +231,8 @@ mod tests {
             "authentication.realm=Registry authentication.roles=admin",
             "authentication.method=BASIC authentication.roles=**",
             "rest.extension.classes=io.debezium.kcrestextension.DebeziumConnectRestExtension",
+            "proxy.protocol.enabled=true",
+            "reject.options.request=true",
             "value.converter.rate.limit.enable=true",
             "listener.name.external.ssl.client.auth=false",
         ] {

@@ -11,7 +11,7 @@ use vltava_http::{Access, ConfigError, Credentials, Listener, OpenAccess, Proper
 use crate::acls::{Acls, BrokerSettings};
 use crate::login::Login;
 use crate::verifier::Verifier;
-use crate::{ClusterAccess, Service, restrictions};
+use crate::{ClusterAccess, LoginCheck, Service, restrictions};
 
 const AUTHENTICATION: &str = "http.authentication";
 const LOGIN_SERVERS: &str = "http.authentication.bootstrap.servers";
@@ -34,6 +34,8 @@ pub struct HttpSettings {
     pub server: ServerConfig,
     service: Service,
     cluster: ClientConfig,
+    /// The service's other clients that have connection keys of their own.
+    further_clients: Vec<LoginCheck>,
     group: String,
     requires_authentication: bool,
     /// Whether `http.authentication=none` says that the service is meant to be open.
@@ -49,6 +51,8 @@ pub struct HttpSettings {
 #[derive(Clone, Debug)]
 struct Authentication {
     login: Option<Login>,
+    /// Present if the service's own login does not show that `login` works.
+    check: Option<LoginCheck>,
     login_cache: Duration,
     acl_refresh: Duration,
     fallback: BrokerSettings,
@@ -70,7 +74,7 @@ impl HttpSettings {
         cluster: &ClientConfig,
     ) -> Result<HttpSettings, ConfigError> {
         restrictions::check(service, properties)?;
-        let mut tls_keys = restrictions::with_client_auth(service, properties);
+        let mut tls_keys = restrictions::with_tls_restrictions(service, properties);
         let server = ServerConfig::from_properties(&tls_keys, default_listener)?;
         tls_keys
             .retain(|key, _| ["ssl.", "listeners.https.", "listener.name.https."].iter().any(|it| key.starts_with(it)));
@@ -83,6 +87,7 @@ impl HttpSettings {
             server,
             service,
             cluster: cluster.clone(),
+            further_clients: Vec::new(),
             group: get(properties, group_key).unwrap_or(default_group).to_owned(),
             requires_authentication,
             is_declared_open: get_or_default(properties, AUTHENTICATION).eq_ignore_ascii_case("none"),
@@ -100,6 +105,23 @@ impl HttpSettings {
     /// The settings of the service's own connection.
     pub fn cluster(&self) -> &ClientConfig {
         &self.cluster
+    }
+
+    /// Adds a client to [`login_checks`](HttpSettings::login_checks) if `properties` has keys for its connection.
+    pub fn include_client(&mut self, properties: &Properties, prefix: &str, client: &ClientConfig) {
+        let is_about_connection =
+            |name: &str| ["bootstrap.", "security.", "ssl.", "sasl."].iter().any(|start| name.starts_with(start));
+        if properties.keys().filter_map(|key| key.strip_prefix(prefix)).any(is_about_connection) {
+            self.further_clients.push(LoginCheck::new(&format!("the `{prefix}*` login"), client.clone()));
+        }
+    }
+
+    /// The connections that the service needs.
+    pub fn login_checks(&self) -> Vec<LoginCheck> {
+        let mut checks = vec![LoginCheck::new("the login", self.cluster.clone())];
+        checks.extend(self.authentication.as_ref().and_then(|it| it.check.clone()));
+        checks.extend_from_slice(&self.further_clients);
+        checks
     }
 
     /// The group in whose name the service reports conditions.
@@ -207,11 +229,27 @@ fn authentication(
         Ok::<_, ConfigError>(Duration::from_millis(millis.into()))
     };
     Ok(Authentication {
+        check: login.as_ref().and_then(|login| check_of(login, properties, server)),
         login,
         login_cache: duration(LOGIN_CACHE)?,
         acl_refresh: duration(ACL_REFRESH)?,
         fallback: BrokerSettings::default().overlaid(&|key| get(properties, key)).map_err(ConfigError)?,
     })
+}
+
+fn check_of(login: &Login, properties: &Properties, server: &ServerConfig) -> Option<LoginCheck> {
+    let has_own_keys = [LOGIN_SERVERS, LOGIN_PROTOCOL, LOGIN_MECHANISM].iter().any(|key| get(properties, key).is_some());
+    let takes_certificates = server.tls.as_ref().is_some_and(|tls| tls.requests_certificates());
+    if !has_own_keys && (login.password_mechanism.is_some() || takes_certificates) {
+        return None;
+    }
+
+    // A listener with tokens alone is enough, unless the file names a mechanism for passwords.
+    let mut mechanisms = Vec::from_iter(login.password_mechanism);
+    if mechanisms.is_empty() || get(properties, LOGIN_MECHANISM).is_none() {
+        mechanisms.push(Mechanism::OAuthBearer);
+    }
+    Some(LoginCheck { mechanisms, ..LoginCheck::new("the verification of callers", login.client_without_sasl()) })
 }
 
 /// The SASL listener that verifies callers, if there is one.

@@ -92,7 +92,13 @@ impl<'a> Keys<'a> {
     }
 
     fn error(&self, key: &str, cause: &dyn std::fmt::Display) -> ConfigError {
-        ConfigError(format!("`{}`: {cause}", self.name(key)))
+        let name = self.name(key);
+        // Earlier versions ignored this prefix, so a file that has worked may have a stale key.
+        let remedy = match name.starts_with(OVERRIDE_PREFIX) {
+            true => format!("; it overrides `{}{key}`, so correct it, or remove the `{OVERRIDE_PREFIX}*` keys", self.prefix),
+            false => String::new(),
+        };
+        ConfigError(format!("`{name}`: {cause}{remedy}"))
     }
 
     /// Confluent's services write `ssl.client.authentication=REQUIRED` or `ssl.client.auth=true`.
@@ -148,6 +154,13 @@ impl<'a> Keys<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_of_an_override_names_the_key_that_it_hides() {
+        let properties = Properties::from([(format!("{OVERRIDE_PREFIX}ssl.keystore.location"), "/missing".to_owned())]);
+        let error = ServerTls::from_properties(&properties).unwrap_err();
+        assert!(error.0.contains("it overrides `ssl.keystore.location`"), "{error}");
+    }
 
     #[test]
     fn empty_override_only_turns_off_the_check_of_host_names() {

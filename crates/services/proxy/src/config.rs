@@ -196,8 +196,11 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     // Instances with one static id would fence each other.
     consumer.group_instance_id = None;
     let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
+    let mut http = HttpSettings::from_properties(Service::Proxy, properties, default_listener, &client)?;
+    http.include_client(properties, "producer.", &producer.client);
+    http.include_client(properties, "consumer.", &consumer.client);
     let mut config = ProxyConfig {
-        http: HttpSettings::from_properties(Service::Proxy, properties, default_listener, &client)?,
+        http,
         client,
         producer,
         consumer,

@@ -15,8 +15,8 @@ use crate::service::{exposure, java_warnings};
 const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
 
 /// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
-/// node, that no service is open by accident, and that no server has rejected a login. With `is_offline`, no server is
-/// contacted.
+/// node, that each service would start and none is open by accident, and that no server has rejected a login. With
+/// `is_offline`, no server is contacted.
 pub(super) fn run(
     options: &ServerOptions,
     file: Option<&Path>,
@@ -56,6 +56,14 @@ async fn check(
         logins::attempts(settings, &preview, &checked.services, !in_use.is_empty())
     };
     let mut findings = attempts.run().await;
+    let mut failures = checked.failures;
+    // A running node has its services' ports too.
+    if in_use.is_empty() {
+        failures.extend(services::port_failures(&checked.services, file.is_some()));
+    }
+    for (name, cause) in failures {
+        findings.add_error(format!("the node would run without its {name} service"), cause);
+    }
     for service in &checked.services {
         if let Some(problem) = exposure::in_node(&service.http, settings) {
             findings.add_error(format!("the {} service", service.http.service().name()), problem);

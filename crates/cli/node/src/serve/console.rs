@@ -6,7 +6,7 @@ use ::console::{Console, ConsoleConfig};
 use access::HttpSettings;
 use config::{SecurityProtocol, Settings};
 use terminal::exit::Failure;
-use terminal::pairs::set;
+use terminal::pairs::{self, set};
 use vltava_http::Listener;
 
 use crate::service::{Configured, HttpService, Setup};
@@ -57,6 +57,9 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         for (key, value) in connection(&setup.node, &setup.addresses).iter().filter(|(key, _)| is_unset(key)) {
             set(&mut pairs, key, value);
         }
+    } else if is_unset("http.authentication") && needs_certificate(&setup.node, &pairs) {
+        // The console presents no certificate, so it admits nobody and is not open.
+        set(&mut pairs, "http.authentication", "required");
     }
     let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
     let topics: Vec<&str> = topics.filter_map(|key| setup.node.explicit(key)).collect();
@@ -81,6 +84,18 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     }
     warnings.extend(of_keys.iter().map(ToString::to_string));
     Ok(Configured::of::<Console>(config, &warnings))
+}
+
+/// Whether the console's own `bootstrap.servers` have the port of this node's listener that requires certificates.
+fn needs_certificate(settings: &Settings, keys: &Pairs) -> bool {
+    let uses_tls = pairs::value(keys, "security.protocol").is_some_and(|it| it.trim().eq_ignore_ascii_case("SSL"));
+    let servers = pairs::value(keys, "bootstrap.servers").unwrap_or_default();
+    let is_target = |it: &&config::Listener| servers.split(',').all(|to| to.trim().ends_with(&format!(":{}", it.port)));
+    let requires_certificate = |it: &config::Listener| {
+        it.security_protocol == SecurityProtocol::Ssl
+            && settings.listener_value(&it.name, None, "ssl.client.auth").text() == Some("required")
+    };
+    uses_tls && settings.listeners().all.iter().filter(is_target).any(requires_certificate)
 }
 
 /// The key `NAME.url` for a service of this node.
@@ -148,6 +163,17 @@ mod tests {
         let (settings, _) = terminal::config_file::load(None, &[listeners, further.to_owned()]).unwrap();
         let pairs = connection(&settings, &[(second.to_owned(), SocketAddr::from(([127, 0, 0, 1], 2)))]);
         pairs.iter().map(|(key, value)| format!("{key}={value} ")).collect()
+    }
+
+    #[test]
+    fn listener_that_requires_certificates_is_found_by_its_port() {
+        let keys = ["listeners=SSL://localhost:2,CONTROLLER://localhost:3", "ssl.client.auth=required"];
+        let (settings, _) = terminal::config_file::load(None, &keys.map(str::to_owned)).unwrap();
+        for (servers, expected) in [("a:2,b:2", true), ("a:12", false)] {
+            let own = [("bootstrap.servers", servers), ("security.protocol", "SSL")];
+            let own = own.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            assert_eq!(needs_certificate(&settings, &own), expected);
+        }
     }
 
     #[test]

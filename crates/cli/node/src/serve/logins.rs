@@ -18,12 +18,14 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
     add_brokers(&mut attempts, settings, preview, is_running);
 
     for Configured { http, .. } in services.iter().filter(|it| it.http.service() != Service::Console) {
+        let is_secured =
+            http.requires_authentication() || http.cluster().security_protocol != SecurityProtocol::Plaintext;
         if services::has_own_servers(settings, http) {
             attempts.add_login(http, http.cluster().bootstrap_servers.clone());
             if exposure::in_node(http, settings).is_none() {
                 attempts.add_exposure(http, exposure::prefix_in_node(http));
             }
-        } else if is_running && http.cluster().security_protocol != SecurityProtocol::Plaintext {
+        } else if is_running && is_secured {
             let listeners = settings.listeners();
             let first = listeners.all.iter().find(|it| !listeners.is_controller(&it.name));
             if let Some(address) = first.and_then(|it| own_address(settings, &it.name)) {

@@ -1,6 +1,6 @@
 //! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -84,8 +84,10 @@ pub(super) fn default_listeners(settings: &Settings) -> Vec<String> {
 /// What the keys of a node's services show.
 #[derive(Default)]
 pub(super) struct Checked {
-    /// The warnings that they would print at a start, and why the node would run without one.
+    /// The warnings that they would print at a start.
     pub(super) warnings: Vec<String>,
+    /// The name of each that would not start, with the cause.
+    pub(super) failures: Vec<(&'static str, String)>,
     pub(super) services: Vec<Configured>,
 }
 
@@ -108,10 +110,32 @@ pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Checked {
                 ));
                 checked.services.push(configured);
             }
-            Err(failure) => checked.warnings.push(format!("the node would run without its {name} service: {failure}")),
+            Err(failure) => checked.failures.push((*name, failure.to_string())),
         }
     }
     checked
+}
+
+/// The services that could not bind their ports now, each with the cause. Without a file, a default port may be taken.
+pub(super) fn port_failures(services: &[Configured], has_file: bool) -> Vec<(&'static str, String)> {
+    let mut failures = Vec::new();
+    // The sockets stay open, so that two services with one port are found.
+    let mut sockets = Vec::new();
+    for Configured { http, .. } in services {
+        for listener in &http.server.listeners {
+            if !has_file && [REGISTRY_PORT, CONSOLE_PORT, PROXY_PORT].contains(&listener.port) {
+                continue;
+            }
+            let host = if listener.host.is_empty() { "0.0.0.0" } else { &listener.host };
+            match TcpListener::bind((host, listener.port)) {
+                Ok(socket) => sockets.push(socket),
+                Err(error) => {
+                    failures.push((http.service().name(), format!("cannot listen on {}: {error}", listener.url())));
+                }
+            }
+        }
+    }
+    failures
 }
 
 /// Whether the operator has chosen the brokers of a service. They may belong to another cluster.
@@ -292,17 +316,17 @@ mod tests {
     use super::*;
 
     /// The result of `check` for a node with all services and these further keys, which lack `vltava.`.
-    fn checked(further: &[&str]) -> Vec<String> {
+    fn checked(further: &[&str]) -> Checked {
         let mut keys: Vec<String> =
             SERVICES.iter().map(|(name, _)| format!("vltava.{name}.listener=localhost:1")).collect();
         keys.push("vltava.tables.store.url=file:///lake".to_owned());
         keys.extend(further.iter().map(|key| format!("vltava.{key}")));
-        check(&terminal::config_file::load(None, &keys).unwrap().0, None).warnings
+        check(&terminal::config_file::load(None, &keys).unwrap().0, None)
     }
 
     #[test]
     fn check_reports_a_misspelled_key_of_each_service() {
-        assert_eq!(checked(&[]), [""; 0]);
+        assert_eq!(checked(&[]).warnings, [""; 0]);
         for (service, key) in [
             ("connect", "goup.id"),
             ("console", "read.onyl"),
@@ -310,7 +334,7 @@ mod tests {
             ("registry.kafkastore", "topik"),
             ("tables", "catalog.url"),
         ] {
-            let warnings = checked(&[&format!("{service}.{key}=x")]);
+            let warnings = checked(&[&format!("{service}.{key}=x")]).warnings;
             assert!(matches!(&warnings[..], [warning] if warning.contains(key)), "{key}: {warnings:?}");
         }
     }
@@ -388,9 +412,8 @@ mod tests {
             ("console", &["console.masking.c.topics=pay", "console.masking.c.field=key"]),
             ("tables", &["tables.namespace=a.b"]),
         ] {
-            let expected = format!("the node would run without its {service} service");
-            let warnings = checked(keys);
-            assert!(matches!(&warnings[..], [warning] if warning.starts_with(&expected)), "{keys:?}: {warnings:?}");
+            let failures = checked(keys).failures;
+            assert!(matches!(&failures[..], [(name, _)] if *name == service), "{keys:?}: {failures:?}");
         }
     }
 }

@@ -5,11 +5,10 @@ use std::fmt::Display;
 use std::pin::Pin;
 use std::time::Duration;
 
-use access::{HttpSettings, log_in};
+use access::HttpSettings;
 use serde_json::{Value, json};
 use store::{ErrorKind, Store, StoreConfig};
 use terminal::output::Report;
-use vltava_client::raw::RawDialer;
 use vltava_client::{ConnectError, ConnectFailure};
 
 use super::exposure;
@@ -49,11 +48,16 @@ impl Attempts {
         }
     }
 
-    /// Logs in as a service does.
+    /// Makes the connections that a service needs. `servers` take the place of its `bootstrap.servers`.
     pub(crate) fn add_login(&mut self, http: &HttpSettings, servers: Vec<String>) {
-        let dialer = RawDialer::for_brokers(http.cluster().clone(), SOFTWARE_NAME);
-        let subject = format!("the login of the {} service at {}", http.service().name(), servers.join(","));
-        self.add(subject, async move { Verdict::of_login(log_in(&dialer, &servers).await) });
+        for mut check in http.login_checks() {
+            if check.client.bootstrap_servers == http.cluster().bootstrap_servers {
+                check.client.bootstrap_servers.clone_from(&servers);
+            }
+            let address = check.client.bootstrap_servers.join(",");
+            let subject = format!("{} of the {} service at {address}", check.purpose, http.service().name());
+            self.add(subject, async move { Verdict::of_login(check.run(SOFTWARE_NAME).await) });
+        }
     }
 
     /// Asks the cluster whether a service may be open.

@@ -302,6 +302,10 @@ impl Sink {
     }
 
     async fn poll_failed(&mut self, error: &ConsumerError) -> Result<()> {
+        // A failed connection, such as a rejected login, has no error code of its own.
+        if let ConsumerError::Group { code: vltava_client::ErrorCode::UnknownServerError, message: Some(cause), group } = error {
+            return Err(Error::failed(format!("cannot join the group {group}: {cause}")));
+        }
         let is_corrupt = matches!(error, ConsumerError::Corrupt { .. });
         if error.is_fatal() || is_corrupt || !error.code().is_some_and(|code| code.is_retriable()) {
             return Err(Error::failed(error));
@@ -571,7 +575,7 @@ async fn watch_cluster(admin: vltava_client::Admin, control: Arc<Control>) {
         tokio::time::sleep(INTERVAL).await;
         match admin.within(INTERVAL).describe_cluster(false).await {
             Err(error) if error.code() != Some(vltava_client::ErrorCode::UnsupportedVersion) => {
-                control.monitor.failed(&mut stall, "it cannot reach the cluster of its consumer", &error.to_string());
+                control.monitor.failed(&mut stall, "its consumer cannot connect or log in", &error.to_string());
             }
             _ => stall.succeeded(),
         }
