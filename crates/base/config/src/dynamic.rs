@@ -165,7 +165,9 @@ pub fn validate_topic(
         validate(Scope::Topic, name, value)?;
     }
     let options = TopicOptions::resolve(overrides, &broker_value);
-    if options.min_compaction_lag_ms > options.max_compaction_lag_ms {
+    // A conflict between the broker's defaults must not prevent every topic, least of all the internal ones.
+    let sets_lag = overrides.contains_key("min.compaction.lag.ms") || overrides.contains_key("max.compaction.lag.ms");
+    if sets_lag && options.min_compaction_lag_ms > options.max_compaction_lag_ms {
         let reason = format!("it must not exceed max.compaction.lag.ms, which is {}", options.max_compaction_lag_ms);
         return Err(ConfigError::conflict("min.compaction.lag.ms", options.min_compaction_lag_ms.to_string(), reason));
     }

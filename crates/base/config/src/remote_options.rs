@@ -122,11 +122,13 @@ pub(crate) fn check(
     for keys @ [total_key, local_key, lag_key] in LIMITS {
         let [total, local, lag] = keys.map(|key| topic.long(key));
         let local = if local == -2 { total } else { local };
+        // A diskless topic copies its segments at once, whatever the broker's default is.
+        let has_lag = overrides.contains_key(lag_key) || !is_true(overrides, DISKLESS);
         let (key, value, reason) = if total >= 0 && !(0..=total).contains(&local) {
             (local_key, local, format!("local retention must not exceed {total_key}, which is {total}"))
         } else if options.remote_log_copy_disable && local != total {
             (local_key, local, format!("with remote.log.copy.disable=true it must be -2 or equal {total_key}"))
-        } else if (0..lag).contains(&local) {
+        } else if has_lag && (0..lag).contains(&local) {
             (lag_key, lag, format!("it must not exceed {local_key}, which is {local}"))
         } else {
             continue;

@@ -243,8 +243,8 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         peers: peers.clone(),
         controller: node.controller.clone(),
         groups: shared_groups,
-        offsets_topic: crate::api::topics::auto_create::topic(node, types::CONSUMER_OFFSETS),
-        share_state_topic: crate::api::topics::auto_create::topic(node, types::SHARE_GROUP_STATE),
+        offsets_topic: crate::api::topics::auto_create::topic(&node.settings, types::CONSUMER_OFFSETS),
+        share_state_topic: crate::api::topics::auto_create::topic(&node.settings, types::SHARE_GROUP_STATE),
         background: background.clone(),
     });
     let isr = IsrManager {

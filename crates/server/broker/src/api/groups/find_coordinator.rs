@@ -101,7 +101,7 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (E
     if node.cluster.image().topic(topic).is_none() {
         let code = auto_create(context, topic).await;
         if code == ErrorCode::InvalidReplicationFactor {
-            survey::note_missing_topic(node, topic, &auto_create::topic(node, topic));
+            survey::note_missing_topic(node, topic, &auto_create::topic(&node.settings, topic));
         }
         if !code.is_none() {
             static LINE: observe::Seldom = observe::Seldom::new();

@@ -212,7 +212,7 @@ async fn create_topic(context: &Context, topic: InternalTopic) -> Result<(), Str
     }
     let config =
         |(name, value): (String, String)| Config { name: name.into(), value: Some(value.into()), ..Default::default() };
-    let defaults = auto_create::topic(&context.node, &name);
+    let defaults = auto_create::topic(&context.node.settings, &name);
     let topic = Topic {
         num_partitions: topic.partitions,
         replication_factor: if topic.replication_factor > 0 {

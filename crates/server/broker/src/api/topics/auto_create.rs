@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use broker_state::node::Node;
+use config::Settings;
 use metadata::controller::CreateTopics;
 use metadata::{Answer, Command};
 use metadata_link::controller_link::Routed;
@@ -19,12 +19,14 @@ use super::create_topics::new_topic;
 
 /// How long a client's request waits for the topic. After that the client asks again.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The smallest `segment.bytes` of a topic. The keys for the internal topics accept less, as they did before Kafka 4.0.
+const MIN_SEGMENT_BYTES: i32 = 1 << 20;
 
 /// Creates a topic and waits until this broker's metadata has it. It may also exist already.
 pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
     let node = &*context.node;
     let created = async {
-        let (code, reason) = create(context, topic(node, name)).await.unwrap_or_else(|code| (code, None));
+        let (code, reason) = create(context, topic(&node.settings, name)).await.unwrap_or_else(|code| (code, None));
         if matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
             node.cluster.wait_for(|image| image.topic(name).is_some()).await;
             return ErrorCode::None;
@@ -74,8 +76,9 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
 }
 
 /// A client's topic gets the defaults. The internal topics have their own settings.
-pub(crate) fn topic(node: &Node, name: &str) -> Topic {
-    let number = |key: &str| node.settings.get_int(key);
+pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
+    let number = |key: &str| settings.get_int(key);
+    let segment_bytes = |key: &str| ("segment.bytes", number(key).max(MIN_SEGMENT_BYTES).to_string());
     let (num_partitions, replication_factor, configs) = match name {
         CONSUMER_OFFSETS => (
             number("offsets.topic.num.partitions"),
@@ -83,7 +86,7 @@ pub(crate) fn topic(node: &Node, name: &str) -> Topic {
             vec![
                 ("cleanup.policy", "compact".to_owned()),
                 ("compression.type", "producer".to_owned()),
-                ("segment.bytes", number("offsets.topic.segment.bytes").to_string()),
+                segment_bytes("offsets.topic.segment.bytes"),
             ],
         ),
         // No record of this topic may be lost or compressed, whatever the defaults are.
@@ -95,7 +98,7 @@ pub(crate) fn topic(node: &Node, name: &str) -> Topic {
                 ("compression.type", "uncompressed".to_owned()),
                 ("cleanup.policy", "compact".to_owned()),
                 ("min.insync.replicas", number("transaction.state.log.min.isr").to_string()),
-                ("segment.bytes", number("transaction.state.log.segment.bytes").to_string()),
+                segment_bytes("transaction.state.log.segment.bytes"),
             ],
         ),
         // The share coordinator prunes this topic itself. Retention or compaction would lose state.
@@ -108,12 +111,12 @@ pub(crate) fn topic(node: &Node, name: &str) -> Topic {
                 ("min.insync.replicas", number("share.coordinator.state.topic.min.isr").to_string()),
                 ("retention.bytes", "-1".to_owned()),
                 ("retention.ms", "-1".to_owned()),
-                ("segment.bytes", number("share.coordinator.state.topic.segment.bytes").to_string()),
+                segment_bytes("share.coordinator.state.topic.segment.bytes"),
             ],
         ),
         // A broker's own defaults count where they are set; otherwise the controller's do.
         _ => {
-            let own = |key: &str| node.settings.explicit(key).map_or(-1, |_| number(key));
+            let own = |key: &str| settings.explicit(key).map_or(-1, |_| number(key));
             (own("num.partitions"), own("default.replication.factor"), Vec::new())
         }
     };
@@ -128,5 +131,55 @@ pub(crate) fn topic(node: &Node, name: &str) -> Topic {
         replication_factor: replication_factor as i16,
         configs: configs.into_iter().map(config).collect(),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use metadata::ConfigResource;
+    use metadata::controller::ConfigRules;
+    use metadata::image::Configs;
+    use metadata::state::StateTopic;
+
+    use super::*;
+    use crate::config_rules::KeyTable;
+
+    /// The keys from which an internal topic takes a value, by its name or as a default.
+    const PREFIXES: [&str; 5] =
+        ["offsets.topic.", "transaction.state.log.", "share.coordinator.state.topic.", "log.", "min.insync."];
+    const EXTREMES: [&str; 7] = ["-2", "-1", "0", "1", "1024", "2147483647", "9223372036854775807"];
+
+    fn check_internal_topics(changes: &[(&str, &str)]) -> bool {
+        let mut pairs = Settings::zero_configuration_properties();
+        pairs.extend(changes.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        let Ok((settings, _)) = Settings::from_properties(&pairs) else { return false };
+        let settings = Arc::new(settings);
+        let rules = KeyTable::new(settings.clone());
+
+        for name in [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE] {
+            let configs = topic(&settings, name).configs.into_iter();
+            let configs = configs.map(|it| (it.name, it.value.unwrap_or_default())).collect();
+            assert_eq!(rules.check(&ConfigResource::topic(name), &configs), Ok(()), "{name} with {changes:?}");
+        }
+
+        // A node with a backup adds keys to the topics of its services.
+        let mut configs = Configs::from([("cleanup.policy".into(), "compact".into())]);
+        configs.insert("retention.ms".into(), "60000".into());
+        configs.extend(StateTopic::backup_configs("_schemas", &Configs::new(), &configs));
+        assert_eq!(rules.check(&ConfigResource::topic("_schemas"), &configs), Ok(()), "_schemas with {changes:?}");
+        true
+    }
+
+    #[test]
+    fn internal_topics_are_valid_under_all_settings_that_a_node_accepts() {
+        let keys = config::keys(config::Scope::Broker).map(|key| key.name);
+        let keys = keys.filter(|key| PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
+        let changes = keys.flat_map(|key| EXTREMES.map(|value| (key, value)));
+        assert!(changes.filter(|change| check_internal_topics(&[*change])).count() > 100);
+
+        let lags = [("log.cleaner.min.compaction.lag.ms", "5"), ("log.cleaner.max.compaction.lag.ms", "4")];
+        assert!(check_internal_topics(&lags));
     }
 }
