@@ -1,5 +1,6 @@
 //! `vltava restore`: formats a node of a new cluster from the bucket of an old one.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -189,15 +190,7 @@ fn describe(restored: &Restored) -> Report {
         false => format!("metadata of {at}, replicas on brokers {}", list(&brokers)),
     });
     report.set("joins", restored.joins);
-    let mut fewer = Vec::new();
-    for (topic, (before, after)) in &restored.fewer_replicas {
-        report.line(format!("topic {topic}: the replication factor drops from {before} to {after}"));
-        fewer.push(json!({ "topic": topic, "before": before, "after": after }));
-    }
-    if !fewer.is_empty() {
-        report.line("name more --brokers, or add replicas later with `vltava partitions reassign`");
-    }
-    report.set("fewer_replicas", fewer);
+    describe_replicas(restored, &mut report);
     let mut verified = Vec::new();
     for (broker, until) in &restored.verified_until_ms {
         report.line(match until.map(time::format) {
@@ -239,4 +232,36 @@ fn describe(restored: &Restored) -> Report {
     report.set("unreadable_objects", restored.unreadable.clone());
     report.set("formatted", restored.is_formatted);
     report
+}
+
+/// A restore adds no replicas. So a topic can have fewer than the brokers allow, as after a restore on one node.
+fn describe_replicas(restored: &Restored, report: &mut Report) {
+    const USUAL_FACTOR: usize = 3;
+    const MAX_NAMES: usize = 10;
+
+    let mut by_factor: BTreeMap<usize, Vec<&str>> = BTreeMap::new();
+    for (topic, factor) in &restored.replication_factors {
+        by_factor.entry(*factor).or_default().push(topic);
+    }
+    for (factor, topics) in by_factor.iter().rev() {
+        let shown = topics[..topics.len().min(MAX_NAMES)].join(", ");
+        let more = topics.len().saturating_sub(MAX_NAMES);
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        report.line(format!("replication factor {factor}: {shown}{more}"));
+    }
+    report.set("replication_factors", json!(restored.replication_factors));
+
+    let mut fewer = Vec::new();
+    for (topic, (before, after)) in &restored.fewer_replicas {
+        report.line(format!("topic {topic}: the replication factor drops from {before} to {after}"));
+        fewer.push(json!({ "topic": topic, "before": before, "after": after }));
+    }
+    let possible = restored.brokers.len().min(USUAL_FACTOR);
+    if !fewer.is_empty() {
+        report.line("name more --brokers, or add replicas later with `vltava partitions reassign`");
+    } else if by_factor.keys().any(|factor| *factor < possible) {
+        report
+            .line("a topic keeps the replication factor of the backup; add replicas with `vltava partitions reassign`");
+    }
+    report.set("fewer_replicas", fewer);
 }

@@ -1,6 +1,6 @@
 //! The initial state of the new cluster: its metadata, and the objects that its first brokers read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::controller::RESTORED_EPOCH_STEP;
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
@@ -53,21 +53,10 @@ impl Restore {
         Format { features, scram: records, ..self.format.clone() }
     }
 
-    /// Adds where the replicas go, and what is set aside.
-    pub(super) fn report_of(&self, mut backup: Backup) -> Restored {
-        backup.report.not_carried.extend(backup.abandoned.take());
-        let brokers = brokers_in(&self.initial_records(&backup));
-        let available = BTreeSet::from_iter(&self.brokers).len();
-        let fewer = backup.image.topics().filter_map(|topic| {
-            let factor = topic
-                .partitions
-                .values()
-                .map(|it| it.replicas.len().saturating_sub(it.removing_replicas.len()))
-                .max()?;
-            (1..factor).contains(&available).then(|| (topic.name.to_string(), (factor, available)))
-        });
-        let fewer_replicas = fewer.collect();
-        Restored { brokers, fewer_replicas, ..backup.report }
+    /// The report of a restore that has not stored its metadata.
+    pub(super) fn report_of(&self, backup: Backup) -> Restored {
+        let records = self.initial_records(&backup);
+        report_with(backup, &records)
     }
 
     /// The old metadata without its nodes. No partition has a leader.
@@ -110,8 +99,28 @@ impl Restore {
     }
 }
 
-pub(super) fn brokers_in(records: &[MetadataRecord]) -> BTreeSet<NodeId> {
-    let replicas =
-        records.iter().filter_map(|it| if let MetadataRecord::Partition(it) = it { Some(&it.replicas) } else { None });
-    replicas.flatten().copied().collect()
+/// Adds where the replicas go, and what is set aside. `records` are the new cluster's metadata. They may come from
+/// another node, whose restore had other `--brokers`.
+pub(super) fn report_with(backup: Backup, records: &[MetadataRecord]) -> Restored {
+    let mut report = backup.report;
+    report.not_carried.extend(backup.abandoned);
+
+    let mut factors: BTreeMap<Uuid, usize> = BTreeMap::new();
+    for record in records {
+        let MetadataRecord::Partition(partition) = record else { continue };
+        report.brokers.extend(&partition.replicas);
+        let factor = factors.entry(partition.topic_id).or_insert(usize::MAX);
+        *factor = partition.replicas.len().min(*factor);
+    }
+
+    for topic in backup.image.topics() {
+        let Some(&after) = factors.get(&topic.id) else { continue };
+        report.replication_factors.insert(topic.name.to_string(), after);
+        let counts = topic.partitions.values().map(|it| it.replicas.len().saturating_sub(it.removing_replicas.len()));
+        let before = counts.min().unwrap_or(after);
+        if after < before {
+            report.fewer_replicas.insert(topic.name.to_string(), (before, after));
+        }
+    }
+    report
 }

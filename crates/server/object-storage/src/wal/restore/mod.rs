@@ -27,7 +27,7 @@ use super::objects::{self, MAX_BACKUP_BYTES};
 use super::takeover::{self, CHALLENGE_WAIT, Owners, TAKEOVER_WAIT};
 use crate::remote::claim_of;
 use contents::Backup;
-use initial::brokers_in;
+use initial::report_with;
 use ownership::{Abandoned, has_run};
 
 /// How a node is restored.
@@ -123,9 +123,8 @@ impl Restore {
             self.write_initial(store, &backup, incarnation, now_ms).await?;
         }
         let records = objects::read(store, &initial, MAX_BACKUP_BYTES, Checkpoint::decode).await?.records;
-        let brokers = brokers_in(&records);
-        let format = self.format_with(&backup, records);
-        Ok(Some((Restored { brokers, ..self.report_of(backup) }, Some(format))))
+        let format = self.format_with(&backup, records.clone());
+        Ok(Some((report_with(backup, &records), Some(format))))
     }
 
     fn is_rejected(&self, backup: &Backup) -> bool {

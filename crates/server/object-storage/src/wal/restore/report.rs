@@ -33,6 +33,8 @@ pub struct Restored {
     pub is_formatted: bool,
     /// The restored cluster already runs, so the node only joins it.
     pub joins: bool,
+    /// The replication factor of each topic in the new cluster, the internal ones included.
+    pub replication_factors: BTreeMap<String, usize>,
     /// The topics that get fewer replicas than they had, with their old and their new replication factor.
     pub fewer_replicas: BTreeMap<String, (usize, usize)>,
 }

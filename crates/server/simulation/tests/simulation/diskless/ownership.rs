@@ -389,7 +389,20 @@ fn late_node_joins_a_restored_cluster_only_while_it_runs() {
 fn restore_names_the_topics_that_get_fewer_replicas() {
     let mut restore = dry_run();
     restore.brokers = vec![A, B];
-    assert_eq!(diskless(DISKLESS).prepare_restore(restore).unwrap().0.fewer_replicas[TOPIC], (3, 2));
+    let restored = diskless(DISKLESS).prepare_restore(restore).unwrap().0;
+    assert_eq!((restored.fewer_replicas[TOPIC], restored.replication_factors[TOPIC]), ((3, 2), 2));
+}
+
+#[test]
+fn later_node_reports_the_replicas_that_the_first_one_has_chosen() {
+    let mut world = diskless(DISKLESS);
+    for brokers in [vec![A], vec![A, B, C]] {
+        let mut restore = dry_run();
+        (restore.dry_run, restore.take_over, restore.brokers) = (false, true, brokers);
+        restore.format.cluster_id = "dGhlLW90aGVyLWNsdXN0ZQ".to_owned();
+        let restored = world.prepare_restore(restore).unwrap().0;
+        assert_eq!((restored.brokers.len(), restored.replication_factors[TOPIC]), (1, 1));
+    }
 }
 
 #[test]
