@@ -44,6 +44,12 @@ impl GroupCoordinator {
         Some((ListedGroup { group_id: group_id.clone(), protocol_type, group_type, state }, members))
     }
 
+    /// The partitions in which an open transaction has committed an offset of the group.
+    pub fn pending_partitions(&self, group_id: &str) -> impl Iterator<Item = (&Str, i32)> + use<'_> {
+        let topics = self.pending.group(group_id).into_iter().flatten();
+        topics.flat_map(|(topic, open)| open.iter().map(move |(&partition, _)| (topic, partition)))
+    }
+
     /// The committed offsets of a group by topic and partition, without those of an earlier topic of the same name.
     pub fn committed_offsets<'a>(
         &'a self,

@@ -39,7 +39,7 @@ pub(super) const COMPARE: &str = "compare";
 pub(super) const DELETE: &str = "delete";
 /// Move the offsets of the groups without members into the ranges.
 pub(super) const CLAMP: &str = "clamp";
-/// The same, and fail if a group with members is beyond them.
+/// The same, and fail if a group can still commit an offset beyond them. The task's topics have lost records.
 pub(super) const REWIND: &str = "rewind";
 /// Move those offsets that are at the start of a range to its end.
 pub(super) const PASS_MARKERS: &str = "pass-markers";

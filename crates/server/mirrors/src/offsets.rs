@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, OffsetAndMetadata};
+use groups::{
+    Answer, Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, FetchGroup, FetchOffsets,
+    OffsetAndMetadata,
+};
 use metadata::ClusterImage;
 use replicas::coordinator_key::partition_of;
 use tasks::BoxFuture;
@@ -50,9 +53,30 @@ struct LocalGroup {
     has_members: bool,
     had_members: bool,
     offsets: BTreeMap<Key, OffsetAndMetadata>,
+    /// The partitions in which an open transaction has an offset.
+    pending: Vec<Key>,
 }
 
 impl LocalGroup {
+    /// Fails if the group can still commit a position in truncated records, after its offsets were moved back. It would
+    /// then skip the records that replace them.
+    fn check_rewindable(&self, id: &str, truncated: &[Str]) -> Result<()> {
+        let is_truncated = |key: &&Key| truncated.binary_search(&key.0).is_ok();
+        if let Some((topic, _)) = self.pending.iter().find(is_truncated) {
+            return Err(unavailable(format!(
+                "an open transaction has offsets of group {id} in {topic}: stop its producer, and wait for \
+                 transaction.timeout.ms"
+            )));
+        }
+        // A member's position can be beyond its committed offset.
+        if self.has_members && self.offsets.keys().any(|key| is_truncated(&key)) {
+            return Err(unavailable(format!(
+                "group {id} may have read truncated records: stop its members in this cluster"
+            )));
+        }
+        Ok(())
+    }
+
     /// Whether a consumer in this cluster has committed the offset since the topic joined the mirror. If the topic
     /// existed before, former members do not show that.
     fn has_committed(&self, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
@@ -111,6 +135,12 @@ impl Mirrors {
         self.gather_from_coordinators(view, &MirrorTask { ranges, ..task(view, kind, Vec::new()) }).await.map(drop)
     }
 
+    /// The same after a failback, which has removed records from the topics in `truncated`. They are in order.
+    pub(super) async fn rewind_groups(&self, view: &View, truncated: Vec<Str>, ranges: Vec<Range>) -> Result<()> {
+        let task = MirrorTask { ranges, ..task(view, REWIND, truncated) };
+        self.gather_from_coordinators(view, &task).await.map(drop)
+    }
+
     /// Fails unless the coordinator of every group has done the task.
     pub(super) async fn gather_from_coordinators(&self, view: &View, task: &MirrorTask) -> Result<Gathered> {
         let coordinators = || self.image().topic(CONSUMER_OFFSETS).cloned();
@@ -136,6 +166,7 @@ impl Mirrors {
                 has_members: overview.as_ref().is_some_and(|it| it.1 > 0),
                 had_members: overview.is_some_and(|it| !it.0.protocol_type.is_empty()),
                 offsets: offsets.map(|(topic, number, it)| ((topic.clone(), number), it.clone())).collect(),
+                pending: ledger.pending_partitions(id).map(|(topic, number)| (topic.clone(), number)).collect(),
             });
         });
         found
@@ -283,6 +314,7 @@ impl Mirrors {
                 (offset != own.offset || is_old).then(|| commit(key, offset, &own.metadata))
             });
             let commits: Vec<_> = outside.collect();
+            let has_offsets = local.offsets.keys().any(|key| ranges.contains_key(key));
             if !local.has_members {
                 let replaced = |it: &Commit| self.client_offset(&local, it).filter(|_| task.kind != REWIND);
                 self.begin_commit(&id, &commits, replaced, &mut pending);
@@ -291,8 +323,22 @@ impl Mirrors {
                     "group {id} has read truncated records: stop its members in this cluster"
                 )));
             }
+            if task.kind == REWIND {
+                local.check_rewindable(&id, &task.topics)?;
+            }
+            if has_offsets {
+                self.begin_barrier(&id, &mut pending);
+            }
         }
         finish_commits(pending).await.pop().map_or(Ok(()), |problem| Err(unavailable(problem)))
+    }
+
+    /// The offsets in a coordinator's memory include commits that its next leader may lack, such as those of an attempt
+    /// that has timed out. The response to any command waits until they are replicated.
+    fn begin_barrier(&self, id: &Str, pending: &mut Pending) {
+        let group = FetchGroup { group_id: id.detached(), member_id: None, member_epoch: -1, topics: Some(Vec::new()) };
+        let command = Command::FetchOffsets(FetchOffsets { groups: vec![group], require_stable: false });
+        pending.push((id.clone(), self.parts.groups.submit(id, self.offsets_partitions(), command)));
     }
 
     /// The client's offset that this commit replaces. A refresh or a clamp must not turn it into a copy.
@@ -362,6 +408,7 @@ pub(super) async fn finish_commits(pending: Pending) -> Vec<Str> {
                     let errors = it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error);
                     errors.chain([it.error]).find(|it| !it.is_none())
                 }
+                Answer::FetchOffsets(groups) => groups.iter().map(|it| it.error).find(|it| !it.is_none()),
                 Answer::Done(code) => Some(code),
                 _ => Some(ErrorCode::UnknownServerError),
             },

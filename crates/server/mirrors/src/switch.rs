@@ -14,7 +14,7 @@ use wire::mirror_update::Topic as TopicUpdate;
 
 use super::discard::REHEARSAL_MS;
 use super::gather::{Gathered, task};
-use super::local::{CLAMP, DELETED, PASS_MARKERS, REWIND, SEAL, STATUS};
+use super::local::{CLAMP, DELETED, PASS_MARKERS, SEAL, STATUS};
 use super::rejoin::REHEARSAL;
 use super::view::{LocalTopic, REWOUND_MS, View, entry, names_of, of_topics, offset_entries};
 use super::{Key, Mirrors, Result, Running};
@@ -81,12 +81,8 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     if !updates.is_empty() {
         let count = updates.len();
         let markers: Vec<Range> = ranges.iter().filter_map(|it| markers_after(it, &reports)).collect();
-        if !is_stop {
-            let truncated = updates.iter().filter_map(|it| view.topics.get(&it.name)).cloned().collect();
-            Box::pin(mirrors.discard_rehearsal(&mut view, truncated)).await?;
-        }
-        mirrors.clamp(&view, if is_stop { CLAMP } else { REWIND }, ranges).await?;
         if is_stop {
+            mirrors.clamp(&view, CLAMP, ranges).await?;
             // Otherwise a group that has read everything shows a lag. Earlier versions reject the task, which is harmless.
             let _ = mirrors.clamp(&view, PASS_MARKERS, markers).await;
             for update in &mut updates {
@@ -95,6 +91,11 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
                 }
             }
         } else {
+            let rewound: Vec<LocalTopic> = updates.iter().filter_map(|it| view.topics.get(&it.name)).cloned().collect();
+            let truncated = rewound.iter().filter(|it| it.stored.text(key::REMOVES) != "nothing");
+            let truncated = truncated.map(|it| it.image.name.clone()).collect();
+            Box::pin(mirrors.discard_rehearsal(&mut view, rewound)).await?;
+            mirrors.rewind_groups(&view, truncated, ranges).await?;
             updates.iter_mut().for_each(|it| it.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms())));
         }
         mirrors.update(&mut view, of_topics(updates)).await?;

@@ -6,6 +6,7 @@
 //! | M2 | a promotion loses no record and no group offset |
 //! | M3 | after a switch no transaction is open, and no new producer is taken for one of the source's |
 //! | M4 | a switch completes whichever nodes fail during it |
+//! | M5 | after a failback, each group has read all records before its offset |
 
 mod random;
 mod scenarios;

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod conditions;
+mod failback;
 mod holes;
 mod losses;
 mod operators;
