@@ -92,6 +92,7 @@ impl Registry {
         }
         for (name, family) in self.0.metrics.read().iter() {
             for (labels, metric) in family {
+                let labels = |lines: &mut String| lines.push_str(labels);
                 match metric {
                     Metric::Counter(counter) => page.line(name, "counter", labels, counter.value() as f64),
                     Metric::Gauge(gauge) => page.line(name, "gauge", labels, gauge.value() as f64),
@@ -114,17 +115,17 @@ const MICROSECONDS: f64 = 1_000.0;
 impl Page {
     /// Prints one gauge.
     pub fn gauge(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
-        self.line(name, "gauge", &labels_text(labels), value);
+        self.line(name, "gauge", |lines| push_labels(lines, labels), value);
     }
 
     /// Prints one counter.
     pub fn counter(&mut self, name: &str, labels: &[(&str, &str)], value: u64) {
-        self.line(name, "counter", &labels_text(labels), value as f64);
+        self.line(name, "counter", |lines| push_labels(lines, labels), value as f64);
     }
 
     /// Prints one counter of something that has fractions.
     pub fn total(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
-        self.line(name, "counter", &labels_text(labels), value);
+        self.line(name, "counter", |lines| push_labels(lines, labels), value);
     }
 
     /// Prints times that were recorded in microseconds, in milliseconds.
@@ -137,10 +138,18 @@ impl Page {
         self.summary(name, &labels_text(labels), summary, 1.0);
     }
 
-    fn line(&mut self, name: &str, kind: &'static str, labels: &str, value: f64) {
-        let lines = &mut self.0.entry(name.to_owned()).or_insert_with(|| (kind, String::new())).1;
-        // Writing to a String cannot fail.
-        let _ = writeln!(lines, "{name}{labels} {value}");
+    /// A page has a dozen lines for each partition, so a line allocates nothing of its own.
+    fn line(&mut self, name: &str, kind: &'static str, labels: impl FnOnce(&mut String), value: f64) {
+        let (_, lines) = match self.0.get_mut(name) {
+            Some(family) => family,
+            None => self.0.entry(name.to_owned()).or_insert((kind, String::new())),
+        };
+        lines.push_str(name);
+        labels(lines);
+
+        // Formatting an integer is several times faster, and gives the same text. Writing to a String cannot fail.
+        let is_integer = value.fract() == 0.0 && value.abs() < 1e15;
+        let _ = if is_integer { writeln!(lines, " {}", value as i64) } else { writeln!(lines, " {value}") };
     }
 
     fn summary(&mut self, name: &str, labels: &str, summary: &Summary, recorded_per_printed: f64) {
@@ -156,7 +165,9 @@ impl Page {
     }
 
     fn finish(self) -> String {
-        let mut text = String::new();
+        let family_bytes =
+            self.0.iter().map(|(name, (kind, lines))| "# TYPE  \n".len() + name.len() + kind.len() + lines.len());
+        let mut text = String::with_capacity(family_bytes.sum());
         for (name, (kind, lines)) in self.0 {
             let _ = write!(text, "# TYPE {name} {kind}\n{lines}");
         }
@@ -165,16 +176,33 @@ impl Page {
 }
 
 fn labels_text(labels: &[(&str, &str)]) -> String {
-    if labels.is_empty() {
-        return String::new();
+    let mut text = String::new();
+    push_labels(&mut text, labels);
+    text
+}
+
+fn push_labels(text: &mut String, labels: &[(&str, &str)]) {
+    for (index, (name, value)) in labels.iter().enumerate() {
+        text.push(if index == 0 { '{' } else { ',' });
+        text.push_str(name);
+        text.push_str("=\"");
+        push_label_value(text, value);
+        text.push('"');
     }
+    if !labels.is_empty() {
+        text.push('}');
+    }
+}
+
+fn push_label_value(text: &mut String, value: &str) {
+    if value.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'\\' && byte != b'"') {
+        return text.push_str(value);
+    }
+
     // The format has an escape for the line feed only. Other control characters are written out as text.
     let is_written_out = |character: char| character != '\n' && escape::is_unsafe(character);
-    let escaped = |value: &str| {
-        escape::escaped(value, is_written_out).replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
-    };
-    let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
-    format!("{{{}}}", pairs.join(","))
+    let visible = escape::escaped(value, is_written_out);
+    text.push_str(&visible.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
 }
 
 #[cfg(test)]
