@@ -163,10 +163,13 @@ impl fmt::Display for Total {
 }
 
 /// A group's lag and whether it is partial. It is `None` if the group has no offsets or they cannot be read.
-pub(super) async fn total_lag(admin: &Admin, group: &GroupDescription) -> Option<(i64, bool)> {
-    let positions = positions(admin, group).await.ok().filter(|positions| !positions.is_empty())?;
+pub(super) async fn total_lag(admin: &Admin, group: &GroupDescription) -> Result<Option<(i64, bool)>, AdminError> {
+    let positions = positions(admin, group).await?;
+    if positions.is_empty() {
+        return Ok(None);
+    }
     let total = Total::of(admin, &positions).await;
-    Some((total.lag, !total.unknown.is_empty()))
+    Ok(Some((total.lag, !total.unknown.is_empty())))
 }
 
 async fn positions(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {

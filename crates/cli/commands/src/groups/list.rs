@@ -8,12 +8,15 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Detail, Report, Table, dash};
 use tokio::time::{Instant, timeout_at};
-use vltava_client::{Admin, GroupFilter, GroupKind};
+use types::ErrorCode;
+use vltava_client::{Admin, AdminError, GroupFilter, GroupKind};
 
 use super::describe::total_lag;
 
 /// The number of groups whose lag is read at once.
 const CONCURRENT_GROUPS: usize = 16;
+/// The number of groups in one call that describes them.
+const DESCRIBED_AT_ONCE: usize = 1_000;
 
 /// List groups.
 #[derive(Debug, Args)]
@@ -85,6 +88,13 @@ impl List {
             header.extend(["MEMBERS", "LAG"]);
             let ids = listed.found.iter().map(|group| group.group_id.clone()).collect();
             progress = read_progress(&admin.within(timeout), ids).await;
+
+            // A dash also stands for a group without offsets.
+            let unread = listed.found.len() - progress.values().filter(|it| it.is_read).count();
+            if unread > 0 {
+                let message = "the lag could not be read; `vltava groups describe GROUP` shows why";
+                report.refuse("groups", format_args!("({unread} of {})", listed.found.len()), message);
+            }
         }
         let mut table = Table::new(&header);
         let mut groups = Vec::new();
@@ -96,7 +106,7 @@ impl List {
                 "id": group.group_id, "kind": kind, "protocol_type": group.protocol_type, "state": group.state,
             });
             if timeout.is_some() {
-                let Progress { members, lag } = progress.remove(&group.group_id).unwrap_or_default();
+                let Progress { members, lag, .. } = progress.remove(&group.group_id).unwrap_or_default();
                 let text = lag.map(|(lag, is_partial)| format!("{}{lag}", if is_partial { "≥" } else { "" }));
                 cells.extend([dash(members), dash(text)]);
                 document["members"] = members.into();
@@ -119,16 +129,52 @@ struct Progress {
     members: Option<usize>,
     /// The lag, and whether a partition is missing from it.
     lag: Option<(i64, bool)>,
+    /// The brokers have responded, if only with a denial.
+    is_read: bool,
 }
 
+/// The timeout applies to each step, because thousands of groups take long although every request is fast.
 async fn read_progress(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Progress> {
-    let described = admin.describe_groups(ids).await;
-    let deadline = Instant::now() + admin.timeout();
-    let reads = described.into_values().flatten().map(|group| async move {
-        let is_late = Instant::now() >= deadline;
-        let lag = if is_late { None } else { timeout_at(deadline, total_lag(admin, &group)).await.ok().flatten() };
-        let members = Some(group.members.len());
-        (group.group_id, Progress { members, lag })
-    });
-    stream::iter(reads).buffer_unordered(CONCURRENT_GROUPS).collect().await
+    let mut all = BTreeMap::new();
+    let mut described = Vec::new();
+    for some in ids.chunks(DESCRIBED_AT_ONCE) {
+        let before = all.len();
+        for (id, result) in admin.describe_groups(some.to_vec()).await {
+            match result {
+                Ok(group) => {
+                    all.insert(id, Progress { members: Some(group.members.len()), ..Progress::default() });
+                    described.push(group);
+                }
+                Err(error) if is_final(&error) => {
+                    drop(all.insert(id, Progress { is_read: true, ..Progress::default() }))
+                }
+                Err(_) => {}
+            }
+        }
+        if all.len() == before {
+            break;
+        }
+    }
+
+    let reads = described.into_iter().map(|group| async move { (total_lag(admin, &group).await, group.group_id) });
+    let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_GROUPS);
+
+    // Only a result within the timeout extends the wait, so a broker that does not respond costs one timeout in all.
+    let mut deadline = Instant::now() + admin.timeout();
+    while let Ok(Some((result, id))) = timeout_at(deadline, reads.next()).await {
+        if result.as_ref().err().is_none_or(is_final)
+            && let Some(progress) = all.get_mut(&id)
+        {
+            progress.lag = result.ok().flatten();
+            progress.is_read = true;
+            deadline = Instant::now() + admin.timeout();
+        }
+    }
+    all
+}
+
+/// A group that the caller may not describe, or that was just deleted, gets dashes without being a failure.
+fn is_final(error: &AdminError) -> bool {
+    use ErrorCode::{GroupAuthorizationFailed, GroupIdNotFound, TopicAuthorizationFailed};
+    matches!(error.code(), Some(GroupAuthorizationFailed | TopicAuthorizationFailed | GroupIdNotFound))
 }
