@@ -6,6 +6,8 @@ use super::Keys;
 
 /// The usual replication factor of the internal topics.
 const FULL_REPLICATION: usize = 3;
+/// The controller listener that a single node gets if it has none.
+const ADDED_LISTENER: &str = ",CONTROLLER://localhost:9093";
 
 /// Defaults that depend on which keys the operator has chosen.
 pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
@@ -30,12 +32,31 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
     set("node.id", chosen.get("broker.id").map_or("1", String::as_str));
     set("group.initial.rebalance.delay.ms", "0");
     let listeners = derived.as_deref().unwrap_or("PLAINTEXT://:9092");
-    let controller = if listeners.contains("CONTROLLER://") { "" } else { ",CONTROLLER://localhost:9093" };
+    let controller = if listeners.contains("CONTROLLER://") { "" } else { ADDED_LISTENER };
     set("listeners", &format!("{listeners}{controller}"));
     if !has("listeners") {
         set("advertised.listeners", "PLAINTEXT://localhost:9092");
     }
     keys
+}
+
+/// Adds the controller listener of [`for_keys`] to the operator's protocol map, which cannot be expected to have it.
+/// A listener that the operator has chosen never gets a protocol here.
+pub(super) fn map_added_listener(chosen: &Keys, keys: &mut Keys) {
+    let is_chosen = |key: &str| chosen.get(key).is_some_and(|it| it.contains("CONTROLLER://"));
+    let is_added = keys.get("listeners").is_some_and(|it| it.ends_with(ADDED_LISTENER));
+    if !is_added || is_chosen("listeners") || is_chosen("advertised.listeners") {
+        return;
+    }
+
+    let Some(map) = keys.get_mut("listener.security.protocol.map") else { return };
+    let is_mapped = map
+        .split(',')
+        .filter_map(|it| it.split_once(':'))
+        .any(|(name, _)| name.trim().eq_ignore_ascii_case("CONTROLLER"));
+    if !is_mapped {
+        map.push_str(",CONTROLLER:PLAINTEXT");
+    }
 }
 
 /// The same listeners without their hosts.
@@ -87,6 +108,22 @@ mod tests {
         assert_eq!(for_keys(&chosen, false)["listeners"], "A://0.0.0.0:1,B://0.0.0.0:2,CONTROLLER://localhost:9093");
         chosen.insert("process.roles".to_owned(), "broker".to_owned());
         assert_eq!(for_keys(&chosen, false)["listeners"], "A://0.0.0.0:1,B://0.0.0.0:2");
+    }
+
+    #[test]
+    fn protocol_map_gets_the_controller_listener_only_if_that_was_added() {
+        const MAP: &str = "listener.security.protocol.map";
+        let map = |advertised: &str, map: &str| {
+            let pairs = [("advertised.listeners", advertised), (MAP, map)];
+            let chosen: Keys = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            let mut keys = for_keys(&chosen, false);
+            keys.extend(chosen.clone());
+            map_added_listener(&chosen, &mut keys);
+            keys[MAP].clone()
+        };
+        assert_eq!(map("A://kafka:1", "A:SSL"), "A:SSL,CONTROLLER:PLAINTEXT");
+        assert_eq!(map("A://kafka:1", "A:SSL, controller:SSL"), "A:SSL, controller:SSL");
+        assert_eq!(map("A://kafka:1,CONTROLLER://kafka:2", "A:SSL"), "A:SSL");
     }
 
     #[test]

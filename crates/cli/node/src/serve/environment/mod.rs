@@ -41,6 +41,7 @@ pub(crate) fn load(
     let mut keys = defaults::for_keys(&chosen, variables.is_bitnami());
     keys.extend(config_file::arguments("--default", default)?);
     keys.extend(chosen.clone());
+    defaults::map_added_listener(&chosen, &mut keys);
     let (settings, more) = config_file::check(keys.into_iter().collect(), &mut warnings)?;
     let mut more: Vec<Warning> = more.into_iter().filter(|warning| chosen.contains_key(warning.key())).collect();
     guard::check(&variables, &settings, &chosen, &mut more)?;
