@@ -12,6 +12,8 @@ use super::foreign::ABSTENTION_REMEDY;
 
 /// Lines per minute at INFO. A node without a quorum changes its role at every election timeout.
 const MAX_LINES: u32 = 30;
+/// A voter that is only behind gets a warning after this many failed attempts within a minute.
+const ROUTINE_ABSTENTIONS: u32 = 3;
 
 /// The kind of input that caused a step.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +111,12 @@ impl Step {
 
 fn log_abstention(machine: &Quorum, now: Duration) {
     static LINE: Seldom = Seldom::new();
+    static BEHIND: Seldom = Seldom::new();
     if let Some(reason) = machine.abstention().filter(|reason| *reason != Abstention::Unwritable) {
+        // After a pause, a voter is behind until it finds the leader. That needs no repair.
+        if matches!(reason, Abstention::Behind { .. }) && BEHIND.say_up_to(ROUTINE_ABSTENTIONS, now, |_| {}) {
+            return;
+        }
         LINE.say(now, |_| {
             tracing::warn!(target: "quorum", "this voter does not stand, or vote for a log that may lack committed records: {reason}. {ABSTENTION_REMEDY}");
         });

@@ -73,11 +73,12 @@ impl Partition {
         let mut successors = self.successors(leader);
         let Some(absent) = successors.find(|it| !self.replica_fetches.is_fetched_by(it.node, now)) else { return true };
         static LINE: Seldom = Seldom::new();
-        LINE.say(now, |left_out| {
+        // All partitions lose the lease together, so one line stands for them.
+        LINE.say_up_to(1, now, |left_out| {
             tracing::warn!(
                 partition = %self, follower = absent.node, left_out,
                 "rejecting writes: this broker hears neither from the controller nor from a follower that may lead by \
-                 now; check the network and the other nodes"
+                 now. A pause of this process causes this for a moment; if it lasts, check the network and the other nodes"
             );
         });
         false
