@@ -105,8 +105,8 @@ impl Partition {
         })
     }
 
-    /// Records from before the last checkpoint may have left the page cache. While they are searched for, the worker's
-    /// other tasks continue on another thread.
+    /// The log hands the worker's other tasks to another thread only if it misses the page cache. Doing that here for all
+    /// old records would start a thread for each consumer that catches up.
     fn read_log(
         &self,
         offset: Offset,
@@ -124,8 +124,7 @@ impl Partition {
         if self.is_damaged() && isolation != storage::Isolation::LogEnd {
             return tasks::block_in_place(|| self.intact_prefix(offset, read()?));
         }
-        let is_old = offset < self.log.recovery_point().min(self.log.last_stable_offset());
-        if is_old && (at_least_one || max_bytes > 0) { tasks::block_in_place(read) } else { read() }
+        read()
     }
 
     /// Ends a read of a corrupt segment before the first corrupt batch. Other reads check only the headers.
