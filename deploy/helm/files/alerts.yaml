@@ -60,7 +60,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaHungDisk
         expr: 'vltava_condition{job!="",name="hung-disk"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: hung-disk, severity: error}
         annotations:
           summary: 'A read, a write or an fsync does not return, so the node is unfit.'
@@ -68,7 +68,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaFullDisk
         expr: 'vltava_condition{job!="",name="full-disk"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: full-disk, severity: error}
         annotations:
           summary: 'A log directory rejects producers for lack of space, so the node is unfit.'
@@ -76,7 +76,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStaleMetadata
         expr: 'vltava_condition{job!="",name="stale-metadata"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: stale-metadata, severity: error}
         annotations:
           summary: 'A broker does not apply committed metadata, so it is unfit.'
@@ -84,7 +84,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeniedStore
         expr: 'vltava_condition{job!="",name="denied-store"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: denied-store, severity: error}
         annotations:
           summary: 'A broker''s writes to the object store fail or hang, so it is unfit.'
@@ -92,7 +92,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaControllerFailing
         expr: 'vltava_condition{job!="",name="controller-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: controller-failing, severity: error}
         annotations:
           summary: 'A broker''s heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced.'
@@ -108,7 +108,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaInternalTopicMissing
         expr: 'vltava_condition{job!="",name="internal-topic-missing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: internal-topic-missing, severity: error}
         annotations:
           summary: 'Clients wait for a coordinator whose topic cannot be created, because it needs more brokers than the cluster has.'
@@ -116,15 +116,31 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaLimitReached
         expr: 'vltava_condition{job!="",name="limit-reached"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: limit-reached, severity: warning}
         annotations:
-          summary: 'A node has used 7/8 of a limit. At the limit it rejects new state of that kind.'
-          description: 'Delete what is not needed, or restart the node with a higher limit: `vltava serve FILE FLAGS...`.'
+          summary: 'A node has used 7/8 of a limit on its state, or has rejected work at a limit within the last minute.'
+          description: 'Delete what is not needed, make the clients use less, or restart the node with a higher limit: `vltava serve FILE FLAGS...`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaBatchTooLarge
+        expr: 'vltava_condition{job!="",name="batch-too-large"} > 0'
+        for: 2m
+        labels: {condition: batch-too-large, severity: warning}
+        annotations:
+          summary: 'A broker has rejected a producer''s batch at a limit of its topic within the last minute.'
+          description: 'Make the producer send smaller ones, or run `vltava configs alter --topic TOPIC FLAGS...`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaFixedLimitReached
+        expr: 'vltava_condition{job!="",name="fixed-limit-reached"} > 0'
+        for: 2m
+        labels: {condition: fixed-limit-reached, severity: warning}
+        annotations:
+          summary: 'A node has rejected work at a limit without a key within the last minute.'
+          description: 'Make the clients send less at once; `vltava cluster conditions --name fixed-limit-reached` counts the rejections.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaConnectionsRejected
         expr: 'vltava_condition{job!="",name="connections-rejected"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: connections-rejected, severity: warning}
         annotations:
           summary: 'A node has closed new connections at a connection limit within the last 10 s.'
@@ -132,15 +148,15 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaOpenFilesLow
         expr: 'vltava_condition{job!="",name="open-files-low"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: open-files-low, severity: warning}
         annotations:
-          summary: 'A node uses 3/4 of its open file limit, so producers to further partitions wait.'
+          summary: 'A node uses 3/4 of its open file limit, so producers to further partitions wait, or has closed new connections for that limit within the last minute.'
           description: 'Restart the node with a higher limit (ulimit -n), as with `prlimit --nofile=LIMIT vltava serve FILE`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCertificateExpiring
         expr: 'vltava_condition{job!="",name="certificate-expiring"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: certificate-expiring, severity: warning}
         annotations:
           summary: 'The certificate of a listener has expired, or expires soon.'
@@ -148,7 +164,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaGroupDenialsIgnored
         expr: 'vltava_condition{job!="",name="group-denials-ignored"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: group-denials-ignored, severity: warning}
         annotations:
           summary: 'An ACL denies a group something, but a broker ignores groups.'
@@ -156,7 +172,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTokenKeysFailing
         expr: 'vltava_condition{job!="",name="token-keys-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: token-keys-failing, severity: warning}
         annotations:
           summary: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and rejects tokens with newer ones.'
@@ -164,11 +180,19 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCorruptLog
         expr: 'vltava_condition{job!="",name="corrupt-log"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: corrupt-log, severity: error}
         annotations:
           summary: 'A replica is corrupt and not repaired yet.'
           description: 'Start all replicas; if this stays, run `vltava log verify PATH` and restore a backup.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaRecordsLost
+        expr: 'vltava_condition{job!="",name="records-lost"} > 0'
+        for: 2m
+        labels: {condition: records-lost, severity: error}
+        annotations:
+          summary: 'A partition came back shorter than its high watermark was. This is stored until a dismissal.'
+          description: 'Produce them again if they are needed, and check the offsets of their consumers; then dismiss this with `vltava configs alter --broker-defaults --set vltava.lost.records.dismissed.ms=TIME`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTruncatedCommitted
         expr: 'vltava_condition{job!="",name="truncated-committed"} > 0'
@@ -188,15 +212,23 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTruncatedUnconfirmed
         expr: 'vltava_condition{job!="",name="truncated-unconfirmed"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: truncated-unconfirmed, severity: warning}
         annotations:
           summary: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one.'
           description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaJournalUnplaced
+        expr: 'vltava_condition{job!="",name="journal-unplaced"} > 0'
+        for: 2m
+        labels: {condition: journal-unplaced, severity: error}
+        annotations:
+          summary: 'A broker has a copy of journal entries that did not continue their segment.'
+          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMissingRecords
         expr: 'vltava_condition{job!="",name="missing-records"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: missing-records, severity: error}
         annotations:
           summary: 'A replica starts later than its leader, and is about to be fetched again.'
@@ -204,7 +236,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStrayLog
         expr: 'vltava_condition{job!="",name="stray-log"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: stray-log, severity: warning}
         annotations:
           summary: 'A broker has set a log aside.'
@@ -215,12 +247,12 @@ groups:
         for: 0s
         labels: {condition: corrupt-journal, severity: error}
         annotations:
-          summary: 'A node found a corrupt journal after a power failure.'
+          summary: 'A node found its journal corrupt or missing after a power failure.'
           description: 'Check the disk; find the partitions without another replica with `vltava topics describe --long`, and resend their last records; then run `rm PATH`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaLeaderUnreachable
         expr: 'vltava_condition{job!="",name="leader-unreachable"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: leader-unreachable, severity: error}
         annotations:
           summary: 'A follower cannot fetch from a leader that is not fenced.'
@@ -228,7 +260,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaReplicaStuck
         expr: 'vltava_condition{job!="",name="replica-stuck"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: replica-stuck, severity: error}
         annotations:
           summary: 'The leader rejects the fetches of one replica, or the replica cannot be written.'
@@ -236,7 +268,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCompactionFailed
         expr: 'vltava_condition{job!="",name="compaction-failed"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: compaction-failed, severity: warning}
         annotations:
           summary: 'A compacted log cannot be compacted, so it grows.'
@@ -244,7 +276,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTransactionHanging
         expr: 'vltava_condition{job!="",name="transaction-hanging"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: transaction-hanging, severity: error}
         annotations:
           summary: 'A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked.'
@@ -252,7 +284,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCompactionWaits
         expr: 'vltava_condition{job!="",name="compaction-waits"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: compaction-waits, severity: warning}
         annotations:
           summary: 'Compacted logs keep tombstones for an absent replica.'
@@ -260,7 +292,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaProducersRejected
         expr: 'vltava_condition{job!="",name="producers-rejected"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: producers-rejected, severity: warning}
         annotations:
           summary: 'A topic has too many producer ids, and rejects new producers.'
@@ -268,7 +300,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaProducersEvicted
         expr: 'vltava_condition{job!="",name="producers-evicted"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: producers-evicted, severity: warning}
         annotations:
           summary: 'A partition has evicted idle producers within the last five minutes.'
@@ -276,7 +308,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLetterTopicMissing
         expr: 'vltava_condition{job!="",name="dead-letter-topic-missing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: dead-letter-topic-missing, severity: error}
         annotations:
           summary: 'A share group''s dead letter topic does not exist. Its letters wait.'
@@ -284,7 +316,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLettersRejected
         expr: 'vltava_condition{job!="",name="dead-letters-rejected"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: dead-letters-rejected, severity: error}
         annotations:
           summary: 'A setting of a dead letter topic rejects even a letter without a copy. The letters wait.'
@@ -292,7 +324,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLetterTopicUnusable
         expr: 'vltava_condition{job!="",name="dead-letter-topic-unusable"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: dead-letter-topic-unusable, severity: error}
         annotations:
           summary: 'A share group has dead letters to write, but names no topic that can take them. The letters wait.'
@@ -300,7 +332,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLetterCopyFailing
         expr: 'vltava_condition{job!="",name="dead-letter-copy-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: dead-letter-copy-failing, severity: error}
         annotations:
           summary: 'A record cannot be read for its dead letter. The letters from that record on wait.'
@@ -308,7 +340,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLettersFailing
         expr: 'vltava_condition{job!="",name="dead-letters-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: dead-letters-failing, severity: error}
         annotations:
           summary: 'Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait.'
@@ -316,7 +348,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLetterLoop
         expr: 'vltava_condition{job!="",name="dead-letter-loop"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: dead-letter-loop, severity: warning}
         annotations:
           summary: 'Within the last five minutes, a share group has failed a dead letter that came from its own dead letter topic.'
@@ -324,7 +356,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLettersDisabled
         expr: 'vltava_condition{job!="",name="dead-letters-disabled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: dead-letters-disabled, severity: warning}
         annotations:
           summary: 'A share group has a dead letter topic, but the cluster''s `share.version` is 1. Failed records get no letter.'
@@ -340,7 +372,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaShareWindowBlocked
         expr: 'vltava_condition{job!="",name="share-window-blocked"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: share-window-blocked, severity: warning}
         annotations:
           summary: 'A share partition''s window is full, and has not moved for longer than a lock lasts.'
@@ -348,7 +380,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaShareStateFailing
         expr: 'vltava_condition{job!="",name="share-state-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: share-state-failing, severity: error}
         annotations:
           summary: 'The state of a share partition cannot be created, read or written, so it is not assigned or delivers nothing.'
@@ -356,7 +388,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaShareStateCompacted
         expr: 'vltava_condition{job!="",name="share-state-compacted"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: share-state-compacted, severity: warning}
         annotations:
           summary: '`__share_group_state` is compacted. The share coordinators need all its updates, and delete old ones themselves.'
@@ -364,15 +396,23 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaGroupUnassigned
         expr: 'vltava_condition{job!="",name="group-unassigned"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: group-unassigned, severity: error}
         annotations:
           summary: 'A group''s assignment does not fit into memory or into one batch. Its members keep the partitions that they have.'
           description: 'Delete unused groups, or restart the node with a higher limit: `vltava serve FILE FLAGS...`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaStateTooLarge
+        expr: 'vltava_condition{job!="",name="state-too-large"} > 0'
+        for: 2m
+        labels: {condition: state-too-large, severity: error}
+        annotations:
+          summary: 'Within the last minute, the records of a group, a share partition or a transaction did not fit into one batch of their internal topic. Its requests fail.'
+          description: 'Run `vltava configs alter --topic TOPIC FLAGS...`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCoordinatorFailing
         expr: 'vltava_condition{job!="",name="coordinator-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: coordinator-failing, severity: error}
         annotations:
           summary: 'A group, transaction or share coordinator cannot load or write its partition, so it rejects requests.'
@@ -380,7 +420,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTransactionMarkersFailing
         expr: 'vltava_condition{job!="",name="transaction-markers-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: transaction-markers-failing, severity: error}
         annotations:
           summary: 'Transactions cannot end, because their markers cannot be written to a partition. Their producers wait.'
@@ -388,7 +428,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStoreFailing
         expr: 'vltava_condition{job!="",name="store-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: store-failing, severity: error}
         annotations:
           summary: 'A broker cannot use the object store. A second condition often names the remedy.'
@@ -420,7 +460,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStoreLost
         expr: 'vltava_condition{job!="",name="store-lost"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: store-lost, severity: error}
         annotations:
           summary: 'The store is empty, although the cluster has used it.'
@@ -428,7 +468,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStoreObjectMissing
         expr: 'vltava_condition{job!="",name="store-object-missing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: store-object-missing, severity: error}
         annotations:
           summary: 'Records are only in the store, and their object is missing or corrupt.'
@@ -444,7 +484,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStoreSegmentLimit
         expr: 'vltava_condition{job!="",name="store-segment-limit"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: store-segment-limit, severity: error}
         annotations:
           summary: 'The cluster has as many remote segments as a broker''s memory allows.'
@@ -452,7 +492,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStoreCatalogUnavailable
         expr: 'vltava_condition{job!="",name="store-catalog-unavailable"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: store-catalog-unavailable, severity: error}
         annotations:
           summary: 'A broker cannot create, read or write `__remote_log_metadata`.'
@@ -460,7 +500,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTieringStalled
         expr: 'vltava_condition{job!="",name="tiering-stalled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: tiering-stalled, severity: warning}
         annotations:
           summary: 'A replica''s segments are not copied, compacted or deleted, so its disk fills.'
@@ -468,7 +508,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDisklessBacklog
         expr: 'vltava_condition{job!="",name="diskless-backlog"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: diskless-backlog, severity: error}
         annotations:
           summary: 'Records of a diskless topic in mode `never` have waited over 5 s for their upload, and `acks=all` waits with them.'
@@ -476,7 +516,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaBackupBehind
         expr: 'vltava_condition{job!="",name="backup-behind"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: backup-behind, severity: warning}
         annotations:
           summary: 'Metadata, group offsets or records do not reach the bucket, so a restore would lose more than it should.'
@@ -484,7 +524,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaRebuildStalled
         expr: 'vltava_condition{job!="",name="rebuild-stalled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: rebuild-stalled, severity: error}
         annotations:
           summary: 'An elected replica cannot recover its records from the bucket, so its partition is unavailable.'
@@ -492,7 +532,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStoreCleanupFailing
         expr: 'vltava_condition{job!="",name="store-cleanup-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: store-cleanup-failing, severity: warning}
         annotations:
           summary: 'Objects that are no longer needed cannot be deleted, such as those of a deleted topic.'
@@ -508,7 +548,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorTopicNotCopied
         expr: 'vltava_condition{job!="",name="mirror-topic-not-copied"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-topic-not-copied, severity: error}
         annotations:
           summary: 'A topic of the source matches a mirror, but is not being copied. A failover would lose all of it.'
@@ -516,7 +556,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorPatternUnmatched
         expr: 'vltava_condition{job!="",name="mirror-pattern-unmatched"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-pattern-unmatched, severity: warning}
         annotations:
           summary: 'A pattern in `topics.include` or `groups.include` matches nothing at the source.'
@@ -524,7 +564,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorStalled
         expr: 'vltava_condition{job!="",name="mirror-stalled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-stalled, severity: warning}
         annotations:
           summary: 'A mirror does not fetch. It keeps trying.'
@@ -532,7 +572,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorPaused
         expr: 'vltava_condition{job!="",name="mirror-paused"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-paused, severity: warning}
         annotations:
           summary: 'A mirror is paused.'
@@ -540,7 +580,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorLag
         expr: 'vltava_condition{job!="",name="mirror-lag"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-lag, severity: warning}
         annotations:
           summary: 'A mirror is over a minute behind.'
@@ -548,7 +588,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorSync
         expr: 'vltava_condition{job!="",name="mirror-sync"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-sync, severity: warning}
         annotations:
           summary: 'A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended retention after a failover.'
@@ -556,7 +596,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorWaiting
         expr: 'vltava_condition{job!="",name="mirror-waiting"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-waiting, severity: warning}
         annotations:
           summary: 'A switch, or the truncation on the way back, waits for a broker or a group. The topics are read-only until then.'
@@ -580,7 +620,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMirrorRehearsal
         expr: 'vltava_condition{job!="",name="mirror-rehearsal"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: mirror-rehearsal, severity: warning}
         annotations:
           summary: 'A failover is being rehearsed, so the standby does not follow the primary.'
@@ -588,7 +628,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStateNotBackedUp
         expr: 'vltava_condition{job!="",name="state-not-backed-up"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: state-not-backed-up, severity: warning}
         annotations:
           summary: 'The cluster has a backup, but a topic with a service''s or an application''s state is not in it.'
@@ -596,7 +636,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStateNotMirrored
         expr: 'vltava_condition{job!="",name="state-not-mirrored"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: state-not-mirrored, severity: warning}
         annotations:
           summary: 'A mirror copies a group''s offsets, but not a topic that the group''s application needs.'
@@ -604,7 +644,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaGroupConfigsNotMirrored
         expr: 'vltava_condition{job!="",name="group-configs-not-mirrored"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: group-configs-not-mirrored, severity: warning}
         annotations:
           summary: 'A mirror cannot copy a group''s configs, such as a queue''s dead letter topic.'
@@ -612,7 +652,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaConnectorFailed
         expr: 'vltava_condition{job!="",name="connector-failed"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: connector-failed, severity: error}
         annotations:
           summary: 'A connector cannot divide its work into tasks, or cannot store their configurations.'
@@ -620,7 +660,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTaskFailed
         expr: 'vltava_condition{job!="",name="task-failed"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: task-failed, severity: error}
         annotations:
           summary: 'A connector''s task has failed. The condition lasts through automatic restarts until the task works again.'
@@ -628,7 +668,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTaskStalled
         expr: 'vltava_condition{job!="",name="task-stalled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: task-stalled, severity: error}
         annotations:
           summary: 'A task is `RUNNING`, but keeps retrying or waiting for Kafka or for the other system.'
@@ -636,7 +676,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTaskDegraded
         expr: 'vltava_condition{job!="",name="task-degraded"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: task-degraded, severity: warning}
         annotations:
           summary: 'A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations.'
@@ -660,7 +700,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaWorkerStalled
         expr: 'vltava_condition{job!="",name="worker-stalled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: worker-stalled, severity: error}
         annotations:
           summary: 'A Connect worker cannot reach the cluster, use an internal topic, or join its group.'
@@ -668,7 +708,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaWorkerOnStandby
         expr: 'vltava_condition{job!="",name="worker-on-standby"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: worker-on-standby, severity: warning}
         annotations:
           summary: 'A worker''s internal topics are read-only copies, so it runs no connector before the switch.'
@@ -676,7 +716,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaRegistryFailing
         expr: 'vltava_condition{job!="",name="registry-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: registry-failing, severity: error}
         annotations:
           summary: 'A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded.'
@@ -684,7 +724,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaProxyFailing
         expr: 'vltava_condition{job!="",name="proxy-failing"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: proxy-failing, severity: error}
         annotations:
           summary: 'A REST proxy cannot deliver records, or cannot join the group in which proxies find each other.'
@@ -692,7 +732,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaProxyAtLimit
         expr: 'vltava_condition{job!="",name="proxy-at-limit"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: proxy-at-limit, severity: warning}
         annotations:
           summary: 'A REST proxy has just rejected requests with status 429.'
@@ -724,7 +764,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableStalled
         expr: 'vltava_condition{job!="",name="table-stalled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: table-stalled, severity: error}
         annotations:
           summary: 'A table''s writer keeps retrying the catalog, the store, the Schema Registry or the topic.'
@@ -740,7 +780,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableColumnErrors
         expr: 'vltava_condition{job!="",name="table-column-errors"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: table-column-errors, severity: warning}
         annotations:
           summary: 'The values of one field keep failing to fit their column.'
@@ -748,7 +788,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableRecordErrors
         expr: 'vltava_condition{job!="",name="table-record-errors"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: table-record-errors, severity: warning}
         annotations:
           summary: 'Records keep having errors that concern no single column, as when they cannot be decoded or have no key.'
@@ -756,7 +796,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableFull
         expr: 'vltava_condition{job!="",name="table-full"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: table-full, severity: warning}
         annotations:
           summary: 'A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map.'
@@ -764,7 +804,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableUnmaintained
         expr: 'vltava_condition{job!="",name="table-unmaintained"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: table-unmaintained, severity: warning}
         annotations:
           summary: 'Merging a table''s files or deleting its old ones fails.'
@@ -772,7 +812,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTableWriterStalled
         expr: 'vltava_condition{job!="",name="table-writer-stalled"} > 0'
-        for: 0s
+        for: 2m
         labels: {condition: table-writer-stalled, severity: error}
         annotations:
           summary: 'A process that writes tables cannot list the topics or join its group.'

@@ -153,6 +153,16 @@ impl Conditions {
     /// Announces the conditions whose patience has ended, and drops expired reports. Call it every second.
     pub fn tick(&self) {
         self.announce();
+        self.write_deferred();
+    }
+
+    /// Whether log lines of a non-blocking raiser wait to be written.
+    pub fn has_deferred(&self) -> bool {
+        !self.0.deferred.lock().is_empty()
+    }
+
+    /// Writes those lines without waiting for the next tick.
+    pub fn write_deferred(&self) {
         let deferred = std::mem::take(&mut *self.0.deferred.lock());
         self.write(deferred);
     }

@@ -15,9 +15,12 @@ pub fn manual() -> String {
                 0 => String::new(),
                 seconds => format!(" A failure that may pass is reported after {seconds} s."),
             };
+            let alert = if kind.needs_operator { " Its alert fires at once." } else { "" };
             let (name, severity, meaning) = (kind.name, kind.severity.name(), kind.meaning.trim());
-            text +=
-                &format!("| `{name}` | {severity} | {meaning}{patience} | {} |\n", sentence(&kind.general_remedy()));
+            text += &format!(
+                "| `{name}` | {severity} | {meaning}{patience}{alert} | {} |\n",
+                sentence(&kind.general_remedy())
+            );
         }
         text += "\n";
     }
@@ -34,10 +37,13 @@ pub fn alert_rules() -> String {
 
 fn rule(kind: &Kind) -> Option<String> {
     let name = kind.name;
-    // A process has waited before it raises a condition. The other metrics also change during a routine restart.
-    let (expression, wait) = match kind.source {
-        Source::Cluster(expression) => (expression?.replace("{}", &format!("{{{SCOPE}}}")), "2m"),
-        Source::Node | Source::Service => (format!("vltava_condition{{{SCOPE},name=\"{name}\"}} > 0"), "0s"),
+    let expression = match kind.source {
+        Source::Cluster(expression) => expression?.replace("{}", &format!("{{{SCOPE}}}")),
+        Source::Node | Source::Service => format!("vltava_condition{{{SCOPE},name=\"{name}\"}} > 0"),
+    };
+    let wait = match kind.alert_wait().as_secs() {
+        seconds if seconds > 0 && seconds % 60 == 0 => format!("{}m", seconds / 60),
+        seconds => format!("{seconds}s"),
     };
     let lines = [
         format!("- alert: Vltava{}", name.split('-').map(capitalized).collect::<String>()),

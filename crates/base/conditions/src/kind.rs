@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Condition, template};
 
+/// A condition that can clear by itself must hold this long before its alert fires. That outlasts a snapshot tool's
+/// freeze, a failover, a restart, and the minute for which a single rejection is reported.
+const ALERT_WAIT: Duration = Duration::from_secs(120);
+
 /// How bad a condition is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -63,6 +67,8 @@ pub struct Kind {
     pub patience: Duration,
     /// The cause can quote a node's configuration, so only callers with DescribeConfigs on the cluster see it.
     pub has_private_cause: bool,
+    /// Only an operator's action ends it.
+    pub needs_operator: bool,
 }
 
 impl Kind {
@@ -77,6 +83,7 @@ impl Kind {
             remedy: "",
             patience: Duration::ZERO,
             has_private_cause: false,
+            needs_operator: false,
         }
     }
 
@@ -106,6 +113,15 @@ impl Kind {
 
     pub(crate) const fn private_cause(self) -> Kind {
         Kind { has_private_cause: true, ..self }
+    }
+
+    pub(crate) const fn never_clears_by_itself(self) -> Kind {
+        Kind { needs_operator: true, ..self }
+    }
+
+    /// How long it must hold before its alert fires (`for` in Prometheus).
+    pub fn alert_wait(&self) -> Duration {
+        if self.needs_operator { Duration::ZERO } else { ALERT_WAIT }
     }
 
     /// A condition of this kind. The cause must not contain secrets or the values of records.

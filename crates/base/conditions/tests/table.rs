@@ -45,3 +45,20 @@ fn every_row_has_a_unique_name_a_meaning_and_a_command() {
         assert!(matches!(kind.source, Source::Cluster(_)) || !kind.problem.is_empty(), "{name} has no problem");
     }
 }
+
+#[test]
+fn alert_waits_unless_only_an_operator_ends_its_condition() {
+    let rules = conditions::alert_rules();
+    let wait = |name: &str| {
+        let rule = rules.split("- alert: ").find(|it| it.contains(&format!("{{condition: {name},")))?;
+        rule.lines().find_map(|line| line.trim().strip_prefix("for: "))
+    };
+    assert_eq!(wait("hung-disk"), Some("2m"));
+    assert_eq!(wait("truncated-committed"), Some("0s"));
+
+    for kind in table::all().filter(|it| it.source != Source::Cluster(None)) {
+        assert_eq!(wait(kind.name) == Some("0s"), kind.needs_operator, "{}", kind.name);
+        // A patience is for failures that may pass.
+        assert!(!kind.needs_operator || kind.patience.is_zero(), "{}", kind.name);
+    }
+}

@@ -5,8 +5,6 @@ use crate::key::Acted::{self, Inert, NotYet};
 pub(crate) const DIRECTORY_HANDLING: Acted =
     NotYet("brokers do not cordon log directories, and report a failed one without a timeout");
 pub(crate) const GROWING: Acted = NotYet("segments are not preallocated");
-pub(crate) const PLAIN_OFFSETS: Acted = NotYet("offsets are written without compression");
-pub(crate) const PLAIN_SHARE_STATE: Acted = NotYet("share group state is written without compression");
 pub(crate) const BUILT_IN_ASSIGNOR: Acted =
     NotYet("share groups always use the `simple` assignor, and streams groups `sticky`");
 pub(crate) const TASK_PLACEMENT: Acted = NotYet("streams groups have no warm-up tasks");

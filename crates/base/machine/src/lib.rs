@@ -5,6 +5,7 @@
 //! later.
 
 mod ledger;
+pub mod limits;
 mod shared_map;
 mod time;
 mod timers;

@@ -23,12 +23,13 @@ pub struct BufferedReads<S> {
     is_enabled: bool,
     buffer: Vec<u8>,
     position: usize,
+    delivered: usize,
 }
 
 impl<S> BufferedReads<S> {
     /// Reads are not buffered before [`BufferedReads::enable`], so a handshake takes no buffer.
     pub fn new(stream: S) -> BufferedReads<S> {
-        BufferedReads { stream, is_enabled: false, buffer: Vec::new(), position: 0 }
+        BufferedReads { stream, is_enabled: false, buffer: Vec::new(), position: 0, delivered: 0 }
     }
 
     /// Starts buffering.
@@ -39,6 +40,11 @@ impl<S> BufferedReads<S> {
     /// The size of the buffer that it holds. Zero if there are no unread bytes.
     pub fn memory(&self) -> usize {
         self.buffer.capacity()
+    }
+
+    /// The bytes that buffered reads have returned since the last call.
+    pub fn take_delivered(&mut self) -> usize {
+        std::mem::take(&mut self.delivered)
     }
 
     /// The underlying stream.
@@ -58,6 +64,7 @@ impl<S: AsyncRead + Unpin> BufferedReads<S> {
         let length = output.remaining().min(self.buffer.len() - self.position);
         output.put_slice(&self.buffer[self.position..][..length]);
         self.position += length;
+        self.delivered = self.delivered.saturating_add(length);
         Poll::Ready(Ok(()))
     }
 }

@@ -16,6 +16,7 @@ use coordinators::share_partitions::SharePartitions;
 use log_upkeep::compaction::Compaction;
 use log_upkeep::moves::Moves;
 use log_upkeep::scrub::Scrubber;
+use machine::limits::Rejections;
 use metadata_link::controller_link::ControllerLink;
 use metadata_link::isr::IsrManager;
 use metadata_link::producer_ids::ProducerIds;
@@ -103,6 +104,8 @@ pub struct Surveyed {
     pub logs: Raiser,
     pub strays: Raiser,
     pub missing_topics: Mutex<BTreeMap<&'static str, MissingTopic>>,
+    /// What the handlers of requests have rejected at a limit.
+    pub rejections: Rejections,
 }
 
 /// An internal topic that could not be created.
@@ -116,7 +119,7 @@ pub struct MissingTopic {
 impl Surveyed {
     pub fn new(conditions: &Conditions) -> Surveyed {
         let [logs, strays] = std::array::from_fn(|_| conditions.raiser());
-        Surveyed { logs, strays, missing_topics: Mutex::default() }
+        Surveyed { logs, strays, missing_topics: Mutex::default(), rejections: Rejections::default() }
     }
 }
 
@@ -187,6 +190,20 @@ impl Node {
             ("replica_fetches", fetched, "vltava.replica.fetch.memory.bytes"),
             ("connections", self.memory.connections.used(), "vltava.connection.memory.bytes"),
         ]
+    }
+
+    /// Takes what all parts of the node have rejected at a limit since the last call.
+    pub fn take_rejections(&self) -> Vec<machine::limits::Rejection> {
+        let mut sources = vec![&self.surveyed.rejections, self.memory.connections.rejections()];
+        if let Some(broker) = &self.broker {
+            sources.extend([
+                &broker.groups.counted().rejections,
+                &broker.transactions.counted().rejections,
+                &broker.persister.coordinators.counted().rejections,
+                &broker.telemetry.rejections,
+            ]);
+        }
+        sources.into_iter().flat_map(Rejections::take).collect()
     }
 
     /// Reports that the node cannot go on.

@@ -163,9 +163,8 @@ fn told_code(code: ErrorCode) -> ErrorCode {
         | ErrorCode::NotEnoughReplicasAfterAppend
         | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidFetchSize => {
-            ErrorCode::UnknownServerError
-        }
+        ErrorCode::RecordListTooLarge => ErrorCode::MessageTooLarge,
+        ErrorCode::InvalidFetchSize => ErrorCode::UnknownServerError,
         other => other,
     }
 }

@@ -421,12 +421,20 @@ impl<'a> Turn<'a> {
             || self.share_group(group_id).is_some()
     }
 
-    /// May there be one group more?
+    /// Whether one more group may be created. If not, the rejection is noted.
     pub(crate) fn has_room_for_group(&self) -> bool {
-        let options = &self.soft.options;
-        self.durable.group_count() < options.max_groups
-            && self.soft.usage.groups() < options.max_groups_of_node
-            && self.soft.usage.offset_bytes() < machine::for_newcomers(options.max_offset_bytes)
+        let Soft { options, usage, rejections, .. } = &*self.soft;
+        let reached = if self.durable.group_count() >= options.max_groups {
+            &machine::limits::GROUPS_OF_PARTITION
+        } else if usage.groups() >= options.max_groups_of_node {
+            &machine::limits::GROUPS_OF_NODE
+        } else if usage.offset_bytes() >= machine::for_newcomers(options.max_offset_bytes) {
+            &machine::limits::OFFSET_MEMORY
+        } else {
+            return true;
+        };
+        rejections.note(reached);
+        false
     }
 
     /// A group with members or pending members.
@@ -440,6 +448,7 @@ impl<'a> Turn<'a> {
             out: &mut self.out,
             tally: &mut self.soft.tally,
             events: &mut self.soft.events,
+            rejections: &self.soft.rejections,
         })
     }
 
@@ -468,6 +477,7 @@ impl<'a> Turn<'a> {
             out: &mut self.out,
             tally: &mut self.soft.tally,
             events: &mut self.soft.events,
+            rejections: &self.soft.rejections,
         }
     }
 

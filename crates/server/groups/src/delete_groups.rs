@@ -60,6 +60,7 @@ impl Turn<'_> {
     pub(crate) fn delete_groups(&mut self, ticket: Ticket, command: DeleteGroups) {
         let deletion = Deletion::new(ticket, command.group_ids);
         if self.soft.deletions.len() >= self.soft.options.max_pending_deletions {
+            self.soft.rejections.note(&machine::limits::PENDING_DELETIONS);
             let (ticket, answer) = deletion.abandon();
             self.answer(ticket, answer.refused(ErrorCode::CoordinatorLoadInProgress));
             return;

@@ -23,6 +23,7 @@
 //! - A held heartbeat blocks the answers behind it on its connection. A commit, join, sync or leave of the same member
 //!   releases it; for every other request on that connection the driver sends `Command::ReleaseHeartbeat` first.
 
+mod batch_size;
 mod census;
 mod classic;
 mod codec;

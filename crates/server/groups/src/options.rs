@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use batch::{Codec, Compression, DecompressionLimit};
 use types::Str;
 
 use crate::{ConsumerOptions, ShareOptions, StreamsOptions};
@@ -43,8 +44,12 @@ pub struct GroupOptions {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`: how often expired offsets and abandoned groups are looked for.
     pub retention_check_interval_ms: i64,
-    /// `message.max.bytes` of the offsets topic: what one decision may write.
+    /// `max.message.bytes` of the offsets topic: the size of one decision's batch, after compression.
     pub max_record_bytes: usize,
+    /// `offsets.topic.compression.codec`.
+    pub codec: Codec,
+    /// `compression.type` of the offsets topic, unless it is `producer`. It takes precedence over `codec`.
+    pub topic_compression: Option<Compression>,
     /// Groups in one partition of the offsets topic; more are refused with POLICY_VIOLATION.
     pub max_groups: usize,
     /// Groups of all coordinators that share a [`Usage`](crate::Usage); more are refused in the same way.
@@ -83,6 +88,8 @@ impl Default for GroupOptions {
             offsets_retention_ms: 10_080 * 60_000,
             retention_check_interval_ms: 600_000,
             max_record_bytes: 1_048_588,
+            codec: Codec::None,
+            topic_compression: None,
             max_groups: 1_000_000,
             max_groups_of_node: 1_000_000,
             max_member_bytes: 256 * 1024 * 1024,
@@ -95,6 +102,20 @@ impl Default for GroupOptions {
 }
 
 impl GroupOptions {
+    /// How the batches of the offsets topic are compressed.
+    pub fn compression(&self) -> Compression {
+        self.topic_compression.unwrap_or(Compression::new(self.codec))
+    }
+
+    /// The size of one decision's batch before compression. A batch of this size can always be loaded again.
+    pub(crate) fn max_uncompressed_bytes(&self) -> usize {
+        if self.compression().codec() == Codec::None {
+            return self.max_record_bytes;
+        }
+        let loadable = DecompressionLimit::ALWAYS_ALLOWED_BYTES as usize;
+        loadable.min(self.max_member_bytes.max(self.max_record_bytes))
+    }
+
     /// The settings of a group of the consumer protocol.
     pub(crate) fn of_group(&self, group_id: &str) -> &ConsumerOptions {
         self.consumer_of_group.get(group_id).unwrap_or(&self.consumer)

@@ -1,6 +1,6 @@
 //! `Room`: what one decision may still write. Long work is cut into decisions that the log can take.
 
-use machine::for_newcomers;
+use machine::{for_newcomers, limits};
 use types::ErrorCode;
 
 use crate::consumer::Refusal;
@@ -16,7 +16,7 @@ pub(crate) struct Room {
 impl Room {
     /// Half of what the log takes: the sizes are estimates.
     pub(crate) fn new(options: &GroupOptions) -> Room {
-        Room { left: options.max_record_bytes / 2, is_untouched: true }
+        Room { left: options.max_record_bytes.min(options.max_uncompressed_bytes()) / 2, is_untouched: true }
     }
 
     /// Takes what a record needs; false if there is not so much left. The first record is always let in: with settings that
@@ -33,12 +33,23 @@ impl Room {
 }
 
 impl Turn<'_> {
+    /// Fails if a group's records do not fit into one batch.
+    pub(crate) fn check_size(&self, group_id: &str, records: &[GroupRecord]) -> Result<(), Refusal> {
+        let message = "The records of the group exceed max.message.bytes or segment.bytes of __consumer_offsets.";
+        let checked = crate::batch_size::check(&self.soft.options, &self.soft.rejections, group_id, records);
+        checked.map_err(|code| Refusal::new(code, message))
+    }
+
     /// Checks the size of a group's records, and the growth of its memory. Joins leave some for existing members.
-    pub(crate) fn check_limits(&self, records: &[GroupRecord], growth: usize, is_join: bool) -> Result<(), Refusal> {
-        if records.iter().map(GroupRecord::estimated_bytes).sum::<usize>() > self.soft.options.max_record_bytes {
-            let message = "The records of the group are larger than message.max.bytes.";
-            return Err(Refusal::new(ErrorCode::UnknownServerError, message));
-        }
+    pub(crate) fn check_limits(
+        &self,
+        group_id: &str,
+        records: &[GroupRecord],
+        growth: usize,
+        is_join: bool,
+    ) -> Result<(), Refusal> {
+        self.check_size(group_id, records)?;
+
         let limit = self.soft.options.max_member_bytes;
         // Clients stop at the first code and retry at the second.
         let (limit, code) = match is_join {
@@ -46,6 +57,7 @@ impl Turn<'_> {
             false => (limit, ErrorCode::CoordinatorLoadInProgress),
         };
         if growth > 0 && self.soft.usage.member_bytes().saturating_add(growth) > limit {
+            self.soft.rejections.note(&limits::MEMBER_MEMORY);
             return Err(Refusal::new(
                 code,
                 "The memory limit for group members is reached (vltava.group.memory.bytes).",

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use batch::Compression;
+use machine::limits::Rejections;
 use machine::{Now, Share, Ticket};
 use types::{ErrorCode, Str};
 
@@ -56,6 +58,7 @@ pub struct Soft {
     /// The groups whose last assignment did not fit into memory; at most `MAX_UNASSIGNED`.
     unassigned: BTreeSet<Str>,
     pub(crate) events: Events,
+    pub(crate) rejections: Rejections,
 }
 
 /// The groups without an assignment that one coordinator names.
@@ -108,6 +111,7 @@ impl Soft {
             tally: Tally::default(),
             unassigned: BTreeSet::new(),
             events: Events::default(),
+            rejections: Rejections::default(),
         }
     }
 
@@ -127,6 +131,20 @@ impl Soft {
         self.groups.values_mut().for_each(|group| group.count_in(&usage));
         self.usage = usage;
         self
+    }
+
+    /// Notes there what is rejected at a limit.
+    #[must_use]
+    pub fn with_rejections(mut self, rejections: Rejections) -> Soft {
+        self.rejections = rejections;
+        self
+    }
+
+    /// Applies the offsets topic's own settings, and returns the compression of its batches.
+    pub fn follow_topic(&mut self, max_batch_bytes: usize, compression: Option<Compression>) -> Compression {
+        self.options.max_record_bytes = max_batch_bytes;
+        self.options.topic_compression = compression;
+        self.options.compression()
     }
 
     /// Changes the settings; timers that run keep their time.

@@ -16,7 +16,9 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use machine::limits::{self, Rejections};
 use parking_lot::Mutex;
+use runtime::Interrupter;
 use runtime::per_thread::{PerThread, shard_count};
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +40,7 @@ struct Shared {
     /// How many were told to leave and are still there.
     leaving: AtomicUsize,
     evictions: AtomicU64,
+    rejections: Rejections,
     /// How many have not shown who they are.
     strangers: AtomicUsize,
     /// By the ids of their connections, which grow; without those that were told to leave.
@@ -52,6 +55,7 @@ struct Holder {
     is_peer: AtomicBool,
     leaves_for: OnceLock<Scarce>,
     cut: CancellationToken,
+    socket: Interrupter,
 }
 
 /// For lack of what a connection is told to leave.
@@ -72,9 +76,19 @@ pub(crate) struct Holding {
 impl Holdings {
     /// Connections may hold so many bytes together.
     pub fn new(limit: usize) -> Holdings {
-        let (held, pending, leaving, evictions, strangers, holders) = Default::default();
+        let (held, pending, leaving, evictions, rejections, strangers, holders) = Default::default();
         let max_pending = limit / 4 / shard_count();
-        Holdings(Arc::new(Shared { limit, held, pending, max_pending, leaving, evictions, strangers, holders }))
+        Holdings(Arc::new(Shared {
+            limit,
+            held,
+            pending,
+            max_pending,
+            leaving,
+            evictions,
+            rejections,
+            strangers,
+            holders,
+        }))
     }
 
     /// Bytes held now.
@@ -105,10 +119,22 @@ impl Holdings {
         self.0.evictions.load(Ordering::Relaxed)
     }
 
+    /// The connections that the listeners have closed at a limit.
+    pub fn rejections(&self) -> &Rejections {
+        &self.0.rejections
+    }
+
     /// Closes all connections except those from other nodes of the cluster.
+    ///
+    /// The calling thread shuts the sockets down, because a connection's task may be blocked on a disk.
     pub fn close_clients(&self) {
-        let holders = self.0.holders.lock();
-        holders.values().filter(|it| !it.is_peer.load(Ordering::Relaxed)).for_each(|it| it.cut.cancel());
+        let is_client = |holder: &&Arc<Holder>| !holder.is_peer.load(Ordering::Relaxed);
+        let clients: Vec<Arc<Holder>> = self.0.holders.lock().values().filter(is_client).cloned().collect();
+
+        for client in clients {
+            client.cut.cancel();
+            client.socket.shut_down();
+        }
     }
 
     /// How many connections there are, without those that were told to leave.
@@ -117,9 +143,9 @@ impl Holdings {
     }
 
     /// A connection begins. `cut` is cancelled when it has to leave.
-    pub(crate) fn enter(&self, id: u64, from: IpAddr, cut: CancellationToken) -> Holding {
+    pub(crate) fn enter(&self, id: u64, from: IpAddr, cut: CancellationToken, socket: Interrupter) -> Holding {
         let (bytes, is_known, is_peer, leaves_for) = Default::default();
-        let own = Arc::new(Holder { from, bytes, is_known, is_peer, leaves_for, cut });
+        let own = Arc::new(Holder { from, bytes, is_known, is_peer, leaves_for, cut, socket });
         self.0.strangers.fetch_add(1, Ordering::SeqCst);
         self.0.holders.lock().insert(id, own.clone());
         Holding { all: self.clone(), id, own }
@@ -144,6 +170,7 @@ impl Holdings {
         });
         for holder in choose(candidates.collect(), self.0.limit).iter().filter_map(|id| holders.remove(id)) {
             self.0.evictions.fetch_add(1, Ordering::Relaxed);
+            self.0.rejections.note(&limits::CONNECTION_MEMORY);
             self.send_away(&holder, Scarce::Memory);
         }
     }
@@ -236,6 +263,16 @@ impl Holding {
         }
     }
 
+    /// Whether the client has authenticated, or does not have to.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.own.is_known.load(Ordering::Relaxed)
+    }
+
+    /// As [`Holdings::rejections`].
+    pub(crate) fn rejections(&self) -> &Rejections {
+        self.all.rejections()
+    }
+
     /// The connection comes from another node of the cluster.
     pub(crate) fn mark_as_peer(&self) {
         self.own.is_peer.store(true, Ordering::Relaxed);
@@ -277,7 +314,7 @@ mod tests {
     }
 
     fn holder(all: &Holdings, id: u64, steps: usize, is_known: bool) -> Holding {
-        let holding = all.enter(id, [10, 0, 0, 1].into(), CancellationToken::new());
+        let holding = all.enter(id, [10, 0, 0, 1].into(), CancellationToken::new(), Interrupter::default());
         if is_known {
             holding.admit();
         }
@@ -306,6 +343,34 @@ mod tests {
         assert!(!light.is_crowded());
         drop(light);
         assert_eq!((all.used(), all.evictions()), (0, 1));
+        assert_eq!(all.rejections().take()[0].limit, &limits::CONNECTION_MEMORY);
+    }
+
+    #[tokio::test]
+    async fn client_is_disconnected_although_its_task_never_runs() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+        let all = Holdings::new(usize::MAX);
+        let listener = runtime::socket::listen(([127, 0, 0, 1], 0).into(), 1).unwrap();
+        let connect = async |id| {
+            let remote = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (local, address) = listener.accept().await.unwrap();
+            let local = runtime::Interruptible::new(local);
+            (remote, all.enter(id, address.ip(), CancellationToken::new(), local.interrupter()), local)
+        };
+        // The next connection reuses a descriptor of this one, whose holding is still there.
+        let (_remote, _closed, local) = connect(0).await;
+        let (mut client, _blocked, _open) = connect(1).await;
+        drop(local);
+        let (mut peer, of_peer, mut to_peer) = connect(2).await;
+        of_peer.mark_as_peer();
+
+        all.close_clients();
+        assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+        peer.write_u8(7).await.unwrap();
+        assert_eq!(to_peer.read_u8().await.unwrap(), 7);
+        to_peer.write_u8(8).await.unwrap();
+        assert_eq!(peer.read_u8().await.unwrap(), 8);
     }
 
     #[test]
@@ -339,7 +404,7 @@ mod tests {
             there.iter().filter(|it| it.leaves_for() == Some(Scarce::Places)).map(|it| it.id).collect()
         };
         assert!(leaving(&there).is_empty());
-        there.push(all.enter(200, [10, 0, 0, 2].into(), CancellationToken::new()));
+        there.push(all.enter(200, [10, 0, 0, 2].into(), CancellationToken::new(), Interrupter::default()));
         there.extend((201..228).map(|id| holder(&all, id, 1, false)));
         let first = [0, 1, 2, 3, 4, 5, 6, 7, 201];
         assert_eq!(leaving(&there), first);

@@ -7,8 +7,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use machine::limits;
 use observe::Seldom;
-use runtime::{Budget, BufferedReads, Descriptors, Port, socket};
+use runtime::{Budget, BufferedReads, Descriptors, Interruptible, Port, socket};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -18,6 +19,7 @@ use tracing::{debug, info, warn};
 
 use crate::connection::{Bounds, Connection};
 use crate::end::End;
+use crate::frames::FrameError;
 use crate::holdings::{Holding, Holdings, Scarce};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{ConnectionInfo, Entrance, Service};
@@ -165,6 +167,7 @@ impl Listener {
     ) {
         if !has_descriptor_for(&stream, &self.limits.holdings, service.is_protected(&self.name)) {
             self.limits.holdings.make_places();
+            self.limits.holdings.rejections().note(&limits::DESCRIPTORS);
             return TOO_MANY.say(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
                 warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the open file limit: raise it (ulimit -n)");
@@ -199,7 +202,8 @@ impl Listener {
         let mut limits = self.limits.clone();
         let (service, tls) = (service.clone(), self.tls.as_ref().map(tls::Shared::now));
         let stops = Stops { stop: stops.stop.clone(), cut: stops.cut.child_token() };
-        let holding = limits.holdings.enter(id, peer.ip(), stops.cut.clone());
+        let stream = Interruptible::new(stream);
+        let holding = limits.holdings.enter(id, peer.ip(), stops.cut.clone(), stream.interrupter());
         holding.set(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
         tasks.spawn(async move {
             let accepted = Instant::now();
@@ -216,6 +220,7 @@ impl Listener {
                 Some(Scarce::Places) => End::Displaced,
                 None => end,
             };
+            note_limit(&end, &holding);
             drop(holding);
             drop(place);
             report(id, peer, end);
@@ -241,7 +246,7 @@ type Encrypted = (Transport, Option<Bytes>);
 
 /// Shakes hands where the listener speaks TLS.
 async fn encrypted(
-    stream: TcpStream,
+    stream: Interruptible,
     tls: Option<Arc<tls::rustls::ServerConfig>>,
     patience: Duration,
     stops: &Stops,
@@ -261,7 +266,7 @@ async fn encrypted(
             stream.get_mut().0.enable();
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.and_then(|chain| chain.first()).map(|own| Bytes::copy_from_slice(own));
-            Ok((Transport::Tls(Box::new(stream)), certificate))
+            Ok((Transport::encrypted(stream), certificate))
         }
     }
 }
@@ -285,6 +290,26 @@ async fn serve<S: Service>(
         answers: limits.answers,
     };
     Connection::new(service, session, stream, bounds, holding).serve(stops.stop, stops.cut).await
+}
+
+/// Notes the limit that has ended a connection, if one has.
+fn note_limit(end: &End, holding: &Holding) {
+    let rejections = holding.rejections();
+    match *end {
+        End::Stalled if holding.is_admitted() => rejections.note(&limits::REQUEST_MEMORY),
+        End::Stalled => rejections.note(&limits::LOGIN_MEMORY),
+        End::Deaf => rejections.note(&limits::RESPONSE_MEMORY),
+        End::Frame(FrameError::Length { announced, limit }) if announced > limit as i64 && !is_text(announced) => {
+            let limit = if holding.is_admitted() { &limits::REQUEST_SIZE } else { &limits::LOGIN_SIZE };
+            rejections.note_for(limit, "", announced as usize);
+        }
+        _ => {}
+    }
+}
+
+/// The first bytes of another protocol, such as `GET `, read as a large length. No limit is too low for those.
+fn is_text(length: i64) -> bool {
+    (length as u32).to_be_bytes().iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
 }
 
 fn report(id: u64, peer: SocketAddr, end: End) {

@@ -10,10 +10,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use runtime::{FileSlice, socket};
-use tokio::task::JoinHandle;
 
 use crate::Segment;
-use crate::read_ahead::ReadAhead;
+use crate::read_ahead::{Load, ReadAhead, load};
 use crate::transport::{Transport, poll_write_with};
 
 /// Pieces in one vectored write (`IOV_MAX`).
@@ -48,7 +47,7 @@ pub(crate) struct Outbox {
     slices: usize,
     cursor: Cursor,
     /// Loads the slice at the front on a thread that may wait for the disk.
-    warming: Option<JoinHandle<io::Result<()>>>,
+    warming: Option<Load>,
 }
 
 /// How far sending has come. Positions count all bytes of the connection.
@@ -191,8 +190,7 @@ impl Outbox {
         let (pieces, next) = self.cursor.gather(&self.segments, stream.plain().is_none(), scratch)?;
         match (next, stream.plain()) {
             (Next::Cold(slice), _) if pieces.is_empty() => {
-                let cold = slice.clone();
-                self.warming = Some(tokio::task::spawn_blocking(move || socket::read_ahead(&cold)));
+                self.warming = Some(load(slice.clone()));
                 Poll::Ready(Ok(0))
             }
             (Next::Sendfile(slice), Some(plain)) if pieces.is_empty() => {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use runtime::BufferedReads;
+use runtime::{BufferedReads, Interruptible};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -18,29 +18,56 @@ const FAREWELL: Duration = Duration::from_secs(1);
 
 /// About what a connection takes that does nothing: its task, its timer, what the program remembers of it.
 pub(crate) const IDLE_BYTES: usize = 6 * 1024;
-/// What TLS takes on top: keys, a record that has arrived in part, and one that is decrypted.
-const TLS_BYTES: usize = 40 * 1024;
+/// What an idle TLS connection takes on top: its keys, and the 4 KiB into which rustls reads.
+const TLS_BYTES: usize = 9 * 1024;
+/// The largest TLS record. rustls buffers one while it arrives, and one that is decrypted and not yet read.
+const TLS_RECORD_BYTES: usize = 18 * 1024;
 /// What it may take beyond that: for a message of the handshake, or for records that the socket has not taken.
 pub(crate) const TLS_BUFFER_BYTES: usize = 64 * 1024;
 
 /// A connection's bytes.
 pub(crate) enum Transport {
     /// In the clear.
-    Plain(TcpStream),
+    Plain(Interruptible),
     /// Through TLS.
-    Tls(Box<Tls>),
+    Tls(Box<Tls>, TlsMemory),
 }
 
-type Tls = TlsStream<BufferedReads<TcpStream>>;
+type Tls = TlsStream<BufferedReads<Interruptible>>;
+
+/// What rustls holds beyond [`TLS_BYTES`]. It does not report that, so this follows from the bytes that it has taken.
+pub(crate) struct TlsMemory {
+    /// The client's certificate chain.
+    certificates: usize,
+    /// The bytes of the last read that returned plaintext, and of the reads since. The buffer for arriving records
+    /// grows with them, and shrinks when the next record begins.
+    recent: usize,
+}
+
+impl TlsMemory {
+    fn note_read(&mut self, encrypted: usize, decrypted: usize) {
+        let recent = if decrypted > 0 { encrypted.max(decrypted) } else { self.recent.saturating_add(encrypted) };
+        self.recent = recent.min(TLS_RECORD_BYTES);
+    }
+}
 
 impl Transport {
+    /// A connection after its TLS handshake.
+    pub(crate) fn encrypted(stream: Tls) -> Transport {
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let memory = TlsMemory { certificates: chain.iter().map(|it| it.len()).sum(), recent: 0 };
+        Transport::Tls(Box::new(stream), memory)
+    }
+
     /// About how much memory the connection takes without its requests and answers.
     pub(crate) fn memory(&self) -> usize {
         match self {
             Transport::Plain(_) => IDLE_BYTES,
-            Transport::Tls(stream) => {
+            Transport::Tls(stream, memory) => {
                 let (socket, session) = stream.get_ref();
-                IDLE_BYTES + TLS_BYTES + socket.memory() + if session.wants_write() { TLS_BUFFER_BYTES } else { 0 }
+                let unread = if session.wants_read() { 0 } else { TLS_RECORD_BYTES };
+                let unsent = if session.wants_write() { TLS_BUFFER_BYTES } else { 0 };
+                IDLE_BYTES + TLS_BYTES + memory.certificates + memory.recent + socket.memory() + unread + unsent
             }
         }
     }
@@ -49,8 +76,8 @@ impl Transport {
     pub(crate) fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(stream) => stream.poll_read_ready(context),
-            Transport::Tls(stream) if has_unread(stream) => Poll::Ready(Ok(())),
-            Transport::Tls(stream) => stream.get_ref().0.get_ref().poll_read_ready(context),
+            Transport::Tls(stream, _) if has_unread(stream) => Poll::Ready(Ok(())),
+            Transport::Tls(stream, _) => stream.get_ref().0.get_ref().poll_read_ready(context),
         }
     }
 
@@ -58,7 +85,12 @@ impl Transport {
     pub(crate) fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match self {
             Transport::Plain(stream) => tokio_util::io::poll_read_buf(Pin::new(stream), context, buffer),
-            Transport::Tls(stream) => poll_decrypt(stream, context, buffer),
+            Transport::Tls(stream, memory) => {
+                let before = buffer.len();
+                let read = poll_decrypt(stream, context, buffer);
+                memory.note_read(stream.get_mut().0.take_delivered(), buffer.len() - before);
+                read
+            }
         }
     }
 
@@ -66,7 +98,7 @@ impl Transport {
     pub(crate) fn poll_write_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(stream) => stream.poll_write_ready(context),
-            Transport::Tls(_) => self.poll_flush(context),
+            Transport::Tls(..) => self.poll_flush(context),
         }
     }
 
@@ -75,8 +107,8 @@ impl Transport {
         match (self, pieces) {
             (Transport::Plain(stream), [one]) => Pin::new(stream).poll_write(context, one),
             (Transport::Plain(stream), several) => Pin::new(stream).poll_write_vectored(context, several),
-            (Transport::Tls(stream), [one]) => Pin::new(&mut **stream).poll_write(context, one),
-            (Transport::Tls(stream), several) => Pin::new(&mut **stream).poll_write_vectored(context, several),
+            (Transport::Tls(stream, _), [one]) => Pin::new(&mut **stream).poll_write(context, one),
+            (Transport::Tls(stream, _), several) => Pin::new(&mut **stream).poll_write_vectored(context, several),
         }
     }
 
@@ -84,13 +116,13 @@ impl Transport {
     pub(crate) fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(_) => Poll::Ready(Ok(())),
-            Transport::Tls(stream) => Pin::new(&mut **stream).poll_flush(context),
+            Transport::Tls(stream, _) => Pin::new(&mut **stream).poll_flush(context),
         }
     }
 
     /// Says goodbye where the protocol has a word for it, so that the other side can tell the end from a cut.
     pub(crate) async fn close(&mut self) {
-        if let Transport::Tls(stream) = self {
+        if let Transport::Tls(stream, _) = self {
             // Whoever does not take it within the time has gone.
             let _ = tokio::time::timeout(FAREWELL, stream.shutdown()).await;
         }
@@ -100,7 +132,7 @@ impl Transport {
     pub(crate) fn plain(&self) -> Option<&TcpStream> {
         match self {
             Transport::Plain(stream) => Some(stream),
-            Transport::Tls(_) => None,
+            Transport::Tls(..) => None,
         }
     }
 }

@@ -89,10 +89,12 @@ impl Turn<'_> {
         };
         added.add(&command.partitions);
         if !self.fits(&command.transactional_id, &added) {
-            return Err(ErrorCode::UnknownServerError);
+            // A Produce request can get this error too, and MESSAGE_TOO_LARGE would make its producer split the batch.
+            return Err(ErrorCode::PolicyViolation);
         }
         let (id, before) = (&command.transactional_id, transaction);
         if self.memory_with(added.bytes(id).saturating_sub(before.bytes(id))) > self.soft.options.max_bytes {
+            self.soft.rejections.note(&machine::limits::TRANSACTION_MEMORY);
             return Err(ErrorCode::PolicyViolation);
         }
         Ok(Some(added))

@@ -227,8 +227,19 @@ impl<'a> Turn<'a> {
         self.soft.bytes.total().get().saturating_add(bytes)
     }
 
-    /// Would this state fit in one record?
+    /// Whether this state fits into one batch. If not, the rejection is noted.
     pub(crate) fn fits(&self, transactional_id: &Str, transaction: &Transaction) -> bool {
-        estimated_bytes(transactional_id, transaction) <= self.soft.options.max_record_bytes
+        let options = &self.soft.options;
+        let estimate = estimated_bytes(transactional_id, transaction);
+        if estimate <= options.max_record_bytes {
+            return true;
+        }
+
+        let record = TransactionRecord::of(transactional_id, transaction.clone(), options.transaction_version);
+        let size = record.batch_bytes().unwrap_or(estimate);
+        if size > options.max_record_bytes {
+            self.soft.rejections.note_for(&machine::limits::TRANSACTION_RECORDS, "", size);
+        }
+        size <= options.max_record_bytes
     }
 }

@@ -68,10 +68,13 @@ impl Turn<'_> {
         let Some(known) = self.transaction(&command.transactional_id) else {
             let fresh = command.fresh_producer_id;
             let new = Transaction::new(fresh.unwrap_or(NO_PRODUCER_ID), command.timeout_ms, self.now.wall_ms);
-            if self.durable.transactions.len() >= self.soft.options.max_transactional_ids
-                || self.memory_with(new.bytes(&command.transactional_id))
-                    > machine::for_newcomers(self.soft.options.max_bytes)
-            {
+            if self.durable.transactions.len() >= self.soft.options.max_transactional_ids {
+                self.soft.rejections.note(&machine::limits::TRANSACTIONAL_IDS);
+                return Err(ErrorCode::PolicyViolation);
+            }
+            let memory = self.memory_with(new.bytes(&command.transactional_id));
+            if memory > machine::for_newcomers(self.soft.options.max_bytes) {
+                self.soft.rejections.note(&machine::limits::TRANSACTION_MEMORY);
                 return Err(ErrorCode::PolicyViolation);
             }
             return Ok(if fresh.is_some() { Next::Write(Box::new(new)) } else { Next::NeedsProducerId });

@@ -11,7 +11,7 @@ pub struct TransactionOptions {
     pub expiration_check_interval_ms: i64,
     /// The finalised level of the feature `transaction.version`.
     pub transaction_version: i16,
-    /// `message.max.bytes` of the transaction topic: what one record may take.
+    /// `max.message.bytes` of the transaction topic: what one record may take.
     pub max_record_bytes: usize,
     /// Transactional ids in one partition of the transaction topic; more are refused with POLICY_VIOLATION.
     pub max_transactional_ids: usize,

@@ -97,6 +97,12 @@ impl TransactionRecord {
         }
     }
 
+    /// The size of an uncompressed batch with this record alone.
+    pub(crate) fn batch_bytes(&self) -> Option<usize> {
+        let (key, value) = self.to_bytes().ok()?;
+        Some(batch::BatchBuilder::new(0).append(0, Some(&key), value.as_deref(), &[]).size())
+    }
+
     /// About how many bytes it takes in the log; never less than it does.
     pub(crate) fn estimated_bytes(&self) -> usize {
         match self {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use machine::limits::Rejections;
 use machine::{Now, Share, Ticket, Total};
 use types::{ErrorCode, Str};
 
@@ -21,13 +22,21 @@ pub struct Soft {
     pub(crate) last_epochs: BTreeMap<Str, i16>,
     /// About what the transactions that are here take, as a part of what those of all coordinators do.
     pub(crate) bytes: Share,
+    pub(crate) rejections: Rejections,
 }
 
 impl Soft {
     pub(crate) fn new(options: TransactionOptions, now: Now) -> Soft {
         let mut timers = Timers::default();
         timers.schedule(Timer::Expiration, now.after_ms(options.expiration_check_interval_ms));
-        Soft { options, timers, held: BTreeMap::new(), last_epochs: BTreeMap::new(), bytes: Share::default() }
+        Soft {
+            options,
+            timers,
+            held: BTreeMap::new(),
+            last_epochs: BTreeMap::new(),
+            bytes: Share::default(),
+            rejections: Rejections::default(),
+        }
     }
 
     /// Counts what is here with what other coordinators have, so that the limit holds for all of them together.
@@ -35,6 +44,18 @@ impl Soft {
     pub fn with_total(mut self, total: &Total) -> Soft {
         self.bytes.move_to(total);
         self
+    }
+
+    /// Notes there what is rejected at a limit.
+    #[must_use]
+    pub fn with_rejections(mut self, rejections: Rejections) -> Soft {
+        self.rejections = rejections;
+        self
+    }
+
+    /// Applies the transaction topic's own limit.
+    pub fn follow_topic(&mut self, max_batch_bytes: usize) {
+        self.options.max_record_bytes = max_batch_bytes;
     }
 
     /// Changes the settings; timers that run keep their time.

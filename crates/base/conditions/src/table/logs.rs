@@ -14,12 +14,14 @@ kinds! {
 
     /// A broker has a copy of committed records that it [truncated](../explanation/replicas.md#truncated-records).
     TRUNCATED_COMMITTED = Kind::error("truncated-committed")
+        .never_clears_by_itself()
         .problem("{reporter} truncated committed records")
         .cause("a leader did not have them, as after an unclean election")
         .remedy(RECOVER);
 
     /// A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed.
     TRUNCATED_AFTER_OUTAGE = Kind::error("truncated-after-outage")
+        .never_clears_by_itself()
         .problem("{reporter} truncated records that may have been acknowledged")
         .cause("the leader lacked them, and was elected without this log; its disk may hold an older state")
         .remedy(RECOVER);
@@ -48,6 +50,7 @@ kinds! {
 
     /// A node found a corrupt [journal](../explanation/durability.md#the-journal) after a power failure.
     CORRUPT_JOURNAL = Kind::error("corrupt-journal")
+        .never_clears_by_itself()
         .problem("{reporter} may have lost acknowledged records")
         .cause("the journal was corrupt when it was replayed after an unclean shutdown")
         .remedy(

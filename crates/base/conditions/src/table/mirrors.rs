@@ -8,6 +8,7 @@ const CORRECT_OR_RUN: &str = "correct the cause, or run `vltava mirrors {verb} {
 kinds! {
     /// The copy of a [mirrored topic](mirrors.md#states-and-faults) would be wrong if it continued.
     MIRROR_FAILED = Kind::error("mirror-failed")
+        .never_clears_by_itself()
         .problem("mirror {mirror} has stopped copying topics")
         .remedy("keep the copy and make it writable with `vltava mirrors failover {mirror} --topics {pattern}`, or \
              copy it again with `vltava topics delete {topic}`");
@@ -63,6 +64,7 @@ kinds! {
 
     /// After a switch, the source has records that are not here.
     MIRROR_LEFT_BEHIND = Kind::warning("mirror-left-behind")
+        .never_clears_by_itself()
         .problem("the source of mirror {mirror} has records of {topic} that are not here")
         .remedy("stop the source's producers, recover the records, and run `vltava mirrors dismiss {mirror} --topics \
              {pattern}`");
@@ -70,6 +72,7 @@ kinds! {
     /// The source has [deleted records](mirrors.md#deleted-records) before they were copied. The copy continues after
     /// them.
     MIRROR_RECORDS_SKIPPED = Kind::warning("mirror-records-skipped")
+        .never_clears_by_itself()
         .problem("mirror {mirror} has skipped records of {topic}")
         .remedy("check whether a consumer in this cluster needed them, then run `vltava mirrors dismiss {mirror} \
              --topics {pattern}`");

@@ -40,6 +40,7 @@ kinds! {
 
     /// A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this.
     BROKER_UNREGISTERED = Kind::error("broker-unregistered")
+        .never_clears_by_itself()
         .problem("{reporter} has been unregistered and leads no partitions")
         .remedy("stop it; to register it again, start it with `vltava serve {file}`");
 
@@ -49,17 +50,30 @@ kinds! {
         .remedy("start the missing brokers, or create it with fewer replicas: `vltava topics create {key} {flags...}`")
         .after_seconds(5);
 
-    /// A node has used 7/8 of a [limit](limits.md#memory-budget). At the limit it rejects new state of that kind.
+    /// A node has used 7/8 of a [limit](limits.md#limits-that-reject) on its state, or has rejected work at a limit
+    /// within the last minute.
     LIMIT_REACHED = Kind::warning("limit-reached")
         .problem("{reporter} is at or near {key}")
-        .remedy("delete what is not needed, or restart the node with a higher limit: `vltava serve {file} {flags...}`");
+        .remedy("delete what is not needed, make the clients use less, or restart the node with a higher limit: \
+             `vltava serve {file} {flags...}`");
+
+    /// A broker has rejected a producer's batch at a [limit](limits.md#limits-that-reject) of its topic within the last minute.
+    BATCH_TOO_LARGE = Kind::warning("batch-too-large")
+        .problem("{reporter} rejects batches of {topic} at {key}")
+        .remedy("make the producer send smaller ones, or run `vltava configs alter --topic {topic} {flags...}`");
+
+    /// A node has rejected work at a [limit](limits.md#limits-that-reject) without a key within the last minute.
+    FIXED_LIMIT_REACHED = Kind::warning("fixed-limit-reached")
+        .problem("{reporter} rejects work at the fixed limit {key}")
+        .remedy("make the clients send less at once; `vltava cluster conditions --name fixed-limit-reached` counts the rejections");
 
     /// A node has closed new connections at a [connection limit](limits.md#connections) within the last 10 s.
     CONNECTIONS_REJECTED = Kind::warning("connections-rejected")
         .problem("{reporter} rejects connections at {key}")
         .remedy("stop clients that leak connections, or run `vltava configs alter --broker {node} --set {key}={limit}`");
 
-    /// A node uses 3/4 of its [open file limit](limits.md#open-files), so producers to further partitions wait.
+    /// A node uses 3/4 of its [open file limit](limits.md#open-files), so producers to further partitions wait, or
+    /// has closed new connections for that limit within the last minute.
     OPEN_FILES_LOW = Kind::warning("open-files-low")
         .problem("{reporter} is running out of file descriptors")
         .remedy("restart the node with a higher limit (ulimit -n), as with `prlimit --nofile={limit} vltava serve {file}`")

@@ -58,6 +58,7 @@ kinds! {
 
     /// Retention or DeleteRecords has [removed records](../how-to/queues.md#deleted-records) before a share group had finished them.
     SHARE_RECORDS_DELETED = Kind::error("share-records-deleted")
+        .never_clears_by_itself()
         .problem("records of {topic} were deleted before group {group} had processed them")
         .remedy(
             "produce them again if they are needed, raise the topic's retention or add workers, and dismiss this with \
@@ -87,9 +88,15 @@ kinds! {
     /// A group's assignment does not fit into memory or into one batch. Its members keep the partitions that they have.
     GROUP_UNASSIGNED = Kind::error("group-unassigned")
         .problem("partitions of group {group} cannot be assigned")
-        .cause("the assignment exceeds vltava.group.memory.bytes, or message.max.bytes")
+        .cause("the assignment exceeds vltava.group.memory.bytes, or max.message.bytes of __consumer_offsets")
         .remedy("delete unused groups, or restart the node with a higher limit: `vltava serve {file} {flags...}`")
         .after_seconds(3);
+
+    /// Within the last minute, the records of a group, a share partition or a transaction [did not fit](limits.md#internal-topics)
+    /// into one batch of their internal topic. Its requests fail.
+    STATE_TOO_LARGE = Kind::error("state-too-large")
+        .problem("coordinators reject records that exceed {key} of {topic}")
+        .remedy("run `vltava configs alter --topic {topic} {flags...}`");
 
     /// A group, transaction or share coordinator cannot load or write its partition, so it rejects requests.
     COORDINATOR_FAILING = Kind::error("coordinator-failing")

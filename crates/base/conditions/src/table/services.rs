@@ -44,6 +44,7 @@ kinds! {
     /// [stored](connect-tasks.md#copies-that-differ) until a snapshot of the table or a dismissal.
     /// `vltava tables empty TOPIC` empties an Iceberg table.
     COPY_DIFFERS = Kind::warning("copy-differs")
+        .never_clears_by_itself()
         .source(Service)
         .problem("copies of {table} from connector {connector} differ from it")
         .remedy(
@@ -54,6 +55,7 @@ kinds! {
     /// A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is
     /// [stored](connect-tasks.md#copies-that-differ) until a dismissal.
     COPY_UNVERIFIED = Kind::warning("copy-unverified")
+        .never_clears_by_itself()
         .source(Service)
         .problem("the copy of connector {connector} may differ from its source")
         .remedy("compare and repair the copy, and run `vltava connect dismiss {connector} {key} --url {url}`");
@@ -101,6 +103,7 @@ kinds! {
     /// The cluster has authentication or ACLs, but a service [lets anyone on the network](http-services.md#open-services) use its
     /// own permissions.
     SERVICE_OPEN = Kind::error("service-open")
+        .never_clears_by_itself()
         .source(Service)
         .problem("the {key} service of {reporter} is open to the network")
         .remedy(
@@ -111,6 +114,7 @@ kinds! {
 
     /// A service is configured in a node, but could not start or has ended.
     SERVICE_STOPPED = Kind::error("service-stopped")
+        .never_clears_by_itself()
         .problem("node {node} runs without its {key} service")
         .remedy("remove the cause, stop the node, test its configuration with `vltava serve {file} --check`, and start it")
         .private_cause();

@@ -19,6 +19,7 @@ kinds! {
 
     /// A broker's `vltava.store.url` is not the one that [the cluster remembers](../explanation/object-storage.md#the-owner-of-a-store).
     STORE_WRONG_URL = Kind::error("store-wrong-url")
+        .never_clears_by_itself()
         .problem("{reporter} is not configured with the cluster's object store, so it does not use any")
         .remedy(
             "correct the URL and restart the node, as with `vltava serve {file} --set vltava.store.url={url}`; if the \
@@ -28,6 +29,7 @@ kinds! {
 
     /// The store belongs to an unrelated cluster, or to an earlier one with the same id.
     STORE_FOREIGN = Kind::error("store-foreign")
+        .never_clears_by_itself()
         .problem("the object store of {reporter} belongs to another cluster")
         .remedy(
             "restart each node with a prefix of this cluster's own, as with \
@@ -38,6 +40,7 @@ kinds! {
 
     /// A restore has [taken the store](../explanation/object-storage.md#the-owner-of-a-store) from this cluster.
     STORE_TAKEN = Kind::error("store-taken")
+        .never_clears_by_itself()
         .problem("{reporter} has lost the object store to another owner")
         .remedy(
             "if this cluster was replaced, stop it; otherwise stop the other one and run `vltava store claim {file} \
@@ -66,6 +69,7 @@ kinds! {
 
     /// A restore or a rebuild has [lost records](../how-to/restore.md#restoring-a-cluster). The WAL objects after them are kept.
     STORE_RECORDS_LOST = Kind::warning("store-records-lost")
+        .never_clears_by_itself()
         .problem("partitions were rebuilt from an incomplete bucket")
         .cause("objects were missing or corrupt, and the later WAL objects stay in the bucket")
         .remedy(

@@ -6,6 +6,7 @@ use crate::Source::Service;
 kinds! {
     /// A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written.
     TABLE_STOPPED = Kind::error("table-stopped")
+        .never_clears_by_itself()
         .source(Service)
         .problem("the table of topic {topic} has stopped")
         .remedy(
@@ -22,6 +23,7 @@ kinds! {
 
     /// A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.
     TABLE_DIFFERS = Kind::warning("table-differs")
+        .never_clears_by_itself()
         .source(Service)
         .problem("the table of topic {topic} may differ from the topic")
         .remedy(

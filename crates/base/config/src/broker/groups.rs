@@ -38,6 +38,6 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The replication factor that the offsets topic is created with."
     "offsets.topic.segment.bytes" Int = Is("104857600"), AtLeast(1), High, ReadOnly, Yes;
         "The segment size the offsets topic is created with, in bytes."
-    "offsets.topic.compression.codec" Int = Is("0"), Between(0, 4), High, ReadOnly, PLAIN_OFFSETS;
+    "offsets.topic.compression.codec" Int = Is("0"), Between(0, 4), High, ReadOnly, Yes;
         "The compression codec of the offsets topic: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."
 };

@@ -60,7 +60,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The read size for loading the share group state topic into a coordinator, in bytes."
     "share.coordinator.snapshot.update.records.per.snapshot" Int = Is("500"), Between(0, 500), Medium, ReadOnly, Yes;
         "The number of update records between two snapshots of a share partition."
-    "share.coordinator.state.topic.compression.codec" Int = Is("0"), Between(0, 4), High, ReadOnly, PLAIN_SHARE_STATE;
+    "share.coordinator.state.topic.compression.codec" Int = Is("0"), Between(0, 4), High, ReadOnly, Yes;
         "The compression codec of the share group state topic: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."
     "share.coordinator.state.topic.min.isr" Short = Is("2"), AtLeast(1), High, ReadOnly, Yes;
         "The `min.insync.replicas` of the share group state topic."

@@ -27,7 +27,7 @@ pub const ROWS: &[Row] = &[
     row!("a share member with the lowest epoch", "INVALID_REQUEST", async |it: &Stage| {
         heartbeat(it, Heartbeat { member_epoch: i32::MIN, ..member() }).await
     }),
-    row!("a share member with 3 MB of topic names", "UNKNOWN_SERVER_ERROR", async |it: &Stage| {
+    row!("a share member with 3 MB of topic names", "MESSAGE_TOO_LARGE", async |it: &Stage| {
         let names = (0..15_000).map(|number| format!("{number:0200}").into());
         heartbeat(it, Heartbeat { subscribed_topic_names: Some(names.collect()), ..member() }).await
     }),

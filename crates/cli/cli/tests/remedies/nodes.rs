@@ -68,12 +68,12 @@ async fn rejected_work_names_its_key_and_passes_after_the_command() {
     let operator = Operator::of(node.address());
     let group = "g".repeat(300);
     operator.run("vltava topics create small --partitions 1 --config max.message.bytes=200");
-    operator.run("vltava groups reset first --topic small --to earliest --execute");
+    operator.run("vltava groups reset-offsets first --topic small --to-earliest --execute");
     operator.run("vltava configs alter --topic __consumer_offsets --set max.message.bytes=200");
 
     let attempts = [
         ("batch-too-large", format!("echo {group} | vltava produce small -X compression.type=none")),
-        ("state-too-large", format!("vltava groups reset {group} --topic small --to earliest --execute")),
+        ("state-too-large", format!("vltava groups reset-offsets {group} --topic small --to-earliest --execute")),
     ];
     for (name, attempt) in attempts {
         eventually("the attempt fails", async || !operator.try_run(&attempt).status.success()).await;

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use batch::Codec;
+use machine::limits::{self, Rejections};
 use metadata::ClusterImage;
 use observe::Page;
 use parking_lot::Mutex;
@@ -35,6 +36,7 @@ const LARGEST_REPORTS: usize = 8;
 pub struct Telemetry {
     /// The limit on a push, both compressed and decompressed.
     pub max_push_bytes: u64,
+    pub rejections: Rejections,
     max_report_bytes: usize,
     subscriptions: Mutex<Arc<Subscriptions>>,
     instances: Mutex<Instances>,
@@ -46,6 +48,7 @@ impl Telemetry {
     pub fn new(max_push_bytes: u64, memory_bytes: usize) -> Telemetry {
         Telemetry {
             max_push_bytes,
+            rejections: Rejections::default(),
             max_report_bytes: memory_bytes / LARGEST_REPORTS,
             subscriptions: Mutex::default(),
             instances: Mutex::new(Instances::new(memory_bytes)),
@@ -96,6 +99,9 @@ impl Telemetry {
     ) -> ErrorCode {
         let requested = self.subscriptions(image).requested_from(sender);
         let result = self.try_push(&requested, sender, request, now, now_ms);
+        if result == Err(ErrorCode::TelemetryTooLarge) {
+            self.rejections.note_for(&limits::TELEMETRY_SIZE, "", request.metrics.len());
+        }
         self.rejected_pushes.fetch_add(u64::from(result.is_err()), Ordering::Relaxed);
         result.err().unwrap_or(ErrorCode::None)
     }
@@ -124,7 +130,9 @@ impl Telemetry {
             })?;
         }
         self.dropped_points.fetch_add(report.dropped, Ordering::Relaxed);
-        self.instances.lock().update(sender, requested, now, |it, free_bytes| it.store(report, free_bytes))
+        let stored =
+            self.instances.lock().update(sender, requested, now, |it, free_bytes| it.store(report, free_bytes));
+        stored.inspect_err(|_| self.rejections.note(&limits::TELEMETRY_MEMORY))
     }
 
     /// Removes the instances that are silent, and all of them when the last subscription is deleted.

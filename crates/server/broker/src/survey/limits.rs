@@ -6,6 +6,7 @@ use std::time::Duration;
 use broker_state::node::Node;
 use conditions::Condition;
 use conditions::table::nodes::{CONNECTIONS_REJECTED, LIMIT_REACHED, OPEN_FILES_LOW};
+use config::{Kind, Scope, Settings, Valid};
 use runtime::Descriptors;
 
 /// The kinds of state that stay until someone deletes them. Producers have conditions of their own.
@@ -31,12 +32,31 @@ fn near_limit(node: &Node, used: usize, key: &'static str) -> Option<Condition> 
     if (used as i64) < limit - limit / 7 {
         return None;
     }
-    let higher = limit.saturating_mul(2);
-    let mut flags = format!("--set {key}={higher}");
-    if node.settings.in_force(key, &higher.to_string()).is_some_and(|in_force| in_force < higher) {
-        flags += &format!(" --set {BUDGET}={}", node.settings.get_long(BUDGET).saturating_mul(2));
-    }
+    let flags = restart_flags(&node.settings, key, 0);
     Some(LIMIT_REACHED.because(format_args!("{used} of {limit} are in use")).key(key).with("flags", flags))
+}
+
+/// The flags of `vltava serve` that raise a key, together with the memory budget if that would hold the key down.
+pub(super) fn restart_flags(settings: &Settings, key: &str, needed: i64) -> String {
+    let higher = higher_value(Scope::Broker, key, settings.get_long(key), needed);
+    let flag = format!("--set {key}={higher}");
+    match settings.in_force(key, &higher.to_string()) {
+        Some(in_force) if in_force < higher && key != BUDGET => {
+            let factor = higher.saturating_add(in_force - 1) / in_force;
+            format!("{flag} --set {BUDGET}={}", settings.get_long(BUDGET).saturating_mul(factor))
+        }
+        _ => flag,
+    }
+}
+
+/// Twice the present or the needed value, as far as the key allows.
+pub(super) fn higher_value(scope: Scope, key: &str, value: i64, needed: i64) -> i64 {
+    let max = config::find(scope, key).map_or(i64::MAX, |key| match (&key.valid, &key.kind) {
+        (Valid::Between(_, max), _) => *max,
+        (_, Kind::Int) => i32::MAX.into(),
+        _ => i64::MAX,
+    });
+    value.max(needed).max(1).saturating_mul(2).min(max)
 }
 
 fn connections(node: &Node) -> Option<Condition> {

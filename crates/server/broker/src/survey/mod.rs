@@ -4,6 +4,7 @@
 mod internal_topics;
 mod limits;
 mod logs;
+mod rejections;
 mod transactions;
 
 use std::time::Duration;
@@ -13,6 +14,7 @@ use conditions::{Condition, Raiser};
 
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
+use self::rejections::RecentRejections;
 use self::transactions::OpenTransactions;
 use broker_state::authentication::Bearer;
 use broker_state::authorization::groups;
@@ -26,6 +28,7 @@ pub(crate) struct Survey {
     due: Duration,
     raiser: Raiser,
     transactions: OpenTransactions,
+    rejections: RecentRejections,
     /// The directories' count of new strays when they were last listed.
     strays_added: Option<usize>,
 }
@@ -33,19 +36,27 @@ pub(crate) struct Survey {
 impl Survey {
     pub(crate) fn new(node: &Node) -> Survey {
         let raiser = node.conditions.raiser();
-        Survey { due: Duration::ZERO, raiser, transactions: OpenTransactions::default(), strays_added: None }
+        Survey {
+            due: Duration::ZERO,
+            raiser,
+            transactions: OpenTransactions::default(),
+            rejections: RecentRejections::default(),
+            strays_added: None,
+        }
     }
 
     /// Waits for the disk.
     pub(crate) fn run_if_due(&mut self, node: &Node) {
         let now = node.clock.monotonic();
-        if now < self.due {
+        let has_new_rejections = self.rejections.add(node.take_rejections(), now);
+        if now < self.due && !has_new_rejections {
             return;
         }
         self.due = now + INTERVAL;
         internal_topics::clear_ended(node);
         let found = limits::conditions(node).into_iter().chain(listeners(node)).chain(ignored_group_denials(node));
-        self.raiser.set(found.chain(self.transactions.conditions(node)));
+        // A rejection comes last, so its cause replaces that of a limit which is only near.
+        self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
         if node.broker.is_some() {
             logs(node);
         }

@@ -5,12 +5,13 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use batch::{BatchBuilder, BatchError, BatchView, EndTransactionMarker, NO_SEQUENCE, Record, Records};
+use batch::{BatchBuilder, BatchError, BatchView, Compression, EndTransactionMarker, NO_SEQUENCE, Record, Records};
 use bytes::Bytes;
 use groups::{
     Answer, Command, GroupCoordinator, GroupOptions, GroupRecord, Producer, ShareAnswer, ShareCommand, Soft, Tally,
     Topics,
 };
+use machine::limits::{self, Limit, Rejections};
 use machine::{Now, Ticket};
 use observe::Counter;
 use storage::Origin;
@@ -33,6 +34,7 @@ impl Hosted for GroupCoordinator {
     type Counts = GroupCounts;
 
     const HOLDS: &'static str = "groups";
+    const BATCH_LIMIT: &'static Limit = &limits::GROUP_RECORDS;
 
     fn takes_below_min_isr(_: &Command) -> bool {
         true
@@ -68,9 +70,9 @@ impl Hosted for GroupCoordinator {
         Answer::Done(ErrorCode::NotCoordinator)
     }
 
-    fn resume(&self, options: GroupOptions, world: &Arc<ClusterTopics>, now: Now) -> Soft {
+    fn resume(&self, options: GroupOptions, world: &Arc<ClusterTopics>, rejections: &Rejections, now: Now) -> Soft {
         let soft = GroupCoordinator::resume(self, options, now).with_topics(Topics::new(world.clone()));
-        soft.with_usage(world.usage().clone())
+        soft.with_usage(world.usage().clone()).with_rejections(rejections.clone())
     }
 
     fn abandon(soft: &mut Soft, code: ErrorCode) -> Vec<(Ticket, Answer)> {
@@ -86,9 +88,18 @@ impl Hosted for GroupCoordinator {
         soft.set_options(options);
     }
 
-    fn encode(records: &[GroupRecord], terms: &Terms, now_ms: i64) -> Result<(Bytes, Origin), String> {
+    fn follow_topic(soft: &mut Soft, max_batch_bytes: usize, compression: Option<Compression>) -> Compression {
+        soft.follow_topic(max_batch_bytes, compression)
+    }
+
+    fn encode(
+        records: &[GroupRecord],
+        terms: &Terms,
+        compression: Compression,
+        now_ms: i64,
+    ) -> Result<(Bytes, Origin), String> {
         let origin = Origin::Coordinator { transaction_version: terms.transaction_version };
-        Ok((encode(records, now_ms)?, origin))
+        Ok((encode(records, compression, now_ms)?, origin))
     }
 
     fn decode(batch: &Bytes) -> Result<Vec<GroupRecord>, BatchError> {
@@ -165,13 +176,13 @@ impl GroupCounts {
     }
 }
 
-fn encode(records: &[GroupRecord], now_ms: i64) -> Result<Bytes, String> {
+fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Result<Bytes, String> {
     if let [GroupRecord::EndTransaction { producer, coordinator_epoch, committed }] = records {
         let marker = EndTransactionMarker { committed: *committed, coordinator_epoch: *coordinator_epoch };
         let builder = BatchBuilder::end_transaction(producer.id, producer.epoch, now_ms, marker);
         return builder.build().map_err(|error| error.to_string());
     }
-    let mut builder = BatchBuilder::new(0);
+    let mut builder = BatchBuilder::new(0).compression(compression);
     let producer = producer_of(records.first());
     if let Some(producer) = producer {
         builder = builder.producer(producer.id, producer.epoch, NO_SEQUENCE).transactional();

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use batch::Batches;
+use batch::{Batches, Compression};
 use conditions::Condition;
 use conditions::table::queues::COORDINATOR_FAILING;
-use machine::{DRIVER, Decision, Now, Ticket};
+use machine::{DRIVER, Decision, Now, Ticket, limits};
 use parking_lot::{Mutex, MutexGuard};
 use replicas::partition::{Partition, Term, Unacknowledged};
 use runtime::Clock;
@@ -220,7 +220,7 @@ impl<L: Hosted> Host<L> {
 
     /// The ledger decides from now on, first of all on what it was told meanwhile.
     fn begin(self: &Arc<Host<L>>, mut state: MutexGuard<'_, State<L>>, ledger: L) {
-        let soft = ledger.resume(state.options.clone(), &self.world, self.now());
+        let soft = ledger.resume(state.options.clone(), &self.world, &self.counted.rejections, self.now());
         state.phase = Phase::Ready(Box::new((ledger, soft)));
         self.arm(&mut state);
         let told = std::mem::take(&mut state.told_meanwhile);
@@ -280,6 +280,7 @@ impl<L: Hosted> Host<L> {
         if self.backlog.load(Ordering::Relaxed) < MAX_HELD_BACK {
             Ok(())
         } else {
+            self.counted.rejections.note(&limits::COORDINATOR_BACKLOG);
             Err(ErrorCode::CoordinatorNotAvailable)
         }
     }
@@ -333,6 +334,8 @@ impl<L: Hosted> Host<L> {
             if matches!(state.phase, Phase::Loading | Phase::Pausing(_)) {
                 if state.told_meanwhile.len() < MOST_TOLD {
                     state.told_meanwhile.push(command);
+                } else {
+                    self.counted.rejections.note(&limits::COORDINATOR_BACKLOG);
                 }
                 return Ok(());
             }
@@ -373,9 +376,13 @@ impl<L: Hosted> Host<L> {
     ) {
         let Phase::Ready(ready) = &mut state.phase else { return };
         let (ledger, soft) = &mut **ready;
+        // The topic's configuration can change at any time, and the decision must fit into one of its batches.
+        let (max_batch_bytes, of_topic) = self.partition.batch_rules();
+        let compression = L::follow_topic(soft, max_batch_bytes, of_topic);
+
         let decision = decide(ledger, soft);
         let base_offset = self.partition.log_end();
-        match self.append(&decision.records, terms) {
+        match self.append(&decision.records, terms, compression) {
             Ok(()) => {
                 if !decision.records.is_empty() {
                     state.refusals = 0;
@@ -418,11 +425,11 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    fn append(&self, records: &[L::Record], terms: &Terms) -> Result<(), ErrorCode> {
+    fn append(&self, records: &[L::Record], terms: &Terms, compression: Compression) -> Result<(), ErrorCode> {
         if records.is_empty() {
             return Ok(());
         }
-        let (batch, origin) = L::encode(records, terms, self.clock.now_ms()).map_err(|error| {
+        let (batch, origin) = L::encode(records, terms, compression, self.clock.now_ms()).map_err(|error| {
             tracing::error!(partition = %self.partition, %error, "cannot encode the records of {}", L::HOLDS);
             ErrorCode::UnknownServerError
         })?;
@@ -433,6 +440,9 @@ impl<L: Hosted> Host<L> {
                 let partition = &self.partition;
                 tracing::warn!(%partition, %error, left_out, "cannot write the records of {}", L::HOLDS);
             });
+            if error.code() == ErrorCode::RecordListTooLarge {
+                self.counted.rejections.note_for(L::BATCH_LIMIT, "", batch.len());
+            }
             // Other errors concern one client's request, and that client gets them.
             if matches!(error.code(), ErrorCode::NotEnoughReplicas | ErrorCode::KafkaStorageError) {
                 let cause = format!("writes fail with {}: {error}", error.code());

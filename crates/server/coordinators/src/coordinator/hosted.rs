@@ -4,8 +4,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batch::BatchError;
+use batch::{BatchError, Compression};
 use bytes::Bytes;
+use machine::limits::{Limit, Rejections};
 use machine::{Ledger, Now, Ticket};
 use observe::Summary;
 use storage::{Origin, VerificationGuard};
@@ -32,6 +33,8 @@ pub trait Hosted:
 
     /// What it holds, for the log.
     const HOLDS: &'static str;
+    /// The limit on the size of its batches.
+    const BATCH_LIMIT: &'static Limit;
     /// The number of records at the log's end that a load tries first; see [`Hosted::is_complete_from`].
     const REPLAY_TAIL: Offset = Offset::MAX;
 
@@ -60,7 +63,7 @@ pub trait Hosted:
     fn gone() -> Self::Answer;
 
     /// The soft state of a ledger that starts now.
-    fn resume(&self, options: Self::Options, world: &Self::World, now: Now) -> Self::Soft;
+    fn resume(&self, options: Self::Options, world: &Self::World, rejections: &Rejections, now: Now) -> Self::Soft;
 
     /// Answers all who wait, because the partition moves away or its log failed.
     fn abandon(soft: &mut Self::Soft, code: ErrorCode) -> Vec<(Ticket, Self::Answer)>;
@@ -71,8 +74,16 @@ pub trait Hosted:
     /// Changes the settings.
     fn set_options(soft: &mut Self::Soft, options: Self::Options);
 
+    /// Applies the topic's own settings, and returns the compression of the next batch.
+    fn follow_topic(soft: &mut Self::Soft, max_batch_bytes: usize, compression: Option<Compression>) -> Compression;
+
     /// One batch with these records, to be appended by the leader.
-    fn encode(records: &[Self::Record], terms: &Terms, now_ms: i64) -> Result<(Bytes, Origin), String>;
+    fn encode(
+        records: &[Self::Record],
+        terms: &Terms,
+        compression: Compression,
+        now_ms: i64,
+    ) -> Result<(Bytes, Origin), String>;
 
     /// The records of one batch of the log, in their order.
     fn decode(batch: &Bytes) -> Result<Vec<Self::Record>, BatchError>;
@@ -96,6 +107,7 @@ pub struct Counted<C> {
     /// Microseconds that it took to read a log.
     pub loads: Summary,
     pub decisions: C,
+    pub rejections: Rejections,
 }
 
 /// What comes with a command and is for the log, not for the ledger.

@@ -1,7 +1,9 @@
-//! The coordinators' options, from the broker's settings.
+//! The coordinators' options, from the broker's settings. The limit on a batch is not among them: each host takes it
+//! from its own topic before a decision.
 
 use std::sync::Arc;
 
+use batch::Codec;
 use config::Settings;
 use groups::{Assignor, ConsumerOptions, GroupOptions, MigrationPolicy, ShareOptions, StreamsOptions};
 use metadata::{ClusterImage, ConfigResource};
@@ -40,7 +42,7 @@ pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImag
         offset_metadata_max_bytes: settings.get_int("offset.metadata.max.bytes") as usize,
         offsets_retention_ms: i64::from(settings.get_int("offsets.retention.minutes")) * 60_000,
         retention_check_interval_ms: settings.get_long("offsets.retention.check.interval.ms"),
-        max_record_bytes: settings.get_int("message.max.bytes") as usize,
+        codec: Codec::from_id(settings.get_int("offsets.topic.compression.codec") as u8).unwrap_or_default(),
         max_groups: settings.get_int("vltava.max.groups") as usize,
         max_groups_of_node: settings.get_int("vltava.max.groups.per.node") as usize,
         max_member_bytes: settings.get_long("vltava.group.memory.bytes") as usize,
@@ -109,7 +111,7 @@ pub fn share_coordinator_options(settings: &Settings) -> CoordinatorOptions {
     options.updates_per_snapshot = settings.get_int("share.coordinator.snapshot.update.records.per.snapshot") as usize;
     options.cold_snapshot_interval_ms = settings.get_long("share.coordinator.cold.partition.snapshot.interval.ms");
     options.prune_interval_ms = settings.get_long("share.coordinator.state.topic.prune.interval.ms");
-    options.max_record_bytes = settings.get_int("message.max.bytes") as usize;
+    options.codec_id = settings.get_int("share.coordinator.state.topic.compression.codec") as u8;
     options.max_bytes = settings.get_long("vltava.offset.memory.bytes") as usize;
     options
 }
@@ -123,7 +125,6 @@ pub fn transaction_options(settings: &Settings, transaction_version: i16) -> Tra
             .get_int("transaction.remove.expired.transaction.cleanup.interval.ms")
             .into(),
         transaction_version,
-        max_record_bytes: settings.get_int("message.max.bytes") as usize,
         max_transactional_ids: settings.get_int("vltava.max.transactional.ids") as usize,
         max_bytes: settings.get_long("vltava.transaction.memory.bytes") as usize,
         ..TransactionOptions::default()

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use batch::{BatchBuilder, BatchError, Records};
+use batch::{BatchBuilder, BatchError, Codec, Compression, Records};
 use bytes::Bytes;
 use groups::DeletedTopic;
+use machine::limits::{self, Limit, Rejections};
 use machine::{Now, Ticket};
 use observe::Counter;
 use shares::coordinator::{
@@ -24,6 +25,7 @@ impl Hosted for ShareCoordinator {
     type Counts = Counter;
 
     const HOLDS: &'static str = "share partitions";
+    const BATCH_LIMIT: &'static Limit = &limits::SHARE_RECORDS;
     const REPLAY_TAIL: Offset = 4_096;
 
     fn start_batch(&mut self, base_offset: Offset) {
@@ -42,8 +44,16 @@ impl Hosted for ShareCoordinator {
         Answer::State(Err(ErrorCode::NotCoordinator))
     }
 
-    fn resume(&self, options: CoordinatorOptions, world: &Arc<ClusterTopics>, now: Now) -> Soft {
-        ShareCoordinator::resume(self, options, world.clone(), world.usage().offset_total(), now)
+    fn resume(
+        &self,
+        options: CoordinatorOptions,
+        world: &Arc<ClusterTopics>,
+        rejections: &Rejections,
+        now: Now,
+    ) -> Soft {
+        let mut soft = ShareCoordinator::resume(self, options, world.clone(), world.usage().offset_total(), now);
+        soft.rejections = rejections.clone();
+        soft
     }
 
     fn abandon(_: &mut Soft, _: ErrorCode) -> Vec<(Ticket, Answer)> {
@@ -58,8 +68,18 @@ impl Hosted for ShareCoordinator {
         soft.options = options;
     }
 
-    fn encode(records: &[ShareStateRecord], _: &Terms, now_ms: i64) -> Result<(Bytes, Origin), String> {
-        let mut builder = BatchBuilder::new(0);
+    fn follow_topic(soft: &mut Soft, max_batch_bytes: usize, compression: Option<Compression>) -> Compression {
+        soft.options.max_record_bytes = max_batch_bytes;
+        compression.unwrap_or(Compression::new(Codec::from_id(soft.options.codec_id).unwrap_or_default()))
+    }
+
+    fn encode(
+        records: &[ShareStateRecord],
+        _: &Terms,
+        compression: Compression,
+        now_ms: i64,
+    ) -> Result<(Bytes, Origin), String> {
+        let mut builder = BatchBuilder::new(0).compression(compression);
         for record in records {
             let (key, value) = record.to_bytes().map_err(|error| error.to_string())?;
             builder.append(now_ms, Some(&key), value.as_deref(), &[]);

@@ -341,3 +341,55 @@ async fn a_late_order_for_markers_does_not_end_the_next_transaction() {
     sleep(PAUSES).await;
     assert_eq!((written.log_end(), world.markers.in_work()), (0, 0));
 }
+
+fn allow_batches_of(partition: &Arc<Partition>, max_message_bytes: usize) {
+    let produce = ProduceRules { max_message_bytes, ..ProduceRules::default() };
+    partition.set_rules(Arc::new(TopicRules { produce, min_in_sync: 1, deletes: true }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_follows_the_limit_of_its_topic_after_compression_and_loads_again() {
+    for codec in batch::Codec::ALL {
+        let world = World::on(&Disk::memory());
+        let offsets = world.partition(CONSUMER_OFFSETS);
+        world.groups.set_options(GroupOptions { codec, ..GroupOptions::default() });
+        world.groups.lead(offsets.clone(), lead(&offsets, 1));
+        let group = "g".repeat(4_000);
+        let commit_within = async |max_bytes| {
+            allow_batches_of(&offsets, max_bytes);
+            let asked = world.groups.ask_at(0, commit(&group, 0, 1, None), &Terms::default()).unwrap();
+            let groups::Answer::CommitOffsets(topics) = asked.answer().await else { panic!("another response") };
+            topics[0].partitions[0].error
+        };
+
+        assert_eq!(commit_within(70).await, ErrorCode::InvalidCommitOffsetSize, "{codec}");
+        let noted = world.groups.counted().rejections.take().remove(0);
+        assert_eq!((noted.limit, &noted.subject), (&machine::limits::GROUP_RECORDS, &group));
+
+        assert_eq!(commit_within(1_000).await.is_none(), codec != batch::Codec::None, "{codec}");
+        assert_eq!(commit_within(noted.needed).await, ErrorCode::None, "{codec}");
+        let written = offsets.read_own(0, 1).unwrap().unwrap().read().unwrap();
+        assert_eq!(batch::BatchView::parse(&written).unwrap().codec(), Ok(codec));
+        assert!(world.groups.are_as_logged());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_follows_the_limit_of_its_topic() {
+    let world = World::on(&Disk::memory());
+    let (state, id) = (world.partition(TRANSACTION_STATE), Str::from("id"));
+    world.transactions.lead(state.clone(), lead(&state, 1));
+    world.begin(&id, 7).await;
+    let add_within = async |max_bytes| {
+        allow_batches_of(&state, max_bytes);
+        let partitions = Included::from([(Str::from("t"), (0..1_000).collect())]);
+        let producer = Producer { id: 7, epoch: 0 };
+        let add = AddPartitions { transactional_id: id.clone(), producer, client_version: 2, partitions };
+        world.ask(Command::AddPartitions(add)).await
+    };
+
+    assert_eq!(add_within(2_000).await, Answer::Done(ErrorCode::PolicyViolation));
+    let noted = world.transactions.counted().rejections.take().remove(0);
+    assert_eq!(noted.limit, &machine::limits::TRANSACTION_RECORDS);
+    assert_eq!(add_within(noted.needed).await, Answer::Done(ErrorCode::None));
+}

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use batch::{BatchBuilder, BatchError, BatchView, Records};
+use batch::{BatchBuilder, BatchError, BatchView, Compression, Records};
 use bytes::Bytes;
+use machine::limits::{self, Limit, Rejections};
 use machine::{Now, Ticket};
 use storage::Origin;
 use transactions::{Answer, Command, Soft, TransactionCoordinator, TransactionOptions, TransactionRecord};
@@ -19,6 +20,7 @@ impl Hosted for TransactionCoordinator {
     type Counts = ();
 
     const HOLDS: &'static str = "transactions";
+    const BATCH_LIMIT: &'static Limit = &limits::TRANSACTION_RECORDS;
 
     fn takes_below_min_isr(command: &Command) -> bool {
         matches!(command, Command::Describe(_) | Command::List(_))
@@ -28,8 +30,16 @@ impl Hosted for TransactionCoordinator {
         Answer::Done(ErrorCode::NotCoordinator)
     }
 
-    fn resume(&self, options: TransactionOptions, world: &Arc<MarkerWriter>, now: Now) -> Soft {
-        TransactionCoordinator::resume(self, options, now).with_total(world.remembered())
+    fn resume(
+        &self,
+        options: TransactionOptions,
+        world: &Arc<MarkerWriter>,
+        rejections: &Rejections,
+        now: Now,
+    ) -> Soft {
+        TransactionCoordinator::resume(self, options, now)
+            .with_total(world.remembered())
+            .with_rejections(rejections.clone())
     }
 
     fn abandon(soft: &mut Soft, code: ErrorCode) -> Vec<(Ticket, Answer)> {
@@ -45,8 +55,19 @@ impl Hosted for TransactionCoordinator {
         soft.set_options(options);
     }
 
-    fn encode(records: &[TransactionRecord], _: &Terms, now_ms: i64) -> Result<(Bytes, Origin), String> {
-        let mut builder = BatchBuilder::new(0);
+    /// As in Kafka, the limit applies before the topic's compression.
+    fn follow_topic(soft: &mut Soft, max_batch_bytes: usize, compression: Option<Compression>) -> Compression {
+        soft.follow_topic(max_batch_bytes);
+        compression.unwrap_or(Compression::NONE)
+    }
+
+    fn encode(
+        records: &[TransactionRecord],
+        _: &Terms,
+        compression: Compression,
+        now_ms: i64,
+    ) -> Result<(Bytes, Origin), String> {
+        let mut builder = BatchBuilder::new(0).compression(compression);
         for record in records {
             let (key, value) = record.to_bytes().map_err(|error| error.to_string())?;
             builder.append(now_ms, Some(&key), value.as_deref(), &[]);

@@ -326,6 +326,8 @@ impl LedPartition {
         // Also before a final error, because clients retry that at once.
         tasks::sleep(Backoff::constant(RETRY_BACKOFF).next_delay(self.shares.parts.client.random.next_u64())).await;
         match code {
+            // Java clients accept few partition errors, and the condition names the limit.
+            ErrorCode::MessageTooLarge => Err(ErrorCode::KafkaStorageError),
             _ if !code.is_retriable() => Err(ErrorCode::UnknownServerError),
             _ if self.state.lock().attachments == 0 => Err(ErrorCode::NotLeaderOrFollower),
             _ => Ok(()),

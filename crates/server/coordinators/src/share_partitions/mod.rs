@@ -119,10 +119,7 @@ impl SharePartitions {
         if self.fixed_bytes.get() <= machine::for_newcomers(self.max_bytes) {
             return Some(reserved);
         }
-        static LINE: observe::Seldom = observe::Seldom::new();
-        LINE.say(self.parts.clock.monotonic(), |left_out| {
-            tracing::warn!(left_out, "rejecting share fetches; raise vltava.share.memory.bytes or vltava.memory.bytes");
-        });
+        self.parts.persister.coordinators.counted().rejections.note(&machine::limits::SHARE_MEMORY);
         None
     }
 
@@ -134,7 +131,7 @@ impl SharePartitions {
             return Ok(attachment);
         }
         // Java clients retry after this partition error, but not after the codes for limits.
-        let memory = self.reserve(PARTITION_BYTES + group.len()).ok_or(ErrorCode::UnknownServerError)?;
+        let memory = self.reserve(PARTITION_BYTES + group.len()).ok_or(ErrorCode::KafkaStorageError)?;
         let leader_epoch = partition.as_leader(|leader| leader.epoch()).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let led = Arc::new(LedPartition::new(self.clone(), key.clone(), partition.clone(), leader_epoch, memory));
         let attachment = led.attach(partition).ok_or(ErrorCode::NotLeaderOrFollower);

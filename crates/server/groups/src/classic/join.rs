@@ -9,7 +9,7 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
-use machine::{Ticket, for_newcomers};
+use machine::{Ticket, for_newcomers, limits};
 use types::{ErrorCode, Str};
 
 use super::member::{Member, bytes_of, bytes_with, detached_protocols};
@@ -151,6 +151,7 @@ impl Turn<'_> {
 
     fn check_join(&self, command: &JoinGroup, is_new_group: bool) -> Result<(), ErrorCode> {
         let options = &self.soft.options;
+        let metadata_bytes = command.protocols.iter().map(|(_, metadata)| metadata.len()).max().unwrap_or(0);
         if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else if command.session_timeout_ms < options.min_session_timeout_ms
@@ -171,9 +172,10 @@ impl Turn<'_> {
             Err(ErrorCode::UnknownMemberId)
         } else if is_new_group && !self.has_room_for_group() {
             Err(ErrorCode::PolicyViolation)
-        } else if command.protocols.iter().any(|(_, metadata)| metadata.len() > options.max_record_bytes) {
+        } else if metadata_bytes > options.max_uncompressed_bytes() {
             // The log could not take the group with it, and Kafka says so when the group syncs.
-            Err(ErrorCode::UnknownServerError)
+            let rejections = &self.soft.rejections;
+            Err(crate::batch_size::reject_uncompressed(options, rejections, &command.group_id, metadata_bytes))
         } else {
             Ok(())
         }
@@ -190,10 +192,12 @@ fn refused(error: ErrorCode, member_id: Str) -> Result<(), Refused> {
 impl GroupTurn<'_> {
     fn join(&mut self, ticket: Ticket, mut command: JoinGroup) -> Result<(), Refused> {
         if !self.has_room_for(&command.member_id) {
+            self.rejections.note_for(&limits::CLASSIC_MEMBERS, &self.group.id, 0);
             self.drop_member(&command.member_id);
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
         }
         if !self.has_memory_for(&command) {
+            self.rejections.note(&limits::MEMBER_MEMORY);
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
         }
         if !self.group.supports_protocols(&command.protocol_type, command.protocols.iter().map(|(name, _)| name)) {
@@ -262,6 +266,7 @@ impl GroupTurn<'_> {
             return Ok(());
         }
         if self.group.pending_joins.len() >= self.options.max_pending_members {
+            self.rejections.note_for(&limits::PENDING_MEMBERS, &self.group.id, 0);
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
         }
         self.group.pending_joins.insert(member_id.clone());

@@ -54,7 +54,7 @@ impl GroupTurn<'_> {
     /// The generation goes on with the new id in it, which must survive before the member hears of it.
     fn keep_generation(&mut self, new_id: &Str, old_leader: Option<Str>, can_skip: bool) {
         let record = self.group.record();
-        if record.estimated_bytes() > self.options.max_record_bytes {
+        if self.check_size(&record).is_err() {
             self.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(new_id));
             return;
         }

@@ -145,15 +145,14 @@ impl GroupTurn<'_> {
 
     /// May the group be as it is assigned now? `before` is what its members took until then.
     fn check_assigned(&self, record: &GroupRecord, before: usize) -> Result<(), ErrorCode> {
+        self.check_size(record)?;
+
         let members = &self.group.members;
-        if record.estimated_bytes() > self.options.max_record_bytes {
-            // The log could not take it. The members hear of it now, and the other groups of this log do not at all.
-            Err(ErrorCode::UnknownServerError)
-        } else if members.bytes() > before && members.bytes_of_all() > self.options.max_member_bytes {
-            Err(ErrorCode::GroupMaxSizeReached)
-        } else {
-            Ok(())
+        if members.bytes() > before && members.bytes_of_all() > self.options.max_member_bytes {
+            self.rejections.note(&machine::limits::MEMBER_MEMORY);
+            return Err(ErrorCode::GroupMaxSizeReached);
         }
+        Ok(())
     }
 }
 

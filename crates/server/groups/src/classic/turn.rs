@@ -21,9 +21,15 @@ pub(crate) struct GroupTurn<'a> {
     pub(crate) out: &'a mut Decision,
     pub(crate) tally: &'a mut Tally,
     pub(crate) events: &'a mut Events,
+    pub(crate) rejections: &'a machine::limits::Rejections,
 }
 
 impl GroupTurn<'_> {
+    /// Fails if the group's record does not fit into a batch.
+    pub(crate) fn check_size(&self, record: &crate::GroupRecord) -> Result<(), ErrorCode> {
+        crate::batch_size::check(self.options, self.rejections, &self.group.id, std::slice::from_ref(record))
+    }
+
     /// Writes the group's record, which takes the place of the one before it in memory too.
     pub(crate) fn store(&mut self, record: crate::GroupRecord) {
         self.group.members.note_stored();

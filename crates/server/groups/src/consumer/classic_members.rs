@@ -48,6 +48,7 @@ impl Turn<'_> {
         let given = if is_unknown { &command.new_member_id } else { &command.member_id };
         let is_member = draft.group().member(given).is_some();
         if !is_member && draft.group().len() >= options.max_group_size {
+            self.soft.rejections.note_for(&machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
             return Err(ErrorCode::GroupMaxSizeReached.into());
         }
         let names = command.protocols.iter().map(|(name, _)| name);

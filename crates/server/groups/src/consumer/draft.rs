@@ -65,6 +65,11 @@ impl<'a> Draft<'a> {
         !self.records.is_empty()
     }
 
+    /// What has been written.
+    pub(crate) fn records(&self) -> &[GroupRecord] {
+        &self.records
+    }
+
     /// About how many bytes were written.
     pub(crate) fn estimated_bytes(&self) -> usize {
         self.bytes

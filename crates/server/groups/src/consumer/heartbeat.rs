@@ -170,6 +170,7 @@ impl Turn<'_> {
         let options = self.soft.options.of_group(&draft.id).clone();
         let is_known = draft.group().member(&command.member_id).is_some();
         if !is_known && draft.group().len() >= options.max_group_size {
+            self.soft.rejections.note_for(&machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
             let message =
                 format!("The consumer group has reached its maximum capacity of {} members.", options.max_group_size);
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));

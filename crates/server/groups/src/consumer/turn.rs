@@ -62,10 +62,7 @@ impl<'a> Turn<'a> {
 
     /// Takes what a draft has written into the decision.
     pub(crate) fn commit_draft(&mut self, draft: Draft<'_>) -> Result<(), Refusal> {
-        if draft.estimated_bytes() > self.soft.options.max_record_bytes {
-            // The log could not take it. Who asked hears of it, and the other groups of this log do not at all.
-            return Err(ErrorCode::UnknownServerError.into());
-        }
+        self.check_size(&draft.id, draft.records())?;
         let growth = self.check_memory(&draft)?;
         // One decision may let many groups grow.
         self.soft.consumer_bytes.set(self.soft.consumer_bytes.amount() + growth);
@@ -93,6 +90,7 @@ impl<'a> Turn<'a> {
         if growth == 0 || self.soft.usage.member_bytes().saturating_add(growth) <= limit {
             return Ok(growth);
         }
+        self.soft.rejections.note(&machine::limits::MEMBER_MEMORY);
         let message = "The memory limit for group members is reached (vltava.group.memory.bytes).";
         // Clients give up at the first code, and ask again at the second.
         let code = if says_more { ErrorCode::GroupMaxSizeReached } else { ErrorCode::CoordinatorLoadInProgress };

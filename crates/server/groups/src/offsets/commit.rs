@@ -126,8 +126,11 @@ impl Turn<'_> {
             .collect();
         let size: usize = records.iter().map(GroupRecord::estimated_bytes).sum();
         let refusal = match checked {
-            Ok(_) if size > self.soft.options.max_record_bytes => Some(ErrorCode::UnknownServerError),
-            Ok(_) if !self.has_memory_for(&command, &records, size) => Some(ErrorCode::PolicyViolation),
+            Ok(_) if self.check_size(&command.group_id, &records).is_err() => Some(ErrorCode::InvalidCommitOffsetSize),
+            Ok(_) if !self.has_memory_for(&command, &records, size) => {
+                self.soft.rejections.note(&machine::limits::OFFSET_MEMORY);
+                Some(ErrorCode::PolicyViolation)
+            }
             Ok(_) => None,
             Err(ErrorCode::StaleMemberEpoch) => Some(command.stale_epoch()),
             Err(code) => Some(code),
@@ -240,6 +243,8 @@ impl Turn<'_> {
             if held.is_some_and(|held| !held.admits(&topic.name, topic_id, partition.partition)) {
                 error = command.stale_epoch();
             } else if is_longer_than(partition.metadata.as_deref(), self.soft.options.offset_metadata_max_bytes) {
+                let needed = partition.metadata.as_ref().map_or(0, |it| it.len());
+                self.soft.rejections.note_for(&machine::limits::OFFSET_METADATA, &command.group_id, needed);
                 error = ErrorCode::OffsetMetadataTooLarge;
             } else {
                 records.push(self.commit_record(command, topic, partition));

@@ -91,10 +91,7 @@ impl Turn<'_> {
         }
         let tombstone = |(name, partition)| GroupRecord::offset_tombstone(group_id, name, partition);
         let records: Vec<GroupRecord> = gone.into_iter().map(tombstone).collect();
-        if records.iter().map(GroupRecord::estimated_bytes).sum::<usize>() > self.soft.options.max_record_bytes {
-            // Each repeats the group's id, and the log could not take them.
-            return Err(ErrorCode::UnknownServerError);
-        }
+        self.check_size(group_id, &records).map_err(|refusal| refusal.code)?;
         self.out.records.extend(records);
         Ok(topics)
     }

@@ -24,6 +24,9 @@ impl Turn<'_> {
         self.remove_deleted_topics();
         let limit = self.soft.options.max_deleted_topics;
         let fits = self.soft.deleted_topics.len() <= limit;
+        if !fits {
+            self.soft.rejections.note(&machine::limits::DELETED_TOPICS);
+        }
         self.soft.deleted_topics.truncate(limit);
         self.answer(ticket, Answer::Done(if fits { ErrorCode::None } else { ErrorCode::PolicyViolation }));
     }

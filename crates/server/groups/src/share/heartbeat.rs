@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use machine::limits::{self, Rejections};
 use types::{ErrorCode, Str};
 
 use super::assignor::{assign, assignable, each};
@@ -25,7 +26,7 @@ impl Turn<'_> {
         let joins = request.member_epoch == JOINS;
         let mut draft = if joins { self.open_share(group_id) } else { self.share_draft(group_id) }?;
         let (group_id, options) = (draft.id.clone(), *self.soft.options.of_share_group(group_id));
-        let member_id = find_member(&draft, request, &options)?;
+        let member_id = find_member(&draft, request, &options, &self.soft.rejections)?;
         if request.member_epoch == LEAVES {
             self.remove_share_member(draft, &member_id, RebalanceReason::Left)?;
             return Ok(ShareAnswer::Heartbeat { member_epoch: LEAVES, interval_ms: 0, assignment: None });
@@ -68,7 +69,7 @@ impl Turn<'_> {
         let Ok(draft) = self.share_draft(group_id) else { return };
         match self.remove_share_member(draft, member_id, RebalanceReason::TimedOut(Timeout::Session)) {
             Ok(()) => self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(Timeout::Session)),
-            // The tombstones exceed `message.max.bytes`, which an operator may raise.
+            // The tombstones exceed `max.message.bytes`, which an operator may raise.
             Err(_) => self.restart_share_session(group_id, member_id),
         }
     }
@@ -171,13 +172,19 @@ fn validate(group_id: &Str, request: &ShareHeartbeat) -> Result<(), Refusal> {
 }
 
 /// Checks the member and its epoch. Returns its id, detached from the request's buffer.
-fn find_member(draft: &Draft, request: &ShareHeartbeat, options: &ShareOptions) -> Result<Str, Refusal> {
+fn find_member(
+    draft: &Draft,
+    request: &ShareHeartbeat,
+    options: &ShareOptions,
+    rejections: &Rejections,
+) -> Result<Str, Refusal> {
     let (group, received) = (&draft.group, request.member_epoch);
     let Some((id, _)) = group.members.get_key_value(&request.member_id) else {
         return if received != JOINS {
             let message = format!("Member {} is not a member of group {}.", request.member_id, draft.id);
             Err(Refusal::new(ErrorCode::UnknownMemberId, message))
         } else if group.members.len() >= options.max_group_size {
+            rejections.note_for(&limits::SHARE_MEMBERS, &draft.id, 0);
             let message = format!("The share group has {} members (group.share.max.size).", options.max_group_size);
             Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
         } else {

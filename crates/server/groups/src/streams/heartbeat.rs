@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use machine::Ticket;
+use machine::limits::{self, Rejections};
 use streams_plan::PlanError;
 use types::{ErrorCode, Str};
 
@@ -30,7 +31,19 @@ const EAGER_MS: i64 = 10_000;
 
 impl Turn<'_> {
     pub(crate) fn streams_heartbeat(&mut self, ticket: Ticket, request: &StreamsHeartbeat) {
-        let result = request.validate(self.soft.options.max_record_bytes).and_then(|()| match request.member_epoch {
+        let max_bytes = self.soft.options.max_uncompressed_bytes();
+        let topology_bytes = request.topology.as_ref().map_or(0, super::topology::value_bytes);
+        if topology_bytes > max_bytes {
+            // The validation has a more specific error.
+            crate::batch_size::reject_uncompressed(
+                &self.soft.options,
+                &self.soft.rejections,
+                &request.group_id,
+                topology_bytes,
+            );
+        }
+
+        let result = request.validate(max_bytes).and_then(|()| match request.member_epoch {
             LEAVES | LEAVES_TEMPORARILY => self.leave_streams(request),
             _ => self.streams_beat(request),
         });
@@ -58,7 +71,7 @@ impl Turn<'_> {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
         }
 
-        let before = update_member(&mut draft, &member_id, request, &planned, &options)?;
+        let before = update_member(&mut draft, &member_id, request, &planned, &options, &self.soft.rejections)?;
         let is_delayed = self.now.monotonic < living.delayed_until;
         if !is_delayed {
             draft.update_target(&planned, &options, self.now.wall_ms);
@@ -179,12 +192,14 @@ fn update_member(
     request: &StreamsHeartbeat,
     planned: &Planned,
     options: &StreamsOptions,
+    rejections: &Rejections,
 ) -> Result<Arc<Member>, Refusal> {
     let known = draft.group.members.get(member_id).cloned();
     match &known {
         Some(member) => check_epoch(&member.assignment, request)?,
         None if request.member_epoch != JOINS => return Err(unknown_member(request)),
         None if draft.group.len() >= options.max_group_size => {
+            rejections.note_for(&limits::STREAMS_MEMBERS, &draft.id, 0);
             let message = format!("The streams group has reached its maximum of {} members.", options.max_group_size);
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
         }

@@ -41,7 +41,7 @@ impl Turn<'_> {
         }
         match self.remove_streams_member(draft, member_id, RebalanceReason::TimedOut(timeout)) {
             Ok(()) => self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(timeout)),
-            // The tombstones exceed `message.max.bytes`, which an operator may raise.
+            // The tombstones exceed `max.message.bytes`, which an operator may raise.
             Err(_) => self.restart_streams_session(group_id, member_id),
         }
     }

@@ -163,7 +163,9 @@ fn size(value: &StreamsGroupTopologyValue, item_bytes: usize) -> usize {
 /// Checks a topology that a member sent. The error is the message for STREAMS_INVALID_TOPOLOGY.
 pub(super) fn validate(value: &StreamsGroupTopologyValue, max_bytes: usize) -> Result<(), String> {
     if value_bytes(value) > max_bytes {
-        return Err(format!("The topology is larger than {max_bytes} bytes (message.max.bytes)."));
+        return Err(format!(
+            "The topology is larger than {max_bytes} bytes (max.message.bytes of __consumer_offsets)."
+        ));
     }
     let (mut ids, mut copartitioned_count) = (BTreeSet::new(), 0);
     for subtopology in &value.subtopologies {

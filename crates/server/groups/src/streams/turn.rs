@@ -88,7 +88,7 @@ impl Turn<'_> {
             return Ok(());
         }
         let growth = draft.group.bytes().saturating_sub(self.streams_group(&draft.id).map_or(0, StreamsGroup::bytes));
-        self.check_limits(&draft.records, growth, is_join)?;
+        self.check_limits(&draft.id, &draft.records, growth, is_join)?;
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::StreamsRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);

@@ -130,7 +130,7 @@ fn no_more_offsets_are_deleted_at_once_than_the_log_takes() {
     }
     let deletion =
         |topics: &[_]| Command::DeleteOffsets(DeleteOffsets { group_id: group_id.clone(), topics: topics.to_vec() });
-    assert!(told(&mut play, deletion(&topics)).starts_with("UNKNOWN_SERVER_ERROR"));
+    assert!(told(&mut play, deletion(&topics)).starts_with("MESSAGE_TOO_LARGE"));
     assert!(play.coordinator.offset(&group_id, "t0", 0).is_some());
     told(&mut play, deletion(&topics[..2]));
     assert!(play.coordinator.offset(&group_id, "t0", 0).is_none());

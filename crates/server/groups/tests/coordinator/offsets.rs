@@ -79,7 +79,7 @@ fn a_commit_that_the_log_cannot_take_is_refused() {
         partitions: vec![partition(0, None), partition(1, None)],
     }];
     play.ask("commits", commits(CommitOffsets { topics, ..commit("t", 7) }));
-    expect(&mut play, &["0 commits: t-0 UNKNOWN_SERVER_ERROR, t-1 UNKNOWN_SERVER_ERROR"]);
+    expect(&mut play, &["0 commits: t-0 INVALID_COMMIT_OFFSET_SIZE, t-1 INVALID_COMMIT_OFFSET_SIZE"]);
 }
 
 #[test]

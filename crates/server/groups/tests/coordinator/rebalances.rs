@@ -274,5 +274,5 @@ fn an_assignment_that_the_log_cannot_take_is_refused_before_it_is_written() {
     let assignments = vec![(Str::from("a"), Bytes::from(vec![0; 100]))];
     play.ask("a syncs", Command::Sync(SyncGroup { assignments, ..sync("a", 1) }));
     play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
-    expect(&mut play, &["3000 a syncs: UNKNOWN_SERVER_ERROR", "3000 a beats: REBALANCE_IN_PROGRESS"]);
+    expect(&mut play, &["3000 a syncs: MESSAGE_TOO_LARGE", "3000 a beats: REBALANCE_IN_PROGRESS"]);
 }

@@ -107,7 +107,7 @@ fn what_members_say_is_limited_when_they_join() {
     expect(
         &mut play,
         &[
-            "0 too long: UNKNOWN_SERVER_ERROR as ''",
+            "0 too long: MESSAGE_TOO_LARGE as ''",
             "0 log: g generation 0 led by nobody of []",
             "0 c: GROUP_MAX_SIZE_REACHED as ''",
         ],

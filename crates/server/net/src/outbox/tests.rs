@@ -48,7 +48,7 @@ async fn connection() -> (Transport, TcpStream) {
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (server, _) = listener.accept().await.unwrap();
     socket::prepare(&server, Some(64 * 1024), None).unwrap();
-    (Transport::Plain(server), client)
+    (Transport::Plain(runtime::Interruptible::new(server)), client)
 }
 
 #[test]

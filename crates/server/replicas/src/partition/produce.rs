@@ -197,6 +197,12 @@ impl Partition {
             .unwrap_or_else(|| tasks::block_in_place(|| self.write_gate.lock()))
     }
 
+    /// The largest batch that the topic's configuration allows, and its `compression.type` unless that is `producer`.
+    pub fn batch_rules(&self) -> (usize, Option<Compression>) {
+        let rules = &self.rules.load().produce;
+        (rules.max_message_bytes.min(self.log.options().segment_bytes as usize), rules.compression)
+    }
+
     /// Appends a batch that this broker made itself. A coordinator names its term; a marker goes into any.
     pub fn append_own(
         &self,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use broker_state::node::Node;
+use machine::limits;
 use net::{Answer, Reply};
 use observe::Seldom;
 use replicas::memory::NAMED_BYTES;
@@ -85,12 +86,20 @@ impl Row {
         let node = context.node.clone();
         let session = context.session.clone();
         let max_elements = NAMED + NAMED_PER_PARTITION * node.cluster.image().partition_count();
-        let max_elements = max_elements.min(node.memory.work.large().named());
+        let by_memory = node.memory.work.large().named();
+        let limit = if by_memory < max_elements { &limits::WORK_MEMORY } else { &limits::REQUEST_ENTRIES };
+        let max_elements = max_elements.min(by_memory);
 
         let large = Box::pin(async move {
             match self.start_within(context, body, max_elements, usize::MAX) {
                 Ok(reply) => reply.await,
-                Err(rejected) => unreadable(&rejected.context, &rejected.error.expect("its memory has no limit")),
+                Err(rejected) => {
+                    let error = rejected.error.expect("its memory has no limit");
+                    if matches!(error, DecodeError::TooManyElements(_)) {
+                        rejected.context.node.surveyed.rejections.note(limit);
+                    }
+                    unreadable(&rejected.context, &error)
+                }
             }
         });
         Box::pin(in_turns(node, session, large))

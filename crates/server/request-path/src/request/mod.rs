@@ -2,6 +2,7 @@
 
 mod charge;
 mod forward;
+pub(crate) mod limits;
 mod mutations;
 mod node_ref;
 mod outcome;
@@ -189,6 +190,9 @@ impl Context {
         let memory = Arc::new(self.node.memory.work.for_controller().acquire(self.memory).await);
         let decided = self.node.controller.ask_here(command, Some(memory.clone())).await;
         self.forwarded.iter().for_each(|client| client.note(&decided));
+        if let Ok((answer, _)) = &decided {
+            limits::note_controller(&self.node, answer);
+        }
         decided.map(|(answer, _)| answer)
     }
 }

@@ -167,6 +167,9 @@ impl Finish {
                 if is_last { Answer::Last(segments) } else { Answer::Send(segments) }
             }
             Err(error) => {
+                if matches!(error, EncodeError::OverLimit(_)) {
+                    self.node.surveyed.rejections.note(&machine::limits::RESPONSE_SIZE);
+                }
                 static LINE: Seldom = Seldom::new();
                 LINE.say(self.node.clock.monotonic(), |left_out| {
                     tracing::error!(api = %self.api, version, %error, left_out, "cannot encode a response");

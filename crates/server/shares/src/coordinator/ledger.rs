@@ -155,6 +155,7 @@ impl Ledger for ShareCoordinator {
             ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError | ErrorCode::NotCoordinator => {
                 ErrorCode::NotCoordinator
             }
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => ErrorCode::MessageTooLarge,
             _ if code.is_retriable() => ErrorCode::CoordinatorNotAvailable,
             _ => ErrorCode::UnknownServerError,
         }))

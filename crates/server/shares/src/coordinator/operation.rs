@@ -103,6 +103,7 @@ fn initialize(
         // A late copy of the first request must not erase the progress since: the group would skip to the log's end.
         Some(it) if state_epoch == it.state_epoch && start_offset == NO_OFFSET => return Ok(None),
         None if soft.bytes.total().get() >= for_newcomers(soft.options.max_bytes) => {
+            soft.rejections.note(&machine::limits::OFFSET_MEMORY);
             return Err(ErrorCode::PolicyViolation);
         }
         _ => {}
@@ -134,10 +135,21 @@ fn check_write(key: &ShareKey, stored: &ShareState, change: &ShareState, soft: &
         return Err(ErrorCode::FencedStateEpoch);
     }
     let is_valid = change.batches.iter().all(|it| (0..=it.last_offset).contains(&it.first_offset));
+    if !is_valid {
+        return Err(ErrorCode::InvalidRequest);
+    }
+
     // The state must always fit into one snapshot. A new batch can split an old one in two.
-    let fits = |batches: usize| record_bytes(key, batches) <= soft.options.max_record_bytes;
-    let has_room = fits(stored.batches.len() + 2 * change.batches.len()) || fits(stored.updated(change).batches.len());
-    if is_valid && has_room { Ok(()) } else { Err(ErrorCode::InvalidRequest) }
+    let max_bytes = soft.options.max_record_bytes;
+    if record_bytes(key, stored.batches.len() + 2 * change.batches.len()) <= max_bytes {
+        return Ok(());
+    }
+    let size = record_bytes(key, stored.updated(change).batches.len());
+    if size > max_bytes {
+        soft.rejections.note_for(&machine::limits::SHARE_RECORDS, &key.group, size);
+        return Err(ErrorCode::MessageTooLarge);
+    }
+    Ok(())
 }
 
 fn write(entry: &Entry, soft: &Soft, now: Now, change: &ShareState) -> Value {

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use machine::limits::Rejections;
 use machine::{Now, Share, Total};
 use types::{LeaderEpoch, Offset, Uuid};
 
@@ -32,8 +33,10 @@ pub struct CoordinatorOptions {
     pub prune_interval_ms: i64,
     /// All keys get a new snapshot after this many records, which limits the time to load the log.
     pub records_per_checkpoint: i64,
-    /// `message.max.bytes`: the limit for the records of one decision.
+    /// `max.message.bytes` of the state topic: the limit for the records of one decision.
     pub max_record_bytes: usize,
+    /// `share.coordinator.state.topic.compression.codec`.
+    pub codec_id: u8,
     /// The memory limit for all coordinators of a node. New keys fail with POLICY_VIOLATION near it.
     pub max_bytes: usize,
 }
@@ -46,6 +49,7 @@ impl Default for CoordinatorOptions {
             prune_interval_ms: 300_000,
             records_per_checkpoint: 2_000,
             max_record_bytes: 1_048_588,
+            codec_id: 0,
             max_bytes: 1024 * 1024 * 1024,
         }
     }
@@ -56,6 +60,8 @@ impl Default for CoordinatorOptions {
 pub struct Soft {
     /// The settings. Running timers keep their time when these change.
     pub options: CoordinatorOptions,
+    /// What has been rejected at a limit.
+    pub rejections: Rejections,
     pub(super) partitions: Arc<dyn PartitionView>,
     pub(super) bytes: Share,
     pub(super) writes: u64,
@@ -91,6 +97,7 @@ impl ShareCoordinator {
         now: Now,
     ) -> Soft {
         Soft {
+            rejections: Rejections::default(),
             partitions,
             bytes: total.share(self.bytes),
             writes: 0,

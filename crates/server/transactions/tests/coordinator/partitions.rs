@@ -123,5 +123,5 @@ fn more_partitions_than_a_record_takes_are_refused() {
     play.ask("few", add(producer(7, 0), &[0], 2));
     play.ask("many", add(producer(7, 0), &many, 2));
     assert_eq!(play.x().state, TransactionState::Ongoing);
-    assert_eq!(play.said().last().map(String::as_str), Some("0 many: UNKNOWN_SERVER_ERROR"));
+    assert_eq!(play.said().last().map(String::as_str), Some("0 many: POLICY_VIOLATION"));
 }

@@ -32,7 +32,10 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
     let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {
         let described = match room {
-            0 => Err((ErrorCode::PolicyViolation, "too many resources in one request".into())),
+            0 => {
+                context.node.surveyed.rejections.note(&machine::limits::WORK_MEMORY);
+                Err((ErrorCode::PolicyViolation, "too many resources in one request (vltava.work.memory.bytes)".into()))
+            }
             _ => describe(&context, asked, &request, &mut unset_groups, &lineage),
         };
         let (code, message, configs) = match described {

@@ -17,6 +17,7 @@ use conditions::{Raiser, table};
 use controller::fitness::{Judge, Symptom};
 use replicas::partition::Diskless;
 use tokio::sync::Notify;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::sync::CancellationToken;
 use types::{Backoff, NO_OFFSET, Offset, Str, Uuid};
 use wire::fitness::{Cause, Problem, Stage};
@@ -88,6 +89,8 @@ struct SelfCheck {
     in_question: BTreeMap<Cause, Duration>,
     /// The log may be on the disk that hangs, so another thread writes the lines.
     raiser: Raiser,
+    /// Completes when that thread has written them.
+    logging: Option<oneshot::Receiver<()>>,
     /// When the clients are disconnected next, and how often that has happened.
     disconnect: Option<(Duration, u32)>,
 }
@@ -105,6 +108,7 @@ impl SelfCheck {
             stale_for: Duration::ZERO,
             in_question: BTreeMap::new(),
             raiser: node.conditions.non_blocking_raiser(),
+            logging: None,
             disconnect: None,
             node,
         }
@@ -150,6 +154,7 @@ impl SelfCheck {
         self.suspend_lease(&problems);
         node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
         self.raise_conditions();
+        self.log_conditions();
         self.disconnect_clients();
         if !symptoms.is_empty() {
             self.symptom.notify_one();
@@ -200,6 +205,15 @@ impl SelfCheck {
         }));
     }
 
+    /// The node's tick would write the lines too, but it needs a worker thread, and all of them may wait for the disk.
+    fn log_conditions(&mut self) {
+        let is_logging = self.logging.as_mut().is_some_and(|done| done.try_recv() == Err(TryRecvError::Empty));
+        if !is_logging && self.node.conditions.has_deferred() {
+            let conditions = self.node.conditions.clone();
+            self.logging = Some(tasks::blocking(move || conditions.write_deferred()));
+        }
+    }
+
     /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged record.
     fn suspend_lease(&self, problems: &[Problem]) {
         let may_be_replaced = |it: &Problem| match it.stage {
@@ -218,8 +232,12 @@ impl SelfCheck {
         if let Some(broker) = &self.node.broker {
             broker.partitions.activity().is_replaced.store(misleads, Ordering::Relaxed);
         }
+
+        // A fetch that is blocked on the disk does not hold up the metadata, but its client waits too.
+        let is_hung = |it: &Problem| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed;
+        let holds_clients = self.node.fitness.has_fit_peer() && self.node.fitness.problems().iter().any(is_hung);
         self.disconnect = match self.disconnect {
-            _ if !misleads => None,
+            _ if !misleads && !holds_clients => None,
             None => Some((now, 0)),
             Some((due, count)) if due <= now => {
                 self.node.memory.connections.close_clients();

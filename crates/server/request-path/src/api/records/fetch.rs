@@ -49,6 +49,7 @@ const NO_ROOM_TO_WAIT: Duration = Duration::from_millis(100);
 pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
     let node = &*context.node;
     if names_too_many(&context, &request) {
+        node.surveyed.rejections.note(&machine::limits::FETCH_PARTITIONS);
         static LINE: Seldom = Seldom::new();
         LINE.say(node.clock.monotonic(), |left_out| {
             let connection = context.session.id();

@@ -236,6 +236,7 @@ impl Queue {
                 None
             }
             Err(error) => {
+                crate::request::limits::note_batch(&context.node, topic.name(), &error);
                 if error.code() == ErrorCode::MessageTooLarge {
                     topic.counts().bytes_rejected.add(records.len() as u64);
                 }

@@ -1,0 +1,62 @@
+//! Finds the limit behind an error of the log or the controller, and notes the rejection.
+
+use batch::{BatchError, DecompressionLimit};
+use broker_state::node::Node;
+use machine::limits::{self, Bound};
+use metadata::{Answer, Refusal};
+use replicas::partition::AppendError;
+use storage::StorageError;
+use types::ErrorCode;
+
+/// Notes a producer's batch that was rejected for its size.
+#[cold]
+pub(crate) fn note_batch(node: &Node, topic: &str, error: &AppendError) {
+    let rejections = &node.surveyed.rejections;
+    match *error {
+        AppendError::Batch(BatchError::TooLarge { size, .. }) => rejections.note_for(&limits::BATCH_SIZE, topic, size),
+        AppendError::Storage(StorageError::BatchTooLarge { size, .. }) => {
+            rejections.note_for(&limits::SEGMENT_SIZE, topic, size);
+        }
+        AppendError::Batch(BatchError::Record { reason, .. }) if names_key(reason, &limits::RECORD_SIZE) => {
+            rejections.note_for(&limits::RECORD_SIZE, topic, 0);
+        }
+        AppendError::Batch(BatchError::UnpacksTooLarge { limit }) => {
+            let is_memory =
+                limit < DecompressionLimit::ALWAYS_ALLOWED_BYTES || limit == node.memory.work.large().unpacked();
+            rejections.note(if is_memory { &limits::WORK_MEMORY } else { &limits::COMPRESSION_RATIO });
+        }
+        _ => {}
+    }
+}
+
+/// Notes the entries of a command that the controller has rejected at one of its limits.
+pub(crate) fn note_controller(node: &Node, answer: &Answer) {
+    let refusals: Vec<&Refusal> = match answer {
+        Answer::CreateTopics(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
+        Answer::CreatePartitions(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
+        Answer::AlterConfigs(all) | Answer::IncrementalAlterConfigs(all) => {
+            all.iter().filter_map(|it| it.result.as_ref().err()).collect()
+        }
+        Answer::CreateAcls(all) => all.iter().filter_map(|it| it.as_ref().err()).collect(),
+        Answer::AlterScramCredentials(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
+        Answer::AlterClientQuotas(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
+        Answer::CreateDelegationToken(Err(refusal)) => vec![refusal],
+        _ => return,
+    };
+
+    // All limits of the controller have one error code, and each message names its key.
+    for refusal in refusals.into_iter().filter(|it| it.code == ErrorCode::PolicyViolation) {
+        let candidates = [&limits::PARTITIONS, &limits::METADATA_MEMORY];
+        if let Some(limit) = candidates.into_iter().find(|limit| names_key(&refusal.message, limit)) {
+            node.surveyed.rejections.note(limit);
+        }
+    }
+}
+
+fn names_key(message: &str, limit: &limits::Limit) -> bool {
+    match limit.bound {
+        Bound::Node(keys) => keys.iter().any(|key| message.contains(key)),
+        Bound::Topic(key) => message.contains(key),
+        _ => false,
+    }
+}
