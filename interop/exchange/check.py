@@ -413,7 +413,7 @@ def journey(kinds, signals, java, checks):
                     travel.get_padded(name)
             if kind == "vltava":
                 if ends_with == signal.SIGTERM:
-                    travel.step(f"{name}: no journal is left", [], journal_files(folder))
+                    travel.step(f"{name}: no journal is left", [], journal_files(folder) + node.guards())
                 travel.step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder, how == "killed"))
                 told = shell_topics(folder)
                 # The snapshot may be older than the deletion of a topic.

@@ -46,9 +46,17 @@ class SharedNode(Node):
     def is_ready(self) -> bool:
         return bool(protocol.brokers(self.port))
 
+    def guards(self) -> list[Path]:
+        """The directories that keep Apache Kafka from starting beside a journal."""
+        return sorted(self.folder.glob("[ab]/vltava-must-replay-its-journal"))
+
     @contextlib.contextmanager
     def served_by(self, kind: Kind, ends_with: signal.Signals) -> Iterator[None]:
         self.kind = kind
+        if kind is Kind.KAFKA:
+            # A kill leaves all records in the page cache, and the manual then allows this.
+            for guard in self.guards():
+                guard.rmdir()
         with self:
             yield
             self.running()

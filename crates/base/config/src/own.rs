@@ -13,6 +13,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.log.journal.bytes" Long = Is("268435456"), AtLeast(0), Low, ReadOnly, Yes;
         "The most that the journal of a log directory takes, and never more than 2 % of its file system. With the \
          journal, one fsync serves the small batches of all partitions. 0 disables it."
+    "vltava.lost.records.dismissed.ms" Long = Is("0"), AtLeast(0), Low, ClusterWide, Yes;
+        "Dismisses the condition `records-lost` for losses up to this time, in milliseconds since 1970."
     "vltava.idle.poll.us" Int = Is("0"), Between(0, 10000), Medium, ReadOnly, Yes;
         "While requests arrive less than this many microseconds apart, one thread busy-polls for the next one. This \
          lowers latency and costs one CPU core. 0 disables busy polling. Linux only."

@@ -122,6 +122,11 @@ impl Directory<'_> {
     pub fn has_reserve(&self) -> bool {
         self.0.has_reserve()
     }
+
+    /// The length of its journal, and how often that was fsynced.
+    pub fn journal_usage(&self) -> (u64, u64) {
+        self.0.journal_usage()
+    }
 }
 
 impl Directories {

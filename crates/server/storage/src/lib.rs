@@ -6,9 +6,12 @@
 //! .lock                               held by the process that uses the directory
 //! meta.properties                     which cluster, node and directory this is
 //! .kafka_cleanshutdown                everything was synced when the last process stopped
-//! vltava-boot                         the boot id of the machine when the logs were last recovered
+//! vltava-boot                         the machine's boot id and the mount when the logs were last recovered
 //! vltava-run                          the running broker process, and how far its logs reach at least
 //! vltava-journal-0, -1                acknowledged batches whose segments may not be fsynced yet
+//! vltava-must-replay-its-journal/     an empty directory that keeps Kafka from starting without the journal
+//! vltava-lost-offsets                 committed records that a start did not find
+//! vltava-epoch-checkpoint             per partition: the latest leader epoch below the high watermark
 //! recovery-point-offset-checkpoint    per partition: synced up to here
 //! replication-offset-checkpoint       per partition: high watermark
 //! log-start-offset-checkpoint         per partition: records before this offset are deleted
@@ -30,7 +33,7 @@
 //!     00000000000000000000.txncrc.deleted
 //!                                     its length and checksum (ours; Kafka removes it)
 //!     00000000000000000000.journal-<token>.deleted
-//!                                     the journal's entries with this token belong here (ours; Kafka removes it)
+//!                                     new batches go to the journal with this token (ours; Kafka removes it)
 //!     00000000000000000123.snapshot   producers as of this offset
 //!     00000000000000000123.unsynced.deleted
 //!                                     what lies before this segment is not synced yet (ours; Kafka removes it)
@@ -61,6 +64,7 @@ pub use directory::{
 };
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
+pub use format::losses::{Loss, LossState};
 pub use gap_filler::GapFiller;
 pub use journal::{JournalFlush, JournalRound, sync_through_journal};
 pub use log::{

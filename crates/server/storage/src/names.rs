@@ -37,6 +37,10 @@ pub(crate) const REPLACED_LOGS: &str = "vltava-replaced-logs";
 pub(crate) const JOURNALS: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
 /// A corrupt journal file after its replay. A later one replaces it.
 pub(crate) const CORRUPT_JOURNALS: [&str; 2] = ["vltava-journal-0.corrupt", "vltava-journal-1.corrupt"];
+/// An empty directory beside the journal's files. Apache Kafka does not start with a directory that is no partition.
+pub(crate) const JOURNAL_GUARD: &str = "vltava-must-replay-its-journal";
+pub(crate) const LOSSES: &str = "vltava-lost-offsets";
+pub(crate) const COMMITTED_EPOCHS: &str = "vltava-epoch-checkpoint";
 pub(crate) const BOOT: &str = "vltava-boot";
 pub(crate) const RUN: &str = "vltava-run";
 /// `vltava-run` after a failure of the directory. Only its lists of segments count.
@@ -130,6 +134,11 @@ pub(crate) fn parse_directory(name: &str) -> DirectoryName {
         }
     }
     parse_partition(name).map_or(DirectoryName::Other, DirectoryName::Partition)
+}
+
+/// The partition in the name of a deleted, future or stray directory. A long topic name may have been shortened.
+pub(crate) fn parse_renamed_partition(name: &str) -> Option<TopicPartition> {
+    parse_partition(name.rsplit_once('.')?.0)
 }
 
 pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {

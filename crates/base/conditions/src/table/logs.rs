@@ -12,6 +12,14 @@ kinds! {
         .cause("no other replica has supplied the records yet")
         .remedy("start all replicas; if this stays, run `vltava log verify {path}` and restore a backup");
 
+    /// A partition came back [shorter than its high watermark was](../explanation/durability.md#lost-records). This is stored until a dismissal.
+    RECORDS_LOST = Kind::error("records-lost")
+        .problem("committed records are lost")
+        .remedy(
+            "produce them again if they are needed, and check the offsets of their consumers; then dismiss this with \
+             `vltava configs alter --broker-defaults --set vltava.lost.records.dismissed.ms={time}`",
+        );
+
     /// A broker has a copy of committed records that it [truncated](../explanation/replicas.md#truncated-records).
     TRUNCATED_COMMITTED = Kind::error("truncated-committed")
         .never_clears_by_itself()
@@ -33,6 +41,12 @@ kinds! {
              the election")
         .remedy(RECOVER);
 
+    /// A broker has a copy of journal entries that [did not continue their segment](../explanation/durability.md#replay).
+    JOURNAL_UNPLACED = Kind::error("journal-unplaced")
+        .problem("{reporter} could not replay acknowledged records from its journal")
+        .cause("the partition's files were copied, removed or written by another program")
+        .remedy(RECOVER);
+
     /// A replica [starts later than its leader](../explanation/replicas.md#deleted-records), and is about to be fetched again.
     MISSING_RECORDS = Kind::error("missing-records")
         .problem("logs on {reporter} lack their first records")
@@ -48,11 +62,11 @@ kinds! {
         .cause("they were corrupt or outdated and are fetched again, or their topic is unknown")
         .remedy("check the log with `vltava log dump {path}`, and run `rm -r {path}` when the ISR is complete");
 
-    /// A node found a corrupt [journal](../explanation/durability.md#the-journal) after a power failure.
+    /// A node found its [journal](../explanation/durability.md#the-journal) corrupt or missing after a power failure.
     CORRUPT_JOURNAL = Kind::error("corrupt-journal")
         .never_clears_by_itself()
         .problem("{reporter} may have lost acknowledged records")
-        .cause("the journal was corrupt when it was replayed after an unclean shutdown")
+        .cause("the journal was corrupt or missing after an unclean shutdown")
         .remedy(
             "check the disk; find the partitions without another replica with `vltava topics describe --long`, and \
              resend their last records; then run `rm {path}`",

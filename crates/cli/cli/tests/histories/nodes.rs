@@ -200,8 +200,9 @@ fn difference(partition: &str, nodes: &[BTreeMap<String, Replica>]) -> Option<St
 
 fn replicas_in(data: &Path) -> BTreeMap<String, Replica> {
     let name = |path: &Path| path.file_name().expect("it has a name").to_string_lossy().into_owned();
-    let is_compared =
-        |name: String| !name.starts_with(TABLE) && !name.ends_with("-stray") && !name.ends_with("-delete");
+    let is_compared = |name: String| {
+        !name.starts_with(TABLE) && !["-stray", "-delete", "-journal"].iter().any(|it| name.ends_with(it))
+    };
     entries(data)
         .iter()
         .filter(|path| path.is_dir() && is_compared(name(path)))

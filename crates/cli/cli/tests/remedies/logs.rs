@@ -69,11 +69,8 @@ async fn stray_log_is_read_and_dismissed_by_the_commands() {
     operator.wait_until_cleared("stray-log").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn corrupt_journal_is_reported_until_the_command_dismisses_it() {
-    let mut node = start_node(&[]).await;
-    let (operator, mut client) = (Operator::of(node.address()), Client::connect(node.address()).await);
-    operator.run("vltava topics create t --partitions 4");
+/// Writes six records to each of the four partitions of `t`, in requests that share an fsync.
+async fn write_through_journal(client: &mut Client) {
     let mut request = produce_request("t", 0, &["value"]);
     let others = (1..4).map(|number| produce_request("t", number, &["value"]).topic_data.remove(0));
     request.topic_data[0].partition_data.extend(others.flat_map(|topic| topic.partition_data));
@@ -81,6 +78,14 @@ async fn corrupt_journal_is_reported_until_the_command_dismisses_it() {
         let response = client.ask(9, &request).await;
         assert!(response.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_journal_is_reported_until_the_command_dismisses_it() {
+    let mut node = start_node(&[]).await;
+    let (operator, mut client) = (Operator::of(node.address()), Client::connect(node.address()).await);
+    operator.run("vltava topics create t --partitions 4");
+    write_through_journal(&mut client).await;
     node.kill();
     let verify = format!("vltava log verify {}", node.data().display());
     let failure = || {
@@ -103,6 +108,46 @@ async fn corrupt_journal_is_reported_until_the_command_dismisses_it() {
     node.start().await;
     operator.run_all_commands(&operator.wait_for("corrupt-journal").await);
     operator.wait_until_cleared("corrupt-journal").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_records_are_reported_across_restarts_until_the_command_dismisses_them() {
+    let mut node = start_node(&[]).await;
+    let operator = Operator::of(node.address());
+    operator.run("vltava topics create t");
+
+    // A dismissal does not cover the next loss.
+    for _ in 0..2 {
+        operator.run("printf 'a\\nb\\n' | vltava produce t");
+        node.stop();
+        std::fs::remove_dir_all(node.data().join("t-0")).unwrap();
+        node.start().await;
+        operator.wait_for("records-lost").await;
+        node.stop();
+        node.start().await;
+
+        let condition = operator.wait_for("records-lost").await;
+        assert!(condition["cause"].as_str().unwrap().starts_with("t-0 came back without the offsets 0 to 1;"));
+        assert!(!operator.try_run("vltava cluster health --ignore disk-low,disk-full").status.success());
+        operator.run_all_commands(&condition);
+        operator.wait_until_cleared("records-lost").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unplaced_journal_entries_are_resent_by_the_commands() {
+    let mut node = start_node(&[]).await;
+    let (operator, mut client) = (Operator::of(node.address()), Client::connect(node.address()).await);
+    operator.run("vltava topics create t --partitions 4");
+    write_through_journal(&mut client).await;
+    node.kill();
+    std::fs::remove_dir_all(node.data().join("t-1")).unwrap();
+    node.start().await;
+
+    assert!(operator.run_all_commands(&operator.wait_for("journal-unplaced").await).contains("value"));
+    operator.wait_until_cleared("journal-unplaced").await;
+    let mut client = Client::connect(node.address()).await;
+    assert!(!committed_values(&mut client, "t", 1).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -25,8 +25,12 @@ use vltava_client::{Admin, ConfigResource, Delivery, DescribeConfigs, Producer, 
 use super::files;
 
 /// The notes of copies whose records may be lost. The cluster has fetched those of other copies again.
-const NOTES: [&str; 3] =
-    ["vltava-truncated-committed", "vltava-truncated-after-outage", "vltava-truncated-unconfirmed"];
+const NOTES: [&str; 4] = [
+    "vltava-truncated-committed",
+    "vltava-truncated-after-outage",
+    "vltava-truncated-unconfirmed",
+    "vltava-truncated-unplaced",
+];
 /// A file in the copy that starts with a split transaction. Earlier releases wrote none.
 const SPLIT: &str = "vltava-split-transaction";
 /// A file in a copy: for each destination topic, the offset before which its records are sent.

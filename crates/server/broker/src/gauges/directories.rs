@@ -23,6 +23,9 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
         }
         page.gauge("vltava_log_directory_marks_passed", &labels, f64::from(directory.marks_passed()));
         page.gauge("vltava_log_directory_reserve", &labels, f64::from(u8::from(directory.has_reserve())));
+        let (journal_bytes, journal_fsyncs) = directory.journal_usage();
+        page.gauge("vltava_log_directory_journal_bytes", &labels, journal_bytes as f64);
+        page.counter("vltava_log_directory_journal_fsyncs_total", &labels, journal_fsyncs);
     }
     page.gauge("kafka_log_logmanager_offlinelogdirectorycount", &[], offline as f64);
     page.gauge("kafka_log_logmanager_cordonedlogdirectorycount", &[], cordoned as f64);

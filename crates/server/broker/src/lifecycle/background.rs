@@ -75,6 +75,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         node.all_partitions().iter().for_each(|partition| partition.log().expire_producers());
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
+        check_journals(node);
         flush(node);
         trim(node);
         log_memory::shrink_indexes(node);
@@ -202,6 +203,13 @@ fn high_watermarks(node: &Node, written: &AtomicU64) {
             tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the high watermarks");
             written.store(0, Ordering::Relaxed);
         }
+    }
+}
+
+fn check_journals(node: &Node) {
+    for directory in node.directories.with_metadata().filter(|it| it.failure().is_none()) {
+        // A failure takes the directory offline, which reports it.
+        let _ = directory.check_journal();
     }
 }
 

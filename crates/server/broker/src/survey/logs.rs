@@ -8,7 +8,7 @@ use conditions::table::logs::*;
 use conditions::table::store::STORE_FAILING;
 use conditions::{Condition, Kind};
 use replicas::partition::LaterStart;
-use storage::Truncation;
+use storage::{LogDirectory, StorageError, Stray, Truncation};
 use types::TopicPartition;
 
 fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
@@ -18,13 +18,15 @@ fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
 /// The logs, truncated records and journals that were set aside. Lists the directories, and returns `None` if that fails.
 pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
-    let (listings, journals): (Vec<_>, Vec<_>) = online.map(|it| (it.strays(), it.corrupt_journals())).unzip();
+    let (listings, journals): (Vec<_>, Vec<_>) =
+        online.map(|it| (needed_strays(node, it), it.corrupt_journals())).unzip();
     let is_complete = listings.iter().all(Result::is_ok);
     let found = listings.into_iter().flatten().flatten().map(|stray| {
         let kind = match stray.truncation {
             Some(Truncation::Committed) => &TRUNCATED_COMMITTED,
             Some(Truncation::Unconfirmed) => &TRUNCATED_UNCONFIRMED,
             Some(Truncation::AfterOutage) => &TRUNCATED_AFTER_OUTAGE,
+            Some(Truncation::Unplaced) => &JOURNAL_UNPLACED,
             Some(Truncation::Refetched) | None => &STRAY_LOG,
         };
         about(kind, &stray.partition, kind.usual_cause).path(stray.path.display())
@@ -38,6 +40,18 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     }
     node.surveyed.strays.set(found.iter().cloned());
     Some(found)
+}
+
+/// The strays of a directory, after the removal of the copies whose batches their replicas have again.
+fn needed_strays(node: &Node, directory: &LogDirectory) -> Result<Vec<Stray>, StorageError> {
+    let mut strays = directory.strays()?;
+    strays.retain(|stray| {
+        let topic = node.broker.as_ref().and_then(|broker| broker.partitions.topic(&stray.partition.topic));
+        let Some(replica) = topic.and_then(|topic| topic.partition(stray.partition.partition)) else { return true };
+        // After an error the copy stays, and the next survey tries again.
+        !directory.remove_redundant_copy(stray, replica.log()).unwrap_or(false)
+    });
+    Ok(strays)
 }
 
 /// The logs in use. Only a broker has them.
@@ -71,6 +85,7 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
             found.extend(awaited.into_iter().map(|broker| usual(&COMPACTION_WAITS, log.partition()).node(broker)));
         });
     }
+    found.extend(super::losses::conditions(node, &image));
     found.extend(store(node, has_tiered));
     node.surveyed.logs.set(found.iter().cloned());
     found

@@ -4,6 +4,7 @@
 mod internal_topics;
 mod limits;
 mod logs;
+mod losses;
 mod rejections;
 mod transactions;
 
@@ -14,6 +15,7 @@ use conditions::{Condition, Raiser};
 
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
+pub(crate) use self::losses::DISMISSED_KEY as DISMISSED_LOSSES_KEY;
 use self::rejections::RecentRejections;
 use self::transactions::OpenTransactions;
 use broker_state::authentication::Bearer;

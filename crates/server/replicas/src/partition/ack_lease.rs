@@ -126,8 +126,8 @@ impl Partition {
         LINE.say_up_to(MAX_LINES, self.context.clock.monotonic(), |left_out| {
             tracing::warn!(
                 target: "replication", partition = %self, records, first_offset, last_offset = end - 1, left_out,
-                "lost records that were acknowledged with acks=1, because the new leader does not have them; use \
-                 acks=all, or raise vltava.failure.detection.timeout.ms if a short outage has replaced this leader"
+                "lost records that were acknowledged with acks=1, because the new leader does not have them; any \
+                 change of leader can do that, also in a controlled shutdown; use acks=all"
             );
         });
     }

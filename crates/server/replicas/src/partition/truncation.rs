@@ -42,7 +42,7 @@ impl Partition {
             if self.log.options().compact
                 && !self.is_in_isr()
                 && offset > self.log_start()
-                && directory.cleaned_to()?.get(&self.name).is_some_and(|cleaned| *cleaned > offset)
+                && directory.cleaned_offset(&self.name)?.is_some_and(|cleaned| cleaned > offset)
             {
                 self.keep_copy(directory, self.log_start(), Truncation::Refetched)?;
                 return self.restart_log(directory, self.log_start());
@@ -91,7 +91,7 @@ impl Partition {
         let (copy, omitted_bytes) = directory.keep_copy(&self.log, offset.max(self.log_start()), reason)?;
         let what = match reason {
             Truncation::Committed => "truncating committed records that the leader does not have",
-            Truncation::Unconfirmed | Truncation::AfterOutage => {
+            Truncation::Unconfirmed | Truncation::AfterOutage | Truncation::Unplaced => {
                 "truncating records that the leader does not have and that may have been committed"
             }
             Truncation::Refetched => {

@@ -78,6 +78,10 @@ pub(super) fn remove_stale_gap_limits(disk: &Disk, path: &Path, before: &Summary
     if !Listing::of(disk, path)?.has_added_records(before) {
         return Ok(());
     }
+    remove_gap_limits(disk, path)
+}
+
+pub(super) fn remove_gap_limits(disk: &Disk, path: &Path) -> io::Result<()> {
     for marker in disk.list(path)?.iter().filter(|it| is_gap_marker(&it.name)) {
         disk.remove_file(&path.join(&marker.name))?;
     }

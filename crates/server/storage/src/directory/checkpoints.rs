@@ -98,11 +98,19 @@ impl LogDirectory {
         lines.extend(logs.iter().filter(|log| self.has(log)).map(|log| (log.partition(), offset(log))));
         lines.retain(|_, offset| *offset > 0);
         let content = offset_checkpoint::encode(lines.into_iter());
-        let mark = (crc_fast::crc32_iscsi(&content), content.len());
+        // Read after the high watermarks and written before them, so that no record below one has a later epoch.
+        if name == names::HIGH_WATERMARKS {
+            self.write_if_changed(&mut written, names::COMMITTED_EPOCHS, &self.encode_epochs(logs))?;
+        }
+        self.write_if_changed(&mut written, name, &content)
+    }
+
+    fn write_if_changed(&self, written: &mut Written, name: &'static str, content: &[u8]) -> Result<(), StorageError> {
+        let mark = (crc_fast::crc32_iscsi(content), content.len());
         if written.get(name) == Some(&mark) {
             return Ok(());
         }
-        self.write_file(name, &content)?;
+        self.write_file(name, content)?;
         written.insert(name, mark);
         Ok(())
     }
@@ -175,26 +183,15 @@ impl LogDirectory {
         self.edit(name, |offsets| partitions.iter().filter_map(|partition| offsets.remove(partition)).count() > 0)
     }
 
-    /// Per partition, how far compaction has come.
-    pub fn cleaned_to(&self) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
-        let _written = self.written.lock();
-        self.read_offsets(names::CLEANED_TO)
-    }
-
-    /// Compaction of this log has come so far. Where it has moved to another directory meanwhile, it begins anew there; where it was
-    /// deleted, a log of the same name must not take the line for its own.
-    pub fn set_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
-        self.edit(names::CLEANED_TO, |offsets| {
-            self.has(log) && offsets.insert(log.partition().clone(), offset) != Some(offset)
-        })
-    }
-
     /// Changes lines of a file, and writes it where `change` says that it has.
     pub(super) fn edit(
         &self,
         name: &'static str,
         change: impl FnOnce(&mut Offsets) -> bool,
     ) -> Result<(), StorageError> {
+        if name == names::CLEANED_TO {
+            return self.edit_cleaned(change);
+        }
         self.health.check()?;
         let mut written = self.written.lock();
         let mut offsets = self.read_offsets(name)?;
@@ -241,14 +238,15 @@ impl LogDirectory {
     /// Closes the logs cleanly and marks the directory as clean. `broker_epoch` goes into the mark, -1 where there is none. After
     /// an error there is no mark, and the next start recovers. Several threads let the file system put syncs together.
     pub fn close(&self, logs: &[Arc<Log>], broker_epoch: i64, threads: usize) -> Result<(), StorageError> {
-        self.health.journal.disable();
+        self.health.journal.stop();
         let closed: Result<Vec<_>, _> = on_threads(threads, logs, |log| self.close_log(log)).into_iter().collect();
         let mut closed: Vec<ClosedLog> = closed?.into_iter().flatten().collect();
         closed.shared_sort_by(|one, other| one.partition.cmp(&other.partition));
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         self.write_high_watermarks(logs)?;
-        self.remove_journal()?;
+        self.write_cleaned_offsets()?;
+        self.health.journal.close(&self.health)?;
         if broker_epoch >= 0 {
             self.health.run.discard();
         }

@@ -1,19 +1,24 @@
 //! Copies of truncated records. Each is a directory `<topic>-<partition>.<id>-stray`, a name that Apache Kafka accepts,
-//! with segment files and a note. The note is written last, and its name gives the reason.
+//! with segment files and a note. The note is written last, and its name gives the reason. A copy that a start has made
+//! is removed once the replica has the same batches again.
 
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use batch::BatchView;
 use runtime::{FileSlice, Open};
 use types::{NO_EPOCH, Offset, TopicPartition, Uuid, canary};
 
 use super::LogDirectory;
 use crate::error::StorageError;
 use crate::format::partition_metadata;
-use crate::log::{CopySource, Log};
+use crate::inspect::{BatchFile, Found};
+use crate::journal::contents::topic_id_in;
+use crate::log::{CopySource, Isolation, Log};
 use crate::names::{self, DirectoryName};
 use crate::segment::{Headers, Step};
 
@@ -35,11 +40,18 @@ pub enum Truncation {
     Refetched,
     /// They may have been committed without the replica's knowledge, and the leader was elected outside the ISR.
     AfterOutage,
+    /// They were in the journal, and did not continue their segment.
+    Unplaced,
 }
 
 impl Truncation {
-    const ALL: [Truncation; 4] =
-        [Truncation::Committed, Truncation::Unconfirmed, Truncation::Refetched, Truncation::AfterOutage];
+    const ALL: [Truncation; 5] = [
+        Truncation::Committed,
+        Truncation::Unconfirmed,
+        Truncation::Refetched,
+        Truncation::AfterOutage,
+        Truncation::Unplaced,
+    ];
 
     fn note(self) -> &'static str {
         match self {
@@ -47,11 +59,12 @@ impl Truncation {
             Truncation::Unconfirmed => "vltava-truncated-unconfirmed",
             Truncation::Refetched => "vltava-truncated-refetched",
             Truncation::AfterOutage => "vltava-truncated-after-outage",
+            Truncation::Unplaced => "vltava-truncated-unplaced",
         }
     }
 }
 
-/// A directory of records that the broker does not serve and never deletes.
+/// A directory of records that the broker does not serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stray {
@@ -71,6 +84,8 @@ pub(super) struct CopyBudget {
     limit: u64,
     used: u64,
     measure_at: Duration,
+    /// Copies that are known to have a batch that their replica lacks. They are not read again.
+    different: BTreeSet<PathBuf>,
 }
 
 impl LogDirectory {
@@ -86,7 +101,7 @@ impl LogDirectory {
         let strays = candidates.filter(|it| names::parse_directory(&it.name) == DirectoryName::Stray);
         let strays = strays.filter_map(|entry| {
             let path = self.path.join(&entry.name);
-            let partition = names::parse_partition(entry.name.rsplit_once('.')?.0)?;
+            let partition = names::parse_renamed_partition(&entry.name)?;
             // The operator may be removing it.
             let files = self.disk.list(&path).ok().filter(|files| !files.is_empty())?;
             let truncation = Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.note()));
@@ -119,15 +134,77 @@ impl LogDirectory {
     pub(super) fn keep_discarded(&self, source: CopySource<'_>) -> Result<(), StorageError> {
         let (partition, offset) = (source.partition, source.offsets.start);
         let (copy, omitted_bytes) = self.write_copy(source, Truncation::Unconfirmed)?;
-        tracing::error!(
+        tracing::info!(
             %partition, offset, copy = %copy.display(), omitted_bytes,
-            "truncating intact batches that follow a torn or corrupt one; read the copy with `vltava log dump`, then \
-             delete it"
+            "keeping a copy of intact batches that follow a torn or corrupt one, until the replica has them again"
         );
         Ok(())
     }
 
-    fn write_copy(&self, source: CopySource<'_>, reason: Truncation) -> Result<(PathBuf, u64), StorageError> {
+    /// Removes a copy that a start has made, if the replica has committed the same batches. Returns true if it did.
+    pub fn remove_redundant_copy(&self, stray: &Stray, log: &Log) -> Result<bool, StorageError> {
+        let Some(reason @ (Truncation::Unconfirmed | Truncation::Unplaced)) = stray.truncation else {
+            return Ok(false);
+        };
+        if self.copies.lock().different.contains(&stray.path) {
+            return Ok(false);
+        }
+
+        // The operator may be removing the copy, so a failed read is no failure of the directory.
+        let unreadable = |error| StorageError::io("read", &stray.path, error);
+        let note = self.disk.read(&stray.path.join(reason.note())).map_err(unreadable)?;
+        let note = String::from_utf8_lossy(&note);
+        let number = |key: &str| note.lines().find_map(|line| line.strip_prefix(key)?.parse::<i64>().ok());
+        let is_committed = number("log.end.offset=").is_some_and(|end| end <= log.high_watermark());
+        let topic_id = topic_id_in(&self.disk, &stray.path);
+        if !is_committed || number("omitted.bytes=") != Some(0) || topic_id != log.topic_id() && !topic_id.is_zero() {
+            return Ok(false);
+        }
+
+        for file in self.disk.list(&stray.path).map_err(unreadable)?.iter().filter(|it| it.name.ends_with(".log")) {
+            if !self.is_in_log(&stray.path.join(&file.name), log)? {
+                self.copies.lock().different.insert(stray.path.clone());
+                return Ok(false);
+            }
+        }
+
+        // The copy is durable, so what replaces it must be too. After the rename, a start finishes the removal.
+        log.sync()?;
+        let id = Uuid::from_bytes(runtime::random_bytes());
+        let deleted = self.path.join(names::deleted_directory(&stray.partition, id));
+        let removed = self.disk.rename(&stray.path, &deleted).and_then(|()| self.disk.remove_dir_all(&deleted));
+        removed.map_err(|error| StorageError::io("remove", &stray.path, error))?;
+        tracing::info!(copy = %stray.path.display(), "removed a copy of batches that the replica has again");
+        Ok(true)
+    }
+
+    /// Does the log have all intact batches of this file?
+    fn is_in_log(&self, path: &Path, log: &Log) -> Result<bool, StorageError> {
+        let unreadable = |error| StorageError::io("read", path, error);
+        let mut file = BatchFile::open(&self.disk, path).map_err(unreadable)?;
+        loop {
+            let position = file.position();
+            let Some(found) = file.next_found().map_err(unreadable)? else { return Ok(true) };
+            if let Found::Batch { bytes, .. } = found
+                && let Ok(batch) = BatchView::parse_stored(&bytes)
+                && batch.crc_is_valid()
+            {
+                if !has_batch(log, &batch)? {
+                    return Ok(false);
+                }
+            } else {
+                // The length of a corrupt batch may be wrong too.
+                let Some(next) = file.find_intact(position + 1).map_err(unreadable)? else { return Ok(true) };
+                file.seek(next);
+            }
+        }
+    }
+
+    pub(super) fn write_copy(
+        &self,
+        source: CopySource<'_>,
+        reason: Truncation,
+    ) -> Result<(PathBuf, u64), StorageError> {
         let CopySource { partition, topic_id, epoch, offsets: Range { start: from, end }, high_watermark, each_slice } =
             source;
         self.health.check()?;
@@ -138,6 +215,7 @@ impl LogDirectory {
         let id = u128::from(crc_fast::crc32_iscsi(identity.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
         let id = if left == 0 { Uuid::ZERO } else { Uuid::from_bytes(id.to_be_bytes()) };
         let path = self.path.join(names::stray_directory(partition, id));
+        budget.different.remove(&path);
         let failed = |error| self.failed("write", &path, error);
         self.disk.create_dir_all(&path).map_err(failed)?;
         let (mut kept, mut omitted) = (0, 0);
@@ -202,4 +280,22 @@ impl LogDirectory {
         }
         self.disk.rename(&temporary, path).map(|()| length)
     }
+}
+
+/// Has the log committed this batch? The leader epoch may differ, because a producer may have sent the batch again.
+fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
+    let offset = batch.last_offset();
+    if !(log.local_start_offset()..log.high_watermark()).contains(&offset) {
+        return Ok(false);
+    }
+
+    let slice = log.read(offset, 1, true, Isolation::HighWatermark)?.slice;
+    let bytes = slice.map(|it| it.read()).transpose().map_err(|error| StorageError::io("read", &log.path(), error))?;
+    let found = bytes.as_ref().and_then(|bytes| BatchView::parse_stored(bytes).ok());
+    let is_same = found.is_some_and(|it| {
+        it.base_offset() == batch.base_offset() && it.crc() == batch.crc() && it.body() == batch.body()
+    });
+
+    // Compaction may have removed the batch since. One leader epoch has only one batch at an offset.
+    Ok(is_same || offset < log.gap_limits()?.known && log.epoch_of(offset)? == Some(batch.leader_epoch()))
 }

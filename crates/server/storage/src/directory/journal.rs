@@ -1,15 +1,20 @@
-//! The journal at the start and at a clean stop. Both leave the directory without journal files, except that the
-//! start keeps a corrupt one under another name until the operator removes it.
+//! The journal at the start. The start replays it, keeps a copy of the entries that it cannot place, and removes it. A
+//! corrupt file stays under another name until the operator removes it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
-use runtime::{File, Open};
+use batch::Batches;
+use runtime::{Disk, FileSlice, Open};
+use types::{NO_EPOCH, Offset, canary};
 
-use super::LogDirectory;
+use super::{LogDirectory, Truncation};
 use crate::error::{DirectoryError, StorageError, is_full};
-use crate::format::journal::{self, Frames, Target};
+use crate::format::journal::Appended;
+use crate::journal::contents::{Contents, JournalFile, Target};
+use crate::journal::replay::{Replay, offsets_of};
+use crate::log::CopySource;
 use crate::names;
 use crate::threads::on_threads;
 
@@ -19,13 +24,21 @@ const MAX_SHARE: u64 = 50;
 const OPEN_SEGMENTS: usize = 512;
 const SYNC_THREADS: usize = 8;
 
-/// A journal file whose records are durable in their segments.
-pub(super) struct Replayed {
-    path: PathBuf,
-    /// Where it is kept if it is corrupt.
-    aside: PathBuf,
-    is_corrupt: bool,
+/// What the start knows about the segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Segments {
+    /// A clean shutdown has closed them, so a journal is left over from an earlier copy of the directory.
+    Closed,
+    /// The page cache has survived.
+    Cached,
+    /// They may lack whatever was not fsynced.
+    Torn,
+    /// They were copied from a node that was not shut down cleanly.
+    Copied,
 }
+
+/// The open segments of a replay by token, each with its path.
+type Replays<'t> = BTreeMap<u64, (&'t Path, Replay)>;
 
 impl LogDirectory {
     /// Lets [`crate::sync_through_journal`] use up to this many bytes. Call it once, after [`LogDirectory::load`].
@@ -39,50 +52,69 @@ impl LogDirectory {
         names::CORRUPT_JOURNALS.into_iter().map(|name| self.path.join(name)).filter(|it| self.disk.exists(it)).collect()
     }
 
-    /// Makes the journal's records durable in their segments. [`LogDirectory::retire_journal`] must follow.
-    pub(super) fn replay_journal(&self, is_same_boot: bool) -> Result<Vec<Replayed>, DirectoryError> {
-        let entries = self.disk.list(&self.path).map_err(|error| DirectoryError::io("list", &self.path, error))?;
-        let mut journals = Vec::new();
-        for (name, aside) in names::JOURNALS.into_iter().zip(names::CORRUPT_JOURNALS) {
-            if entries.iter().any(|entry| entry.name == name) {
-                journals.push(Replayed { path: self.path.join(name), aside: self.path.join(aside), is_corrupt: false });
+    /// The length of the journal's files, and how often they were fsynced for acknowledgements.
+    pub fn journal_usage(&self) -> (u64, u64) {
+        self.health.journal.usage()
+    }
+
+    /// Fsyncs the segments if a file of the journal was removed. Call it every second: until then, a power failure would
+    /// lose the records in that file.
+    pub fn check_journal(&self) -> Result<(), StorageError> {
+        self.health.journal.check(&self.health)
+    }
+
+    /// Makes the journal's records durable in their segments or in copies. [`LogDirectory::retire_journal`] must follow.
+    pub(super) fn replay_journal(&self, segments: Segments) -> Result<Vec<JournalFile>, DirectoryError> {
+        let Contents { mut files, targets } = Contents::read(&self.disk, &self.path)?;
+        if !targets.is_empty() && segments != Segments::Closed {
+            let directory = self.path.display();
+            tracing::info!(%directory, segments = targets.len(), "recovering the segments that the journal covers");
+        }
+
+        for targets in targets.chunks(OPEN_SEGMENTS).filter(|_| !canary::planted("journal-not-replayed")) {
+            let mut replays = Replays::new();
+            for target in targets {
+                let Some(path) = &target.path else { continue };
+                let file = self.disk.open(path, Open::ReadWrite).map_err(|it| DirectoryError::io("open", path, it))?;
+                replays.insert(target.token, (path, Replay::new(file, target.next_offset)));
+            }
+
+            let is_placed = self.replay_files(&files, &mut replays, segments)?;
+            self.sync_replayed(&replays)?;
+            if !is_placed || replays.len() < targets.len() {
+                self.keep_unplaced(&mut files, targets, &replays)?;
             }
         }
-        if journals.is_empty() {
-            return Ok(journals);
+
+        for file in &mut files {
+            // A copy is read while frames are written, so it can have holes. What they cost shows as unplaced entries.
+            file.has_hole &= matches!(segments, Segments::Cached | Segments::Torn);
         }
-        let targets = journal::targets(&self.disk, &self.path);
-        let targets = targets.map_err(|(path, error)| DirectoryError::io("list", &path, error))?;
-        let directory = self.path.display();
-        tracing::info!(%directory, segments = targets.len(), "recovering the segments that the journal covers");
-        for targets in targets.chunks(OPEN_SEGMENTS) {
-            let open = |target: &Target| {
-                let file = self.disk.open(&target.path, Open::ReadWrite);
-                file.map_err(|error| DirectoryError::io("open", &target.path, error))
-            };
-            let files: Vec<File> = targets.iter().map(open).collect::<Result<_, _>>()?;
-            let segments: Vec<_> = targets.iter().zip(files).collect();
-            for journal in journals.iter_mut().filter(|_| !types::canary::planted("journal-not-replayed")) {
-                journal.is_corrupt |= self.replay_file(&journal.path, &segments, is_same_boot)?;
-            }
-            // A simulated disk needs a repeatable order.
-            let threads = if self.disk.is_memory() { 1 } else { SYNC_THREADS };
-            let synced = on_threads(threads, &segments, |(target, file)| {
-                file.sync_data().map_err(|error| self.replay_failed("sync", target, error))
-            });
-            synced.into_iter().collect::<Result<(), _>>()?;
-        }
-        Ok(journals)
+        Ok(files)
     }
 
     /// Removes the replayed files, or sets them aside. `vltava-run` must be durably gone: with it and without a corrupt
     /// journal, the start after an interrupted one would take the logs for intact.
-    pub(super) fn retire_journal(&self, journals: &[Replayed]) -> Result<(), DirectoryError> {
-        if journals.is_empty() {
+    pub(super) fn retire_journal(&self, files: &[JournalFile], segments: Segments) -> Result<(), DirectoryError> {
+        let guard = self.path.join(names::JOURNAL_GUARD);
+        let has_guard = self.disk.exists(&guard);
+        if files.is_empty() && !has_guard {
             return Ok(());
         }
-        for Replayed { path, aside, is_corrupt } in journals {
-            if *is_corrupt {
+
+        if files.is_empty() && segments == Segments::Torn {
+            let aside = self.path.join(names::CORRUPT_JOURNALS[0]);
+            let directory = self.path.display();
+            tracing::error!(%directory, "the journal was removed, so the logs may lack acknowledged records");
+            self.health.run.note_discarded_batches();
+            self.disk.open(&aside, Open::Create).map_err(|error| DirectoryError::io("create", &aside, error))?;
+        }
+        if has_guard {
+            self.disk.remove_dir_all(&guard).map_err(|error| DirectoryError::io("remove", &guard, error))?;
+        }
+
+        for JournalFile { path, aside, has_hole, has_leftovers, .. } in files {
+            if *has_hole || *has_leftovers {
                 let file = aside.display();
                 tracing::error!(%file, "the journal is corrupt, so the logs may lack acknowledged records; check the disk");
                 self.health.run.note_discarded_batches();
@@ -91,49 +123,144 @@ impl LogDirectory {
                 self.disk.remove_file(path).map_err(|error| DirectoryError::io("remove", path, error))?;
             }
         }
-        // Recovery truncates segments, and does not wait until their markers are durably gone.
+        // Recovery truncates segments without withdrawing their entries.
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))
     }
 
-    /// Follows the close of all logs. The caller fsyncs the directory.
-    pub(super) fn remove_journal(&self) -> Result<(), StorageError> {
-        // A file that stays by mistake does no harm, because no log has a marker.
-        let mut present =
-            names::JOURNALS.into_iter().map(|name| self.path.join(name)).filter(|it| self.disk.exists(it));
-        present.try_for_each(|path| self.disk.remove_file(&path).map_err(|error| self.failed("remove", &path, error)))
+    /// Returns true if these segments have all their entries now.
+    fn replay_files(
+        &self,
+        files: &[JournalFile],
+        replays: &mut Replays<'_>,
+        segments: Segments,
+    ) -> Result<bool, DirectoryError> {
+        let mut is_placed = Vec::new();
+        for file in files {
+            is_placed.push(self.replay_file(file, replays, segments)?);
+        }
+
+        // The files do not say which is older, and the entries of the first may continue those of the second.
+        if let [first @ false, _] = &mut is_placed[..] {
+            *first = self.replay_file(&files[0], replays, segments)?;
+        }
+        Ok(!is_placed.contains(&false))
     }
 
-    /// Writes a file's entries into these segments. Returns whether the file is corrupt.
     fn replay_file(
         &self,
-        journal: &Path,
-        segments: &[(&Target, File)],
-        is_same_boot: bool,
+        file: &JournalFile,
+        replays: &mut Replays<'_>,
+        segments: Segments,
     ) -> Result<bool, DirectoryError> {
-        // A copy of a partition's directory has the same token.
-        let mut by_token: BTreeMap<u64, Vec<&(&Target, File)>> = BTreeMap::new();
-        segments.iter().for_each(|segment| by_token.entry(segment.0.token).or_default().push(segment));
-        let unreadable = |error| DirectoryError::io("read", journal, error);
-        let mut frames = self.disk.open(journal, Open::Read).and_then(Frames::new).map_err(unreadable)?;
-        while let Some(frame) = frames.next().map_err(unreadable)? {
-            for entry in frame.entries() {
-                for (target, file) in by_token.get(&entry.token).into_iter().flatten().copied() {
-                    // After a kill, the page cache has the bytes, unless the disk was remounted. After a failed
-                    // fsync, it may have them and never write them, so they must be written again.
-                    if is_same_boot && entry.is_in(file) {
-                        continue;
-                    }
-                    let write = || file.write_all_at(&[IoSlice::new(entry.bytes)], entry.position);
-                    self.health.insist(is_full, write).map_err(|error| self.replay_failed("write", target, error))?;
+        let mut is_placed = true;
+        file.each_entry(&self.disk, |token, entry| {
+            if let Some((path, replay)) = replays.get_mut(&token) {
+                is_placed &=
+                    self.place(&entry, replay, segments).map_err(|it| self.replay_failed("write", path, it))?;
+            }
+            Ok(())
+        })?;
+        Ok(is_placed)
+    }
+
+    /// Returns true if the segment has the entry afterwards.
+    fn place(&self, entry: &Appended<'_>, replay: &mut Replay, segments: Segments) -> io::Result<bool> {
+        let is_present = entry.is_in(&replay.file);
+        if segments == Segments::Closed || !is_present && !replay.accepts(entry)? {
+            return Ok(is_present);
+        }
+
+        // After a failed fsync, the page cache may have the bytes and never write them, so they are written again.
+        if !is_present || segments != Segments::Cached {
+            let write = || replay.file.write_all_at(&[IoSlice::new(entry.bytes)], entry.position);
+            self.health.insist(is_full, write)?;
+        }
+        replay.note_placed(entry);
+        Ok(true)
+    }
+
+    fn sync_replayed(&self, replays: &Replays<'_>) -> Result<(), DirectoryError> {
+        let mut segments: Vec<_> = replays.values().collect();
+        segments.sort_by_key(|(path, _)| *path);
+
+        // A simulated disk needs a repeatable order.
+        let threads = if self.disk.is_memory() { 1 } else { SYNC_THREADS };
+        let synced = on_threads(threads, &segments, |(path, replay)| {
+            replay.file.sync_data().map_err(|error| self.replay_failed("sync", path, error))
+        });
+        synced.into_iter().collect()
+    }
+
+    /// Copies the entries that their segments lack, unless retention or compaction explains that.
+    fn keep_unplaced(
+        &self,
+        files: &mut [JournalFile],
+        targets: &[Target],
+        replays: &Replays<'_>,
+    ) -> Result<(), DirectoryError> {
+        let cleaned_to = self.cleaned_to().map_err(|error| self.unwritten(names::CLEANED_TO, &error))?;
+        let mut unplaced: BTreeMap<u64, (&Target, BTreeMap<Offset, Vec<u8>>)> =
+            targets.iter().map(|target| (target.token, (target, BTreeMap::new()))).collect();
+        for file in files.iter() {
+            file.each_entry(&self.disk, |token, entry| {
+                let Some((target, batches)) = unplaced.get_mut(&token) else { return Ok(()) };
+                // The line says nothing about the records of an earlier topic, or of a removed directory.
+                let cleaned = cleaned_to.get(&target.name.partition).filter(|_| target.has_log);
+                let kept_from = target.first_offset.max(cleaned.copied().unwrap_or(0));
+                let is_obsolete = offsets_of(entry.bytes).is_none_or(|offsets| offsets.end <= kept_from);
+                if !is_obsolete && !replays.get(&token).is_some_and(|(_, replay)| entry.is_in(&replay.file)) {
+                    let found = Batches::stored(entry.bytes).flatten();
+                    batches.extend(found.map(|batch| (batch.base_offset(), batch.bytes().to_vec())));
                 }
+                Ok(())
+            })?;
+        }
+
+        for (target, batches) in unplaced.into_values().filter(|(_, batches)| !batches.is_empty()) {
+            let bytes = batches.into_values().collect::<Vec<_>>().concat();
+            let omitted_bytes =
+                self.keep_batches(target, &bytes).map_err(|it| self.unwritten(names::JOURNALS[0], &it))?;
+            for file in files.iter_mut().filter(|file| omitted_bytes > 0 && file.has_token(target.token)) {
+                file.has_leftovers = true;
             }
         }
-        Ok(frames.hole.is_some())
+        Ok(())
+    }
+
+    /// Returns the number of bytes that did not fit into the limit for copies.
+    fn keep_batches(&self, target: &Target, bytes: &[u8]) -> Result<u64, StorageError> {
+        let partition = &target.name.partition;
+        let offsets = offsets_of(bytes).unwrap_or_default();
+        let slice = in_memory(bytes).map_err(|error| StorageError::io("read", &self.path, error))?;
+        let source = CopySource {
+            partition,
+            topic_id: target.name.topic_id,
+            epoch: Batches::stored(bytes).flatten().next().map_or(NO_EPOCH, |batch| batch.leader_epoch()),
+            offsets: offsets.clone(),
+            high_watermark: -1,
+            each_slice: &|visit| visit(offsets.start, slice.clone()),
+        };
+        let (copy, omitted_bytes) = self.write_copy(source, Truncation::Unplaced)?;
+
+        self.health.run.note_discarded_batches();
+        tracing::error!(
+            %partition, first_offset = offsets.start, last_offset = offsets.end - 1, copy = %copy.display(), omitted_bytes,
+            "keeping a copy of journal entries that do not continue their segment"
+        );
+        Ok(omitted_bytes)
     }
 
     /// The page cache may have dropped records now, so the next start must not rely on it.
-    fn replay_failed(&self, operation: &'static str, target: &Target, error: io::Error) -> DirectoryError {
+    fn replay_failed(&self, operation: &'static str, segment: &Path, error: io::Error) -> DirectoryError {
         self.health.run.discard();
-        DirectoryError::io(operation, &target.path, error)
+        DirectoryError::io(operation, segment, error)
     }
+}
+
+fn in_memory(bytes: &[u8]) -> io::Result<FileSlice> {
+    let disk = Disk::memory();
+    disk.create_dir_all(Path::new("/journal"))?;
+    let file = disk.open(Path::new("/journal/batches"), Open::Create)?;
+    file.write_all_at(&[IoSlice::new(bytes)], 0)?;
+    Ok(FileSlice { file, position: 0, length: u32::try_from(bytes.len()).map_err(io::Error::other)?, bytes: None })
 }

@@ -10,6 +10,7 @@ use types::{CLUSTER_METADATA, Offset, SharedSort, TopicPartition};
 
 use super::LogDirectory;
 use super::changes::{Listing, first_offset, has_lost_records};
+use super::journal::Segments;
 use super::progress::Progress;
 use super::run::RunFile;
 use crate::error::{DirectoryError, StorageError};
@@ -65,8 +66,7 @@ struct LastRun {
     closed: Option<Vec<ClosedLog>>,
     recovery_points: Offsets,
     log_starts: Offsets,
-    /// It was killed, and the machine has not restarted.
-    is_same_boot: bool,
+    segments: Segments,
 }
 
 impl LastRun {
@@ -125,11 +125,19 @@ impl LogDirectory {
     ) -> Result<LoadedLogs, DirectoryError> {
         let mut last = self.last_run()?;
         let mut run = self.read_run();
-        last.is_same_boot &= !run.as_ref().is_some_and(RunFile::names_other_boot);
-        let journals = self.replay_journal(last.is_same_boot)?;
+        if last.segments == Segments::Cached && run.as_ref().is_some_and(RunFile::names_other_boot) {
+            last.segments = Segments::Torn;
+        }
+        let is_copy = last.segments == Segments::Copied;
+        if is_copy {
+            let directory = self.path.display();
+            tracing::warn!(%directory, "the directory was copied without a clean shutdown; reading all segments");
+        }
+        let journals = self.replay_journal(last.segments)?;
         let stopped_run = run.take_if(|_| last.mark.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
-        let closed_end = |partition: &TopicPartition| run.as_ref().map_or(0, |run| run.closed_end(partition));
+        let closed_end =
+            |partition: &TopicPartition| run.as_ref().filter(|_| !is_copy).map_or(0, |run| run.closed_end(partition));
         let sources =
             on_threads(threads, &partitions, |partition| self.source_of(partition, &last, closed_end(partition)));
         self.remove_stale_lines(&partitions, &sources, &last)?;
@@ -159,8 +167,8 @@ impl LogDirectory {
             self.remove(name)?;
         }
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
-        self.retire_journal(&journals)?;
-        let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
+        self.retire_journal(&journals, last.segments)?;
+        let mut high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
         // A later start must not take the corruption for an incomplete end either.
         for FailedLog { partition, error } in &loaded.failed {
@@ -183,12 +191,31 @@ impl LogDirectory {
             log.advance_high_watermark(offset_of(&high_watermarks, log.partition()));
         }
         self.load_deletions(&loaded.logs);
-        self.update_checkpoints(&loaded, &partitions, &last)?;
+
+        // A crash can come between the deletion of a log and that of its checkpoint lines.
+        let epochs = self.committed_epochs();
+        let mut recovery_points = last.recovery_points.clone();
+        let listed =
+            high_watermarks.keys().chain(recovery_points.keys()).chain(run.iter().flat_map(RunFile::partitions));
+        let absent = listed.filter(|it| partitions.binary_search(it).is_err()).cloned().collect();
+        for partition in self.deleted_among(absent, &epochs)? {
+            high_watermarks.remove(&partition);
+            recovery_points.remove(&partition);
+            run.iter_mut().for_each(|run| run.forget(&partition));
+        }
+
+        let is_short = self
+            .record_losses(&loaded, &high_watermarks, &last.log_starts, &epochs)
+            .map_err(|error| self.unwritten(names::LOSSES, &error))?;
+        if is_copy {
+            self.remove_gap_limits(&partitions)?;
+        }
+        self.update_checkpoints(&loaded, &partitions, &last, is_short)?;
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
         loaded.clean_broker_epoch =
             last.mark.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
         if let Some(run) = run.filter(|_| is_complete) {
-            self.check_run(run, &loaded, &last.recovery_points, &high_watermarks);
+            self.check_run(run, &loaded, &recovery_points, &high_watermarks);
         }
         if let Some(run) = stopped_run {
             self.check_stopped_run(run, &loaded);
@@ -209,8 +236,19 @@ impl LogDirectory {
             None => None,
         };
         let (recovery_points, log_starts) = (self.offsets(names::RECOVERY_POINTS)?, self.offsets(names::LOG_STARTS)?);
-        let is_same_boot = self.is_same_boot() && mark.is_none();
-        Ok(LastRun { mark, closed, recovery_points, log_starts, is_same_boot })
+        let after_crash = self.read_boot();
+        let segments = if mark.is_some() { Segments::Closed } else { after_crash };
+        Ok(LastRun { mark, closed, recovery_points, log_starts, segments })
+    }
+
+    /// The gap limits of a copy can be older than its segments. Without them, its gaps count as inherited.
+    fn remove_gap_limits(&self, partitions: &[TopicPartition]) -> Result<(), DirectoryError> {
+        for partition in partitions {
+            let path = self.path.join(names::partition_directory(partition));
+            let removed = super::changes::remove_gap_limits(&self.disk, &path);
+            removed.map_err(|error| DirectoryError::io("remove", &path, error))?;
+        }
+        Ok(())
     }
 
     /// Compares a partition's directory with the summary. Changes nothing.
@@ -218,7 +256,8 @@ impl LogDirectory {
         let mut hints = Hints {
             recovery_point: offset_of(&last.recovery_points, partition),
             closed_end,
-            is_same_boot: last.is_same_boot,
+            is_same_boot: last.segments == Segments::Cached,
+            is_copy: last.segments == Segments::Copied,
             log_start: offset_of(&last.log_starts, partition),
             may_be_tiered: self.may_be_tiered.load(Ordering::Relaxed) && *partition.topic != *CLUSTER_METADATA,
             // Kafka's mark covers all logs. Vltava's covers those in the summary.
@@ -307,7 +346,8 @@ impl LogDirectory {
         }
         let progress = Progress::new(&self.path, &self.clock, from_files.len());
         let results = on_threads(threads, &from_files, |&(partition, hints)| {
-            let loaded = self.load_one(partition, hints, &options(partition));
+            let closed = last.closed(partition).map_or(&[][..], |it| &it.summary.segments);
+            let loaded = self.load_one(partition, hints, closed, &options(partition));
             progress.advance();
             loaded
         });
@@ -363,6 +403,7 @@ impl LogDirectory {
         loaded: &LoadedLogs,
         partitions: &[TopicPartition],
         last: &LastRun,
+        is_short: bool,
     ) -> Result<(), DirectoryError> {
         if !loaded.failed.is_empty() {
             for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS] {
@@ -382,13 +423,13 @@ impl LogDirectory {
             self.write_recovery_points(&loaded.logs).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
         }
         // The old high watermark must not cover records that are appended in place of the lost ones.
-        if !loaded.shortened.is_empty() {
+        if is_short || !loaded.shortened.is_empty() {
             self.write_high_watermarks(&loaded.logs).map_err(|error| self.unwritten(names::HIGH_WATERMARKS, &error))?;
         }
         Ok(())
     }
 
-    fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
+    pub(super) fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
         let kind = if error.is_full() { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
         DirectoryError::io("write", &self.path.join(name), io::Error::new(kind, error.to_string()))
     }
@@ -397,11 +438,12 @@ impl LogDirectory {
         &self,
         partition: &TopicPartition,
         hints: Hints,
+        closed: &[(Offset, u64)],
         options: &LogOptions,
     ) -> Result<Summary, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let home = Arc::new(Home::new(self.disk.clone(), partition.clone(), path, self.health.clone()));
-        crate::log::load(&home, options, hints, &|source| self.keep_discarded(source))
+        crate::log::load(&home, options, hints, closed, &|source| self.keep_discarded(source))
     }
 
     fn partitions(&self) -> Result<Vec<TopicPartition>, DirectoryError> {

@@ -3,11 +3,13 @@
 mod boot;
 mod changes;
 mod checkpoints;
+mod cleaned;
 mod copies;
 mod deferred;
 mod identity;
 mod journal;
 mod load;
+mod losses;
 mod many;
 mod missing;
 mod moves;
@@ -38,6 +40,7 @@ pub use run::Run;
 pub use scan_files::ScanFile;
 
 use crate::error::DirectoryError;
+use crate::format::losses::Loss;
 use crate::format::properties::{self, MetaProperties};
 use crate::log::Log;
 use crate::names;
@@ -58,9 +61,15 @@ pub struct LogDirectory {
     /// What the checkpoint files hold, so that nothing is written twice.
     written: Mutex<Written>,
     kept: Mutex<Kept>,
+    /// `None` until `cleaner-offset-checkpoint` is read.
+    cleaned: Mutex<Option<cleaned::CleanedOffsets>>,
     /// Names of directories that replicas are copied to.
     futures: Mutex<BTreeSet<String>>,
     copies: Mutex<copies::CopyBudget>,
+    /// The content of `vltava-lost-offsets`.
+    losses: Mutex<Vec<Loss>>,
+    /// Held while that file is changed.
+    reviewing: Mutex<()>,
     /// Truncated logs whose checkpoints are not lowered yet.
     truncated: Mutex<BTreeMap<TopicPartition, Weak<Log>>>,
     _lock: Option<Lock>,
@@ -121,8 +130,11 @@ impl LogDirectory {
             may_be_tiered: AtomicBool::new(false),
             written: Mutex::default(),
             kept: Mutex::default(),
+            cleaned: Mutex::default(),
             futures: Mutex::default(),
             copies: Mutex::default(),
+            losses: Mutex::default(),
+            reviewing: Mutex::default(),
             truncated: Mutex::default(),
             _lock: Some(lock),
         };
@@ -143,8 +155,11 @@ impl LogDirectory {
             may_be_tiered: AtomicBool::new(false),
             written: Mutex::default(),
             kept: Mutex::default(),
+            cleaned: Mutex::default(),
             futures: Mutex::default(),
             copies: Mutex::default(),
+            losses: Mutex::default(),
+            reviewing: Mutex::default(),
             truncated: Mutex::default(),
             _lock: None,
         };

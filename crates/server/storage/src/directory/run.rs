@@ -1,6 +1,6 @@
 //! Decides whether the logs survived an unclean shutdown.
 //!
-//! They did if the page cache survived (the boot id is the same), or if the process fsynced before it acknowledged.
+//! They did if the page cache survived (the boot id and the mount are the same), or if the process fsynced before it acknowledged.
 //! Files can still have been removed, cut or restored from a copy, so each log must also reach its recovery point, its
 //! checkpointed high watermark and its line in `vltava-run`, and its identity file must be the original.
 
@@ -57,6 +57,15 @@ impl RunFile {
         self.header.boot_id.is_some() && !self.is_same_boot
     }
 
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.logs.ends.iter().filter(|(_, end)| **end > 0).map(|(partition, _)| partition)
+    }
+
+    /// The process ended after it had deleted this log, and before it had said so here.
+    pub(super) fn forget(&mut self, partition: &TopicPartition) {
+        self.logs.ends.remove(partition);
+    }
+
     /// The base offset of a log's last segment, or 0 if a power failure may have torn the earlier ones.
     pub(super) fn closed_end(&self, partition: &TopicPartition) -> Offset {
         let segments = self.logs.segments.get(partition).filter(|_| self.is_same_boot);
@@ -94,7 +103,7 @@ impl LogDirectory {
         self.health.check().map_err(|error| io::Error::other(error.to_string()))?;
         let header = Header {
             broker_epoch: run.broker_epoch,
-            boot_id: self.disk.boot_id().filter(|_| run.is_intact && !run.has_rebooted),
+            boot_id: self.cache_id().filter(|_| run.is_intact && !run.has_rebooted),
             is_synced: run.is_synced && run.is_intact,
             meta_changed_ns: self.disk.changed_ns(&self.path.join(names::META))?,
             covered: run.covered.clone(),
@@ -128,7 +137,7 @@ impl LogDirectory {
     fn read_run_from(&self, name: &str) -> Option<RunFile> {
         let path = self.path.join(name);
         let (header, logs) = run_file::decode(&self.disk.read(&path).ok()?)?;
-        let is_same_boot = header.boot_id.is_some() && header.boot_id == self.disk.boot_id();
+        let is_same_boot = header.boot_id.as_ref().is_some_and(|id| self.is_current_cache(id));
         Some(RunFile { header, is_same_boot, logs, changed_ns: self.disk.changed_ns(&path).ok()? })
     }
 

@@ -1,31 +1,44 @@
-//! The journal's files, and the markers that tie its entries to segments. Format version 1; integers are big-endian.
+//! The journal's files and markers. Format version 2; integers are big-endian.
 //!
 //! ```text
 //!  file    frames, each at a multiple of 512 bytes, then whatever an earlier pass has left
 //!  frame   version u8 · pass u64 · length u32 · CRC-32C u32 of the entries and the fields before · entries
-//!  entry   token u64 · position u64 · length u32 · bytes of the segment
+//!  entry   kind u8 · token u64 · the fields of its kind
+//!    1     segment:   base offset i64 · topic id · length u32 · the name of the partition's directory
+//!    2     batches:   position u64 · previous batch · length u32 · bytes of the segment
+//!    3     withdrawn: no fields
+//!  previous batch     base offset i64 · leader epoch i32 · CRC u32 · size u32
 //!  marker  an empty file `<base offset>.journal-<token>.deleted` next to the segment
 //! ```
+//!
+//! Version 1 has only batches, as `token u64 · position u64 · length u32 · bytes`, and only the marker names their
+//! segment. The marker also makes a build that reads only version 1 open the journal, and reject it.
 //!
 //! A pass fills a file from its start. Its number is random, so the records in an entry cannot imitate a frame. A file
 //! that no log depends on starts with an empty frame of pass 0, which a zeroed sector cannot be mistaken for.
 
 use std::io;
-use std::path::{Path, PathBuf};
 
-use runtime::{Disk, File};
-use types::Offset;
+use batch::Header as BatchHeader;
+use runtime::File;
+use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
-use crate::names::{self, DirectoryName};
+use crate::names;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+const FIRST_VERSION: u8 = 1;
+const SEGMENT: u8 = 1;
+const BATCHES: u8 = 2;
+const WITHDRAWN: u8 = 3;
 /// A frame shares no sector with an earlier one, so a torn write cannot reach that.
 pub(crate) const ALIGNMENT: u64 = 512;
 /// A writer starts another frame instead of growing one beyond this.
 pub(crate) const MAX_FRAME_BYTES: usize = 8 * 1024 * 1024;
 const FRAME_HEADER: usize = 17;
 const CRC_AT: usize = 13;
-const ENTRY_HEADER: usize = 20;
+/// The bytes before an entry's batches, and before a segment entry's name.
+const ENTRY_HEADER: usize = 41;
+const SEGMENT_HEADER: usize = 37;
 /// The search for a frame behind an invalid one reads this much at once.
 const SEARCH_BYTES: usize = 256 * 1024;
 /// Records can look like headers, so the search for the pass of a file with an invalid start tries only this many.
@@ -33,7 +46,7 @@ const MAX_CANDIDATES: usize = 256;
 const FREE_PASS: u64 = 0;
 const MARKER_PREFIX: &str = "journal-";
 
-/// The marker that makes the entries with this token apply to the segment with this base offset.
+/// The marker of a segment whose new batches go to the journal with this token.
 pub(crate) fn marker_name(base_offset: Offset, token: u64) -> String {
     names::file_name(base_offset, &format!("{MARKER_PREFIX}{token:016x}{}", names::DELETED))
 }
@@ -45,46 +58,115 @@ pub(crate) fn parse_marker(name: &str) -> Option<(Offset, u64)> {
     Some((base_offset, u64::from_str_radix(digits, 16).ok()?))
 }
 
-/// A segment with a marker.
-pub(crate) struct Target {
-    pub token: u64,
-    pub path: PathBuf,
+/// What tells a batch from any other that could stand in its place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BatchId {
+    base_offset: Offset,
+    leader_epoch: LeaderEpoch,
+    crc: u32,
+    pub size: u32,
 }
 
-/// The segments of a log directory that have a marker, in the order of their paths. An error names its directory.
-pub(crate) fn targets(disk: &Disk, directory: &Path) -> Result<Vec<Target>, (PathBuf, io::Error)> {
-    let list = |path: &Path| disk.list(path).map_err(|error| (path.to_owned(), error));
-    let mut targets = Vec::new();
-    for entry in list(directory)? {
-        if !entry.is_dir || !matches!(names::parse_directory(&entry.name), DirectoryName::Partition(_)) {
-            continue;
-        }
-        let home = directory.join(&entry.name);
-        let files = list(&home)?;
-        for (base_offset, token) in files.iter().filter_map(|file| parse_marker(&file.name)) {
-            let name = names::file_name(base_offset, names::LOG);
-            // Retention may have deleted it.
-            if files.iter().any(|file| file.name == name) {
-                targets.push(Target { token, path: home.join(name) });
-            }
+impl BatchId {
+    #[inline]
+    pub(crate) fn of(header: &BatchHeader) -> BatchId {
+        BatchId {
+            base_offset: header.base_offset(),
+            leader_epoch: header.leader_epoch(),
+            crc: header.crc(),
+            size: header.size() as u32,
         }
     }
-    Ok(targets)
 }
 
-/// Bytes that belong at a position of a segment.
+/// The segment that a token stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentName {
+    pub partition: TopicPartition,
+    pub topic_id: Uuid,
+    pub base_offset: Offset,
+}
+
+impl SegmentName {
+    /// What its entry takes in a frame.
+    pub(crate) fn entry_size(&self) -> usize {
+        SEGMENT_HEADER + names::partition_directory(&self.partition).len()
+    }
+}
+
+/// Whole batches that belong at a position of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry<'a> {
-    pub token: u64,
+pub(crate) struct Appended<'a> {
     pub position: u64,
+    /// The batch that ends at `position`. `None` in version 1.
+    pub previous: Option<BatchId>,
     pub bytes: &'a [u8],
 }
 
-impl Entry<'_> {
+impl Appended<'_> {
     /// Does the segment have these bytes?
     pub(crate) fn is_in(&self, segment: &File) -> bool {
         let mut found = vec![0; self.bytes.len()];
         segment.read_exact_at(&mut found, self.position).is_ok() && found == self.bytes
+    }
+}
+
+/// What a frame says about a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Entry<'a> {
+    /// Precedes the token's first batches in each file.
+    Segment(SegmentName),
+    Batches(Appended<'a>),
+    /// The segment is fsynced and is about to change, so none of the token's entries applies any more.
+    Withdrawn,
+}
+
+/// The rest of a frame.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (field, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*field)
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = u32::from_be_bytes(self.take()?);
+        let (bytes, rest) = self.0.split_at_checked(length as usize)?;
+        self.0 = rest;
+        Some(bytes)
+    }
+
+    fn entry(&mut self, version: u8) -> Option<(u64, Entry<'a>)> {
+        let [kind] = if version == FIRST_VERSION { [BATCHES] } else { self.take()? };
+        let token = u64::from_be_bytes(self.take()?);
+        let entry = match kind {
+            SEGMENT => {
+                let base_offset = Offset::from_be_bytes(self.take()?);
+                let topic_id = Uuid::from_bytes(self.take()?);
+                let partition = names::parse_partition(std::str::from_utf8(self.bytes()?).ok()?)?;
+                Entry::Segment(SegmentName { partition, topic_id, base_offset })
+            }
+            BATCHES => {
+                // A segment is smaller than 4 GiB, and sums of positions must not overflow.
+                let position = u32::try_from(u64::from_be_bytes(self.take()?)).ok()?.into();
+                let previous = if version == FIRST_VERSION { None } else { Some(self.batch_id()?) };
+                Entry::Batches(Appended { position, previous, bytes: self.bytes()? })
+            }
+            WITHDRAWN => Entry::Withdrawn,
+            _ => return None,
+        };
+        Some((token, entry))
+    }
+
+    fn batch_id(&mut self) -> Option<BatchId> {
+        Some(BatchId {
+            base_offset: Offset::from_be_bytes(self.take()?),
+            leader_epoch: LeaderEpoch::from_be_bytes(self.take()?),
+            crc: u32::from_be_bytes(self.take()?),
+            size: u32::from_be_bytes(self.take()?),
+        })
     }
 }
 
@@ -111,18 +193,43 @@ impl Frame {
         self.0.len() + ENTRY_HEADER + length <= limit.min(MAX_FRAME_BYTES)
     }
 
-    /// Adds an entry whose bytes `read` supplies. After an error the frame is unchanged.
-    pub(crate) fn add<E>(
+    fn begin_entry(&mut self, kind: u8, token: u64) {
+        self.0.push(kind);
+        self.0.extend_from_slice(&token.to_be_bytes());
+    }
+
+    pub(crate) fn add_segment(&mut self, token: u64, segment: &SegmentName) {
+        let directory = names::partition_directory(&segment.partition);
+        self.begin_entry(SEGMENT, token);
+        self.0.extend_from_slice(&segment.base_offset.to_be_bytes());
+        self.0.extend_from_slice(&segment.topic_id.to_bytes());
+        self.0.extend_from_slice(&(directory.len() as u32).to_be_bytes());
+        self.0.extend_from_slice(directory.as_bytes());
+    }
+
+    /// Adds batches whose bytes `read` supplies. After an error the frame is unchanged.
+    pub(crate) fn add_batches<E>(
         &mut self,
         (token, position, length): (u64, u64, usize),
+        previous: BatchId,
         read: impl FnOnce(&mut [u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let start = self.0.len();
-        self.0.extend_from_slice(&token.to_be_bytes());
+        self.begin_entry(BATCHES, token);
         self.0.extend_from_slice(&position.to_be_bytes());
+        self.0.extend_from_slice(&previous.base_offset.to_be_bytes());
+        self.0.extend_from_slice(&previous.leader_epoch.to_be_bytes());
+        self.0.extend_from_slice(&previous.crc.to_be_bytes());
+        self.0.extend_from_slice(&previous.size.to_be_bytes());
         self.0.extend_from_slice(&(length as u32).to_be_bytes());
+        debug_assert_eq!(self.0.len(), start + ENTRY_HEADER);
+
         self.0.resize(start + ENTRY_HEADER + length, 0);
         read(&mut self.0[start + ENTRY_HEADER..]).inspect_err(|_| self.0.truncate(start))
+    }
+
+    pub(crate) fn add_withdrawal(&mut self, token: u64) {
+        self.begin_entry(WITHDRAWN, token);
     }
 
     /// What it takes in a file.
@@ -142,16 +249,10 @@ impl Frame {
         self.0
     }
 
-    pub(crate) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
-        let mut rest = &self.0[FRAME_HEADER..];
-        std::iter::from_fn(move || {
-            let (token, after) = rest.split_first_chunk()?;
-            let (position, after) = after.split_first_chunk()?;
-            let (length, after) = after.split_first_chunk()?;
-            let (bytes, after) = after.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-            rest = after;
-            Some(Entry { token: u64::from_be_bytes(*token), position: u64::from_be_bytes(*position), bytes })
-        })
+    /// The entries of a frame that was read, each with its token.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (u64, Entry<'_>)> {
+        let mut fields = Fields(&self.0[FRAME_HEADER..]);
+        std::iter::from_fn(move || fields.entry(self.0[0]))
     }
 }
 
@@ -169,6 +270,10 @@ struct Header {
 }
 
 impl Header {
+    fn is_known(&self) -> bool {
+        (FIRST_VERSION..=VERSION).contains(&self.version)
+    }
+
     fn parse(bytes: &[u8]) -> Option<Header> {
         let (version, rest) = bytes.split_first()?;
         let (pass, rest) = rest.split_first_chunk()?;
@@ -224,7 +329,7 @@ impl Frames {
             return Ok(first.pass);
         }
         let later = self.pass_of_later_frame()?;
-        let Some(first) = first.filter(|it| it.version == VERSION) else { return Ok(later) };
+        let Some(first) = first.filter(Header::is_known) else { return Ok(later) };
         // A torn first frame has an intact header, and the frames behind it belong to the pass before.
         let has_corrupt_pass = self.frame_at(0, Header { pass: later, ..first })?.is_some();
         Ok(if has_corrupt_pass { later } else { first.pass })
@@ -234,7 +339,7 @@ impl Frames {
     fn pass_of_later_frame(&self) -> io::Result<u64> {
         let mut position = 0;
         for _ in 0..MAX_CANDIDATES {
-            position = self.find_header(position + ALIGNMENT, |it| it.version == VERSION)?;
+            position = self.find_header(position + ALIGNMENT, |it| it.is_known())?;
             let Some(header) = self.header_at(position)? else { break };
             if self.frame_at(position, header)?.is_some() {
                 return Ok(header.pass);
@@ -260,7 +365,7 @@ impl Frames {
         if checksum(&bytes) != header.crc {
             return Ok(None);
         }
-        if header.version != VERSION {
+        if !header.is_known() {
             let reason = format!("the journal has format version {}; start the version that wrote it", header.version);
             return Err(io::Error::new(io::ErrorKind::Unsupported, reason));
         }
@@ -285,10 +390,13 @@ impl Frames {
 #[cfg(test)]
 mod tests {
     use std::io::IoSlice;
+    use std::path::Path;
 
-    use runtime::Open;
+    use runtime::{Disk, Open};
 
     use super::*;
+
+    const PREVIOUS: BatchId = BatchId { base_offset: 5, leader_epoch: 2, crc: 77, size: 70 };
 
     fn frame(pass: u64, token: u64, length: usize) -> Vec<u8> {
         let mut frame = Frame::with_capacity(1, length);
@@ -296,7 +404,7 @@ mod tests {
             bytes.fill(token as u8);
             Ok(())
         };
-        frame.add((token, token * 10, length), fill).unwrap();
+        frame.add_batches((token, token * 10, length), PREVIOUS, fill).unwrap();
         frame.finish(pass)
     }
 
@@ -309,9 +417,11 @@ mod tests {
         let mut frames = Frames::new(file)?;
         let mut tokens = Vec::new();
         while let Some(frame) = frames.next()? {
-            for entry in frame.entries() {
-                assert!(entry.position == entry.token * 10 && entry.bytes.iter().all(|it| *it == entry.token as u8));
-                tokens.push(entry.token);
+            for (token, entry) in frame.entries() {
+                let Entry::Batches(entry) = entry else { panic!("{entry:?}") };
+                assert_eq!((entry.position, entry.previous), (token * 10, Some(PREVIOUS)));
+                assert!(entry.bytes.iter().all(|it| *it == token as u8));
+                tokens.push(token);
             }
         }
         Ok((tokens, frames.hole.is_some()))
@@ -359,9 +469,22 @@ mod tests {
     }
 
     #[test]
+    fn segment_and_withdrawal_entries_round_trip() {
+        let partition = TopicPartition::new("a-b", 12);
+        let segment = SegmentName { partition, topic_id: Uuid::from_bytes([3; 16]), base_offset: 900 };
+        let mut frame = Frame::with_capacity(2, 0);
+        frame.add_segment(4, &segment);
+        assert_eq!(frame.0.len(), FRAME_HEADER + segment.entry_size());
+        frame.add_withdrawal(5);
+
+        frame.0[0] = VERSION;
+        assert_eq!(frame.entries().collect::<Vec<_>>(), [(4, Entry::Segment(segment)), (5, Entry::Withdrawn)]);
+    }
+
+    #[test]
     fn later_format_is_rejected() {
         let mut content = frame(7, 1, 10);
-        content[0] = 2;
+        content[0] = VERSION + 1;
         let crc = checksum(&content[..FRAME_HEADER + ENTRY_HEADER + 10]);
         content[CRC_AT..FRAME_HEADER].copy_from_slice(&crc.to_be_bytes());
         assert_eq!(read(&content).unwrap_err().kind(), io::ErrorKind::Unsupported);

@@ -7,6 +7,7 @@ pub(crate) mod epoch_file;
 pub(crate) mod index;
 pub(crate) mod journal;
 pub(crate) mod logs_checkpoint;
+pub(crate) mod losses;
 pub(crate) mod offset_checkpoint;
 pub(crate) mod padding;
 pub(crate) mod partition_metadata;

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use runtime::{Disk, Entry, Open};
 
 use super::Damage;
-use crate::format::journal::{Frames, parse_marker, targets};
+use crate::format::journal::{self, Frames, parse_marker};
+use crate::journal::contents::Contents;
 use crate::names;
 
 /// One file of a journal.
@@ -44,7 +45,7 @@ pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
     let mut reports: Vec<_> = present(names::JOURNALS).map(|path| verify(disk, directory, path)).collect();
     for path in present(names::CORRUPT_JOURNALS) {
         let position = read(disk, directory, &path).ok().and_then(|it| it.hole).unwrap_or(0);
-        let reason = "the journal was corrupt when it was replayed, so the logs may lack acknowledged records; check \
+        let reason = "the journal was corrupt or missing at a start, so the logs may lack acknowledged records; check \
                       the disk, then remove this file";
         reports.push(JournalReport { path, segments: 0, damages: vec![Damage { position, reason: reason.into() }] });
     }
@@ -80,20 +81,18 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
 }
 
 fn read(disk: &Disk, directory: &Path, path: &Path) -> io::Result<Findings> {
-    let mut by_token: BTreeMap<u64, Vec<PathBuf>> = BTreeMap::new();
-    for target in targets(disk, directory).map_err(|(_, error)| error)? {
-        by_token.entry(target.token).or_default().push(target.path);
-    }
+    let targets = Contents::read(disk, directory).map_err(io::Error::other)?.targets;
+    let by_token: BTreeMap<u64, PathBuf> = targets.into_iter().filter_map(|it| Some((it.token, it.path?))).collect();
+
     let mut findings = Findings::default();
     let mut frames = Frames::new(disk.open(path, Open::Read)?)?;
     while let Some(frame) = frames.next()? {
-        for entry in frame.entries() {
-            for segment in by_token.get(&entry.token).into_iter().flatten() {
-                findings.segments.insert(segment.clone());
-                // The check of the segment reports one that cannot be opened.
-                if disk.open(segment, Open::Read).is_ok_and(|file| !entry.is_in(&file)) {
-                    findings.incomplete.insert(segment.clone());
-                }
+        for (token, entry) in frame.entries() {
+            let (journal::Entry::Batches(entry), Some(segment)) = (entry, by_token.get(&token)) else { continue };
+            findings.segments.insert(segment.clone());
+            // The check of the segment reports one that cannot be opened.
+            if disk.open(segment, Open::Read).is_ok_and(|file| !entry.is_in(&file)) {
+                findings.incomplete.insert(segment.clone());
             }
         }
     }

@@ -4,27 +4,33 @@
 //! Readers never use the journal. After a power failure, the start writes the entries back into the segments before it
 //! recovers the logs (`directory/journal.rs`).
 //!
-//! An entry names its segment by a token, and applies only while the partition's directory has the token's marker
-//! (`log/journaled.rs`). While the marker exists, the segment only grows. So every entry that applies has the bytes
-//! that the segment should have, and entries can be replayed in any order and any number of times. A truncation, a
-//! compaction, a deletion, a move and a start of Apache Kafka all take the marker away, and need no room in the journal.
+//! An entry names its segment by a token, and the batch that it continues. A replay writes it only behind that batch,
+//! and never over another one (`replay`). Before a truncation, a compaction or a move changes a segment, the log fsyncs
+//! the segment and *withdraws* its tokens with a frame of their own. So the journal alone says which entries apply, and
+//! no other file that somebody may remove does.
 //!
 //! The journal has two files. Rounds fill one, while the logs that depend on the other are fsynced, which frees it.
-//! If both are full, the logs are fsynced directly.
+//! If both are full, the logs are fsynced directly. The older file is always freed or removed first, so a withdrawal
+//! outlives its entries.
 
+pub(crate) mod contents;
 mod pass;
+pub(crate) mod replay;
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::{Clock, Descriptors, Disk};
+use types::{Offset, TopicPartition, canary};
 
 use crate::error::StorageError;
-use crate::format::journal::{ALIGNMENT, Frame};
+use crate::format::journal::{ALIGNMENT, Frame, SegmentName};
 use crate::log::{Log, Unsynced};
 use crate::names;
 use crate::segment::{Health, Room};
@@ -37,6 +43,8 @@ const MAX_PASS_AGE: Duration = Duration::from_secs(60);
 /// A flush starts a thread for each this many logs. The file system merges concurrent fsyncs.
 const LOGS_PER_THREAD: usize = 16;
 const MAX_FLUSH_THREADS: usize = 8;
+/// A check of the files waits this long for a round, so that a hung disk does not delay the other directories' checks.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The journal of one log directory. It is disabled until [`Journal::enable`].
 #[derive(Debug, Default)]
@@ -47,11 +55,18 @@ pub(crate) struct Journal {
     freeing: Mutex<()>,
     is_flush_requested: AtomicBool,
     next_token: AtomicU64,
+    drains: AtomicU64,
+    has_reported_marker: AtomicBool,
+    /// The length of both files.
+    bytes: AtomicU64,
+    /// Frames that rounds have fsynced.
+    fsyncs: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Files {
     disk: Disk,
+    directory: PathBuf,
     clock: Clock,
     /// The limit of each file.
     max_length: u64,
@@ -59,6 +74,9 @@ struct Files {
     spare: Pass,
     /// Logs may still depend on `spare`.
     is_spare_in_use: bool,
+    /// No round runs while the journal is drained, or while the directory is closed.
+    is_draining: bool,
+    is_stopped: bool,
     /// When `current` was started, on the monotonic scale.
     started: Duration,
 }
@@ -97,11 +115,12 @@ pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     let mut round = JournalRound { is_durable: vec![false; logs.len()], flush: None };
     let Some(health) = logs.first().map(|log| log.health()) else { return round };
     let mut files = health.journal.files.lock();
-    let Some(files) = files.as_mut() else { return round };
+    let Some(files) = files.as_mut().filter(|it| !it.is_draining && !it.is_stopped) else { return round };
     // The little room that is left is for the logs.
     if health.room() < Room::Scarce {
         // `Log::sync` reports a failure, and needs no room.
         let _ = files.write_round(&health, logs, &mut round.is_durable);
+        files.publish_size(&health);
     }
     // A file that a checkpoint has retired is often nearly empty, and the next checkpoint frees it at no cost.
     let used = files.current.position() + files.spare.position();
@@ -125,26 +144,102 @@ impl Journal {
         let max_length = max_bytes / 2 / ALIGNMENT * ALIGNMENT;
         *self.files.lock() = (max_length > 0).then(|| Files {
             disk: disk.clone(),
+            directory: directory.to_owned(),
             clock: clock.clone(),
             max_length,
             current,
             spare,
             is_spare_in_use: false,
+            is_draining: false,
+            is_stopped: false,
             started: clock.monotonic(),
         });
     }
 
-    /// Waits for rounds and flushes, and allows no more.
-    pub(crate) fn disable(&self) {
+    /// Waits for the current round, and allows no more.
+    pub(crate) fn stop(&self) {
+        if let Some(files) = self.files.lock().as_mut() {
+            files.is_stopped = true;
+        }
+    }
+
+    /// Removes the files. Follows [`Journal::stop`] and an fsync of all logs.
+    pub(crate) fn close(&self, health: &Health) -> Result<(), StorageError> {
         let _turn = self.freeing.lock();
-        *self.files.lock() = None;
+        self.files.lock().take().map_or(Ok(()), |mut files| files.remove(health))
+    }
+
+    /// The length of the files, and the number of fsyncs that rounds have made.
+    pub(crate) fn usage(&self) -> (u64, u64) {
+        (self.bytes.load(Ordering::Relaxed), self.fsyncs.load(Ordering::Relaxed))
+    }
+
+    /// Durably ends the entries of a partition's segments that start before this offset. Those segments must be fsynced,
+    /// and the log must have left the journal.
+    pub(crate) fn withdraw(
+        &self,
+        health: &Health,
+        partition: &TopicPartition,
+        offset: Offset,
+    ) -> Result<(), StorageError> {
+        self.files.lock().as_mut().map_or(Ok(()), |files| files.withdraw(health, partition, offset))
+    }
+
+    /// Falls back to fsyncs of the segments if a file of the journal is gone. The next round creates a new one.
+    pub(crate) fn check(&self, health: &Arc<Health>) -> Result<(), StorageError> {
+        let Some(files) = self.files.try_lock_for(CHECK_TIMEOUT) else { return Ok(()) };
+        let lost = files.as_ref().and_then(Files::lost_file);
+        drop(files);
+        let Some(file) = lost.filter(|_| !canary::planted("removed-journal-unnoticed")) else { return Ok(()) };
+
+        health.check()?;
+        tracing::warn!(
+            file = %file.display(),
+            "a journal file was removed or replaced; fsyncing the segments and starting a new journal"
+        );
+        self.drain_after(health, self.drains())
+    }
+
+    /// One sweep removes the markers of all logs, so only the first is logged.
+    pub(crate) fn report_removed_marker(&self, marker: &Path) {
+        if !self.has_reported_marker.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                file = %marker.display(),
+                "a journal marker was removed; fsyncing its segment; remove only *.log.deleted to free a disk"
+            );
+        }
+    }
+
+    pub(crate) fn drains(&self) -> u64 {
+        self.drains.load(Ordering::Acquire)
+    }
+
+    /// Fsyncs all logs that depend on the journal and removes its files, unless that has happened since the caller read
+    /// [`Journal::drains`].
+    pub(crate) fn drain_after(&self, health: &Arc<Health>, drains: u64) -> Result<(), StorageError> {
+        let _turn = self.freeing.lock();
+        let mut guard = self.files.lock();
+        let Some(files) = guard.as_mut().filter(|_| self.drains() == drains) else { return Ok(()) };
+        self.drains.fetch_add(1, Ordering::AcqRel);
+        files.is_draining = true;
+        let logs = [files.spare.dependents(), files.current.dependents()].concat();
+        let disk = files.disk.clone();
+        // A log can wait for this lock while it holds the one that its fsync needs.
+        drop(guard);
+
+        sync_dependents(&disk, health, logs)?;
+        let mut guard = self.files.lock();
+        let Some(files) = guard.as_mut() else { return Ok(()) };
+        files.remove(health)?;
+        files.is_draining = false;
+        Ok(())
     }
 
     pub(crate) fn new_token(&self) -> u64 {
         self.next_token.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Changes files once the current one is old. A journal without rounds shrinks to nothing.
+    /// Changes files once the current one is old. A journal without rounds shrinks, and is then removed.
     pub(crate) fn checkpoint(&self, health: &Arc<Health>) -> Result<(), StorageError> {
         let _turn = self.freeing.lock();
         if !self.files.lock().as_ref().is_some_and(Files::is_old) {
@@ -152,6 +247,9 @@ impl Journal {
         }
         self.free_spare(health)?;
         if let Some(files) = self.files.lock().as_mut().filter(|files| !files.is_spare_in_use) {
+            if files.current.is_empty() && files.spare.is_empty() {
+                return files.remove(health);
+            }
             files.rotate();
         }
         Ok(())
@@ -159,25 +257,31 @@ impl Journal {
 
     /// The caller holds `freeing`. Rounds continue meanwhile, and do not touch a spare file that is in use.
     fn free_spare(&self, health: &Arc<Health>) -> Result<(), StorageError> {
-        let in_use = |files: &Files| files.is_spare_in_use.then(|| (files.spare.clone(), files.disk.is_memory()));
-        let Some((mut spare, is_simulated)) = self.files.lock().as_ref().and_then(in_use) else { return Ok(()) };
-        let mut logs = spare.dependents();
-        logs.retain(|(log, end)| log.is_in(health) && !log.is_deleted() && log.flushed_offset() < *end);
-        // A simulated disk needs a repeatable order.
-        let threads = if is_simulated { 1 } else { (logs.len() / LOGS_PER_THREAD).min(MAX_FLUSH_THREADS) };
-        for result in on_threads(threads, &logs, |(log, end)| log.sync_up_to(*end)) {
-            match result {
-                Ok(_) | Err(StorageError::Deleted { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let in_use = |files: &Files| files.is_spare_in_use.then(|| (files.spare.clone(), files.disk.clone()));
+        let Some((mut spare, disk)) = self.files.lock().as_ref().and_then(in_use) else { return Ok(()) };
+        sync_dependents(&disk, health, spare.dependents())?;
         spare.free(health)?;
         if let Some(files) = self.files.lock().as_mut() {
             files.spare = spare;
             files.is_spare_in_use = false;
+            files.publish_size(health);
         }
         Ok(())
     }
+}
+
+/// Fsyncs each log up to its offset.
+fn sync_dependents(disk: &Disk, health: &Arc<Health>, mut logs: Vec<(Arc<Log>, Offset)>) -> Result<(), StorageError> {
+    logs.retain(|(log, end)| log.is_in(health) && !log.is_deleted() && log.flushed_offset() < *end);
+    // A simulated disk needs a repeatable order.
+    let threads = if disk.is_memory() { 1 } else { (logs.len() / LOGS_PER_THREAD).min(MAX_FLUSH_THREADS) };
+    for result in on_threads(threads, &logs, |(log, end)| log.sync_up_to(*end)) {
+        match result {
+            Ok(_) | Err(StorageError::Deleted { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 impl Files {
@@ -186,7 +290,54 @@ impl Files {
         has_bytes && self.clock.monotonic().saturating_sub(self.started) >= MAX_PASS_AGE
     }
 
+    fn publish_size(&self, health: &Health) {
+        health.journal.bytes.store(self.current.length() + self.spare.length(), Ordering::Relaxed);
+    }
+
+    fn lost_file(&self) -> Option<PathBuf> {
+        [&self.current, &self.spare].into_iter().find(|it| it.is_lost(&self.disk)).map(|it| it.path().to_owned())
+    }
+
+    /// No log depends on the files any more.
+    fn remove(&mut self, health: &Health) -> Result<(), StorageError> {
+        let paths = [self.directory.join(names::JOURNAL_GUARD), self.spare.path().into(), self.current.path().into()];
+        if paths.iter().any(|path| self.disk.exists(path)) {
+            health.check()?;
+            let removed = remove_durably(&self.disk, &self.directory, &paths);
+            removed.map_err(|it| StorageError::io("remove", &paths[2], it)).inspect_err(|it| health.fail(it))?;
+        }
+
+        [self.current, self.spare] = names::JOURNALS.map(|name| Pass::new(self.directory.join(name)));
+        self.is_spare_in_use = false;
+        self.started = self.clock.monotonic();
+        self.publish_size(health);
+        Ok(())
+    }
+
+    fn withdraw(&mut self, health: &Health, partition: &TopicPartition, offset: Offset) -> Result<(), StorageError> {
+        let tokens: BTreeSet<u64> =
+            self.spare.tokens(partition, offset).chain(self.current.tokens(partition, offset)).collect();
+        if tokens.is_empty() {
+            return Ok(());
+        }
+
+        // The frame may exceed the file's limit: a truncation cannot wait for room, and each token is withdrawn once.
+        health.insist(StorageError::is_full, || {
+            let mut frame = Frame::with_capacity(tokens.len(), 0);
+            tokens.iter().for_each(|token| frame.add_withdrawal(*token));
+            self.current.write(&self.disk, health, frame, self.max_length)
+        })?;
+
+        for token in tokens {
+            self.spare.remove_segment(partition, token);
+            self.current.remove_segment(partition, token);
+        }
+        self.publish_size(health);
+        Ok(())
+    }
+
     fn rotate(&mut self) {
+        debug_assert!(!self.is_spare_in_use, "logs depend on the file that would be overwritten");
         std::mem::swap(&mut self.current, &mut self.spare);
         self.is_spare_in_use = true;
         self.started = self.clock.monotonic();
@@ -204,16 +355,34 @@ impl Files {
         }
         let mut rest = &parts[..];
         while !rest.is_empty() {
-            let (frame, included) = self.fill_frame(&mut rest);
+            let before = rest;
+            let (frame, included) = self.fill_frame(logs, &mut rest);
             if included.is_empty() {
                 continue;
             }
-            if !self.make_room(frame.size()) {
+            if self.current.position() + frame.size() > self.max_length {
+                if self.is_spare_in_use {
+                    return Ok(());
+                }
+                // The other file must name the segments again, so the frame is built once more.
+                self.rotate();
+                rest = before;
+                continue;
+            }
+            if !self.current.is_open() && self.disk.descriptors() >= Descriptors::Scarce {
                 return Ok(());
+            }
+
+            for (index, part) in &included {
+                if !self.current.names_segment(part.token) {
+                    self.current.add_segment(logs[*index].partition(), part);
+                }
             }
             let began = self.clock.monotonic();
             self.current.write(&self.disk, health, frame, self.max_length)?;
             health.synced_within(self.clock.monotonic().saturating_sub(began));
+            health.journal.fsyncs.fetch_add(1, Ordering::Relaxed);
+
             for (index, part) in included {
                 self.current.add_dependent(&logs[*index], part);
                 is_durable[*index] = logs[*index].note_journaled(part);
@@ -222,31 +391,45 @@ impl Files {
         Ok(())
     }
 
-    /// Takes at least one part from `parts`. Returns the frame and the parts in it.
-    fn fill_frame<'p>(&self, parts: &mut &'p [(usize, Unsynced)]) -> (Frame, Vec<&'p (usize, Unsynced)>) {
+    /// Takes at least one part from `parts`. Returns the frame for the current file, and the parts in it.
+    fn fill_frame<'p>(
+        &self,
+        logs: &[Arc<Log>],
+        parts: &mut &'p [(usize, Unsynced)],
+    ) -> (Frame, Vec<&'p (usize, Unsynced)>) {
         let mut frame = Frame::with_capacity(parts.len(), parts.iter().map(|(_, part)| part.length).sum());
         let mut included = Vec::with_capacity(parts.len());
-        while let Some((next @ (_, part), rest)) = parts.split_first() {
-            let has_room = frame.has_room(part.length, self.max_length as usize);
+        while let Some((next @ (index, part), rest)) = parts.split_first() {
+            let name = (!self.current.names_segment(part.token)).then(|| logs[*index].segment_name(part));
+            let length = part.length + name.as_ref().map_or(0, SegmentName::entry_size);
+            let has_room = frame.has_room(length, self.max_length as usize);
             if !has_room && !included.is_empty() {
                 break;
             }
             *parts = rest;
-            // A read fails if the log was truncated meanwhile.
-            if has_room && frame.add((part.token, part.position, part.length), |bytes| part.read(bytes)).is_ok() {
+            if !has_room {
+                continue;
+            }
+
+            if let Some(name) = &name {
+                frame.add_segment(part.token, name);
+            }
+            let place = (part.token, part.after.place.position, part.length);
+            if frame.add_batches(place, part.after.batch, |bytes| part.read(bytes)).is_ok() {
                 included.push(next);
             }
         }
         (frame, included)
     }
+}
 
-    fn make_room(&mut self, size: u64) -> bool {
-        if self.current.position() + size > self.max_length {
-            if self.is_spare_in_use {
-                return false;
-            }
-            self.rotate();
-        }
-        self.current.is_open() || self.disk.descriptors() < Descriptors::Scarce
+/// Removes the guard and then the files, in their order.
+fn remove_durably(disk: &Disk, directory: &Path, [guard, files @ ..]: &[PathBuf; 3]) -> io::Result<()> {
+    if disk.exists(guard) {
+        disk.remove_dir_all(guard)?;
     }
+    for file in files.iter().filter(|file| disk.exists(file)) {
+        disk.remove_file(file)?;
+    }
+    disk.sync_dir(directory)
 }

@@ -5,16 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use runtime::{Disk, File, Open};
-use types::Offset;
+use types::{Offset, TopicPartition};
 
 use crate::error::StorageError;
 use crate::format::journal::{Frame, free_sector};
 use crate::format::padding;
 use crate::log::{Log, Unsynced};
+use crate::names;
 use crate::segment::Health;
 
 /// The file grows in steps of this size.
@@ -27,6 +28,8 @@ pub(super) struct Pass {
     path: PathBuf,
     /// Created by the first round.
     file: Option<File>,
+    /// [`Disk::file_identity`] of `file`.
+    identity: u64,
     /// Random and never 0.
     number: u64,
     /// Where the next frame goes.
@@ -35,11 +38,30 @@ pub(super) struct Pass {
     length: u64,
     /// By token: the log, and the offset up to which this file has its records.
     dependents: BTreeMap<u64, (Weak<Log>, Offset)>,
+    /// By partition and token: the base offset of each segment of which the file may have entries that apply.
+    segments: BTreeMap<(TopicPartition, u64), Offset>,
 }
 
 impl Pass {
     pub(super) fn new(path: PathBuf) -> Pass {
-        Pass { path, file: None, number: 0, position: 0, length: 0, dependents: BTreeMap::new() }
+        Pass {
+            path,
+            file: None,
+            identity: 0,
+            number: 0,
+            position: 0,
+            length: 0,
+            dependents: BTreeMap::new(),
+            segments: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn length(&self) -> u64 {
+        self.length
     }
 
     pub(super) fn position(&self) -> u64 {
@@ -52,6 +74,34 @@ impl Pass {
 
     pub(super) fn is_open(&self) -> bool {
         self.file.is_some()
+    }
+
+    /// Has somebody removed, replaced or truncated the file?
+    pub(super) fn is_lost(&self, disk: &Disk) -> bool {
+        self.file.as_ref().is_some_and(|file| {
+            disk.file_identity(&self.path).ok() != Some(self.identity)
+                || file.len().is_ok_and(|length| length < self.position)
+        })
+    }
+
+    /// Does the file say which segment this token stands for?
+    pub(super) fn names_segment(&self, token: u64) -> bool {
+        self.dependents.contains_key(&token)
+    }
+
+    /// Precedes the write, because a frame can be valid although its write has failed.
+    pub(super) fn add_segment(&mut self, partition: &TopicPartition, part: &Unsynced) {
+        self.segments.insert((partition.clone(), part.token), part.after.place.segment);
+    }
+
+    /// The tokens of a partition's segments that start before this offset.
+    pub(super) fn tokens(&self, partition: &TopicPartition, offset: Offset) -> impl Iterator<Item = u64> {
+        let segments = self.segments.range((partition.clone(), 0)..=(partition.clone(), u64::MAX));
+        segments.filter(move |(_, base_offset)| **base_offset < offset).map(|((_, token), _)| *token)
+    }
+
+    pub(super) fn remove_segment(&mut self, partition: &TopicPartition, token: u64) {
+        self.segments.remove(&(partition.clone(), token));
     }
 
     pub(super) fn add_dependent(&mut self, log: &Arc<Log>, part: &Unsynced) {
@@ -108,6 +158,7 @@ impl Pass {
         self.length = self.position;
         self.position = 0;
         self.dependents.clear();
+        self.segments.clear();
         Ok(())
     }
 
@@ -116,6 +167,10 @@ impl Pass {
             return Ok(file.clone());
         }
         let file = disk.open(&self.path, Open::Create).map_err(|error| self.failed(health, "create", error))?;
+        self.identity = disk.file_identity(&self.path).unwrap_or_default();
+        // The guard comes second and goes first, so a guard without a journal shows that the journal was removed.
+        let guarded = disk.create_dir_all(&self.path.with_file_name(names::JOURNAL_GUARD));
+        guarded.map_err(|error| self.failed(health, "create", error))?;
         self.sync(health, self.path.parent().map_or(Ok(()), |directory| disk.sync_dir(directory)))?;
         Ok(self.file.insert(file).clone())
     }

@@ -53,6 +53,7 @@ impl Log {
             self.release_tail();
             return self.give_back_reserve();
         }
+        self.check_journal_marker()?;
         *count = count.wrapping_add(1);
         // The logs of a node take their full checkpoints in different rounds.
         let phase = self.topic_id.to_bytes()[15].wrapping_add(self.home.partition.partition as u8);

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use types::{LeaderEpoch, Offset, canary};
 
 use super::memory::Counted;
-use super::state::{Place, Transactions};
+use super::state::{BatchEnd, Place, Transactions};
 use super::tail::{MAX_CACHED_WRITE, Tail};
 use super::writer::OpenLog;
 use super::{Log, Origin};
 use crate::error::StorageError;
+use crate::format::journal::BatchId;
 use crate::format::padding;
 use crate::format::txn_index::AbortedTransaction;
 use crate::options::LogOptions;
@@ -211,7 +212,7 @@ impl Log {
             open.active.headroom.forget();
             let error = open.active.segment.failed("append to", error);
             // Only an fsync of the segment keeps those bytes from coming back. A failure takes the directory offline.
-            let _ = self.blocking(|| self.leave_journal(Offset::MAX));
+            let _ = self.blocking(|| self.stop_journaling());
             return Err(error);
         }
         self.note_write(began, group.position - start + zeros);
@@ -255,6 +256,7 @@ impl Log {
             let place = Place { segment: base_offset, position: group.position };
             state.end.offset = group.next_offset;
             state.end.place = Some(place);
+            state.last_append = group.planned.last().map(|last| BatchEnd { place, batch: BatchId::of(&last.header) });
             state.tail.push((group.next_offset, group.position), bytes, state.high_watermark.offset, &options.memory);
             state.segments.len()
         });

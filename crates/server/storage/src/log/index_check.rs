@@ -38,7 +38,10 @@ pub(super) fn repair_indexes(
     if offsets_fit && time_index_is_valid(home, segment, times, next_offset)? {
         return Ok(());
     }
-    tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding an invalid index");
+    // A power failure leaves an index that was not fsynced empty, which is as harmless as a missing one.
+    if !offsets_fit || times > 0 {
+        tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding an invalid index");
+    }
     rebuild(segment, options)
 }
 

@@ -1,21 +1,21 @@
 //! A log's side of its directory's journal (`journal`).
 //!
-//! A log joins the journal with a direct fsync, which also makes its marker durable. From then on, rounds copy what it
-//! appends to that segment. It leaves before the segment changes in any other way: it fsyncs the segment, so that the
-//! entries are not needed, and durably removes the marker, so that they are not replayed.
+//! A log joins the journal with a direct fsync. From then on, rounds copy what it appends to that segment. Before a
+//! segment changes in any other way, the log fsyncs it, so that the entries are not needed, and durably withdraws them,
+//! so that they are not replayed.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use runtime::{File, Open};
 use types::{Offset, canary};
 
 use super::Log;
-use super::state::Place;
+use super::state::{BatchEnd, LogState, Place};
 use crate::error::StorageError;
-use crate::format::journal::marker_name;
+use crate::format::journal::{SegmentName, marker_name};
 use crate::segment::{Health, Room};
 
 /// With more new bytes, an fsync of the segment costs less than writing them twice.
@@ -27,11 +27,17 @@ pub(super) struct Journaled {
     pub end: AtomicI64,
     /// Only a holder of `sync_turn` replaces it.
     membership: Mutex<Membership>,
+    /// If it is false, no journal has entries of this log.
+    has_joined: AtomicBool,
 }
 
 impl Default for Journaled {
     fn default() -> Journaled {
-        Journaled { end: AtomicI64::new(Offset::MIN), membership: Mutex::new(Membership::Out) }
+        Journaled {
+            end: AtomicI64::new(Offset::MIN),
+            membership: Mutex::new(Membership::Out),
+            has_joined: false.into(),
+        }
     }
 }
 
@@ -40,10 +46,10 @@ enum Membership {
     Out,
     /// A round has asked for the log, so it joins with its next fsync.
     Wanted,
-    /// The segment is durable up to this place.
+    /// The segment is durable up to this batch.
     In {
         token: u64,
-        durable: Place,
+        durable: BatchEnd,
     },
 }
 
@@ -51,16 +57,18 @@ enum Membership {
 #[derive(Debug)]
 pub(crate) struct Unsynced {
     pub token: u64,
-    pub position: u64,
+    /// The batch before the bytes.
+    pub after: BatchEnd,
     pub length: usize,
     pub end_offset: Offset,
+    /// Their last batch.
+    end: BatchEnd,
     file: File,
 }
 
 impl Unsynced {
-    /// Fails if the log was truncated meanwhile.
     pub(crate) fn read(&self, bytes: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(bytes, self.position)
+        self.file.read_exact_at(bytes, self.after.place.position)
     }
 }
 
@@ -84,7 +92,7 @@ impl Log {
     /// Is it known that a round would leave this log out, because it has rolled or has much new data?
     pub fn bypasses_journal(&self) -> bool {
         let Membership::In { durable, .. } = *self.journaled.membership.lock() else { return false };
-        journaled_length(durable, self.state.peek(|state| state.end.place)).is_none()
+        journaled_length(durable.place, self.state.peek(|state| state.end.place)).is_none()
     }
 
     /// What a round of this directory must copy; `None` if the log needs an fsync of its own.
@@ -94,22 +102,30 @@ impl Log {
             *membership = Membership::Wanted;
             return None;
         };
-        let (end, segment) = self.state.peek(|state| (state.end, state.active().cloned()));
-        let length = journaled_length(durable, end.place).filter(|_| self.is_in(directory))?;
+        let (end_offset, end, segment) =
+            self.state.peek(|state| (state.end.offset, state.last_batch(), state.active().cloned()));
+        let end = end.filter(|_| self.is_in(directory) && !self.is_deleted())?;
+        let length = journaled_length(durable.place, Some(end.place))?;
         drop(membership);
+
         // The records may rely on a new name, such as the marker.
         if !self.home.are_names_synced() {
             return None;
         }
         let file = segment?.file().ok()?;
-        Some(Unsynced { token, position: durable.position, length: length as usize, end_offset: end.offset, file })
+        Some(Unsynced { token, after: durable, length: length as usize, end_offset, end, file })
+    }
+
+    pub(crate) fn segment_name(&self, part: &Unsynced) -> SegmentName {
+        let base_offset = part.after.place.segment;
+        SegmentName { partition: self.partition().clone(), topic_id: self.topic_id, base_offset }
     }
 
     /// The part is in the journal and fsynced. Returns false if the log has left the journal meanwhile.
     pub(crate) fn note_journaled(&self, part: &Unsynced) -> bool {
         match &mut *self.journaled.membership.lock() {
             Membership::In { token, durable } if *token == part.token => {
-                durable.position = durable.position.max(part.position + part.length as u64);
+                advance(durable, part.end);
                 self.last_sync_ms.store(self.clock.now_ms(), Ordering::Release);
                 self.journaled.end.fetch_max(part.end_offset, Ordering::AcqRel);
                 true
@@ -118,39 +134,45 @@ impl Log {
         }
     }
 
-    /// The segments are fsynced up to this place. The caller holds `sync_turn`, and fsyncs the names next.
-    pub(super) fn note_flushed(&self, place: Option<Place>) -> Result<(), StorageError> {
+    /// The segments of this state are fsynced. The caller holds `sync_turn`, and fsyncs the names next.
+    pub(super) fn note_flushed(&self, state: &LogState) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
-        match (&mut *membership, place) {
+        match (&mut *membership, state.last_batch()) {
             (Membership::Out, _) => return Ok(()),
-            (Membership::In { durable, .. }, Some(place)) if durable.segment == place.segment => {
-                durable.position = durable.position.max(place.position);
+            (Membership::In { durable, .. }, Some(end)) if durable.place.segment == end.place.segment => {
+                advance(durable, end);
                 return Ok(());
             }
             _ => {}
         }
         let former = std::mem::replace(&mut *membership, Membership::Out);
         drop(membership);
-        match (former, place) {
+
+        match (former, state.last_batch()) {
             // The log has rolled. If it is still busy, the next round asks for it again.
-            (Membership::In { token, durable }, _) => self.home.remove(&marker_name(durable.segment, token)),
+            (Membership::In { token, durable }, _) => self.home.remove(&marker_name(durable.place.segment, token)),
             (_, Some(durable)) => self.join_journal(durable),
             (_, None) => Ok(()),
         }
     }
 
-    fn join_journal(&self, durable: Place) -> Result<(), StorageError> {
+    fn join_journal(&self, durable: BatchEnd) -> Result<(), StorageError> {
         let health = self.home.health();
         if health.room() >= Room::Scarce || self.home.check_descriptors(runtime::Descriptors::Scarce).is_err() {
             return Ok(());
         }
         let token = health.journal.new_token();
-        match self.home.open(&marker_name(durable.segment, token), Open::Create) {
+        self.journaled.has_joined.store(true, Ordering::Release);
+        match self.home.open(&marker_name(durable.place.segment, token), Open::Create) {
             Ok(_) => *self.journaled.membership.lock() = Membership::In { token, durable },
             Err(StorageError::DiskFull { .. }) => {}
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    pub(super) fn has_used_journal(&self) -> bool {
+        self.journaled.has_joined.load(Ordering::Acquire)
     }
 
     /// Precedes a change of the segments before this offset. The caller holds the writer's lock.
@@ -161,27 +183,73 @@ impl Log {
 
     /// The same for a caller that also holds `sync_turn`.
     pub(super) fn leave_journal_in_turn(&self, offset: Offset) -> Result<(), StorageError> {
+        if !self.has_used_journal() || canary::planted("journal-outlives-truncation") {
+            return Ok(());
+        }
+        self.end_membership(offset)?;
+        let health = self.home.health();
+        health.journal.withdraw(&health, self.partition(), offset)
+    }
+
+    /// Follows the log's departure from a directory, with all its records fsynced. If the entries stay, a start finds
+    /// no segment for them and keeps a needless copy.
+    pub(super) fn withdraw_if_possible(&self, health: &Health) {
+        if self.has_used_journal() {
+            let _ = health.journal.withdraw(health, self.partition(), Offset::MAX);
+        }
+    }
+
+    /// Fsyncs the segment and removes its marker. The entries stay valid, and a later round can ask for the log again.
+    pub(super) fn stop_journaling(&self) -> Result<(), StorageError> {
+        let _turn = self.sync_turn.lock();
+        self.end_membership(Offset::MAX)
+    }
+
+    /// Falls back to an fsync of the segment if somebody has removed its marker.
+    pub(super) fn check_journal_marker(&self) -> Result<(), StorageError> {
+        let _turn = self.sync_turn.lock();
+        let Membership::In { token, durable } = *self.journaled.membership.lock() else { return Ok(()) };
+        let marker = self.home.file(&marker_name(durable.place.segment, token));
+        if self.is_deleted() || self.home.disk.exists(&marker) {
+            return Ok(());
+        }
+        self.home.health().journal.report_removed_marker(&marker);
+        self.end_membership(Offset::MAX)
+    }
+
+    /// Does nothing unless the journaled segment starts before this offset. The caller holds `sync_turn`.
+    fn end_membership(&self, offset: Offset) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         let Membership::In { token, durable } = *membership else { return Ok(()) };
-        if durable.segment >= offset || canary::planted("journal-outlives-truncation") {
+        let base_offset = durable.place.segment;
+        if base_offset >= offset {
             return Ok(());
         }
         *membership = Membership::Out;
         drop(membership);
+
         self.home.check()?;
         let state = self.state.load();
-        if let Some(segment) = state.segments.iter().find(|segment| segment.base_offset == durable.segment)
+        if let Some(segment) = state.segments.iter().find(|segment| segment.base_offset == base_offset)
             && self.flushed_offset() < state.end.offset
         {
             self.seal(segment)?;
         }
         // Nobody would try again to remove the marker.
-        self.home.remove(&marker_name(durable.segment, token)).inspect_err(|error| self.home.health().fail(error))?;
+        self.home.remove(&marker_name(base_offset, token)).inspect_err(|error| self.home.health().fail(error))?;
         self.home.sync_names()
     }
 
     /// The log is about to continue in a complete copy that has no marker.
     pub(super) fn forget_journal(&self) {
         *self.journaled.membership.lock() = Membership::Out;
+    }
+}
+
+/// A round and a direct fsync can end in either order.
+fn advance(durable: &mut BatchEnd, end: BatchEnd) {
+    debug_assert_eq!(durable.place.segment, end.place.segment);
+    if end.place.position > durable.place.position {
+        *durable = end;
     }
 }

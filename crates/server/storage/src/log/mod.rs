@@ -186,6 +186,8 @@ pub struct Log {
     recorded_end: AtomicI64,
     /// The address of the list of segments that it has. Every change of the segments replaces the list.
     recorded_segments: AtomicUsize,
+    /// The segments that `vltava-run` lists.
+    listed: parking_lot::Mutex<recorded_end::Listed>,
     state: Published,
     refusals: admission::Refusals,
     topic_id: Uuid,
@@ -269,6 +271,7 @@ impl Log {
             high_watermark: Mark::somewhere(summary.log_start),
             last_stable: Mark::somewhere(summary.log_start),
             tail: Tail::default(),
+            last_append: None,
         };
         state.high_watermark = Mark::somewhere(state.local_start());
         state.last_stable = transactions.last_stable(&state);
@@ -292,6 +295,7 @@ impl Log {
             last_sync_ms: AtomicI64::new(now),
             recorded_end: AtomicI64::new(0),
             recorded_segments: AtomicUsize::new(0),
+            listed: Default::default(),
             has_reserve: AtomicBool::new(false),
             is_padded: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),

@@ -13,8 +13,11 @@
 //!    If the machine has not restarted, the same holds for everything but an interrupted last write (`torn_writes`).
 //! 4. Indexes, aborted transactions, leader epochs and producers are rebuilt from what was read.
 //!
+//! A copy of a running node's directory has files from different moments, so all of it is read (`copied`).
+//!
 //! Recovering twice, or being interrupted in between, ends in the same state.
 
+mod copied;
 mod header_fields;
 mod torn_writes;
 
@@ -55,6 +58,8 @@ pub(crate) struct Hints {
     pub closed_end: Offset,
     /// The machine has not restarted since the log was last recovered, so only its last write can be incomplete.
     pub is_same_boot: bool,
+    /// The files were copied without a clean shutdown, so each may be from another moment.
+    pub is_copy: bool,
     /// Records before this offset are deleted.
     pub log_start: Offset,
     /// The records between `log_start` and the first segment may be in an object store.
@@ -76,15 +81,26 @@ pub(crate) enum Changes {
     LastSegment,
 }
 
-/// Brings the directory into order.
+/// Brings the directory into order. `closed` has the base offsets and lengths of the segments at a clean stop, if known.
 pub(crate) fn load(
     home: &Arc<Home>,
     options: &LogOptions,
     mut hints: Hints,
+    closed: &[(Offset, u64)],
     keep: Keep<'_>,
 ) -> Result<Summary, StorageError> {
     let topic_id = read_topic_id(home)?;
-    let files = swap::tidy(home)?;
+    let mut files = swap::tidy(home)?;
+    let is_topic = *home.partition.topic != *CLUSTER_METADATA;
+    let is_copied_topic = is_topic && hints.is_copy;
+    if is_copied_topic || is_topic && copied::has_added_segment(home, &files, closed) {
+        let holes = copied::join_segments(home, &files, closed, hints.log_start)?;
+        // After a clean shutdown, the summary tells which segments are missing.
+        for hole in holes.into_iter().filter(|_| hints.is_copy) {
+            home.health().run.note_hole(&home.partition, hole);
+        }
+        files = home.list()?;
+    }
     let (segments, seams) = find_segments(home, &files);
     for (index, segment) in segments.iter().enumerate() {
         let next_offset = segments.get(index + 1).map(|next| next.base_offset);
@@ -94,7 +110,9 @@ pub(crate) fn load(
         }
     }
     let synced = hints.recovery_point;
-    if hints.changes == Changes::LastSegment {
+    if is_copied_topic {
+        hints.recovery_point = 0;
+    } else if hints.is_copy || hints.changes == Changes::LastSegment {
         hints.recovery_point = synced.min(segments.last().map_or(0, |last| last.base_offset));
     }
     repair_txn_indexes(home, &files, &segments, hints.recovery_point)?;
@@ -106,7 +124,7 @@ pub(crate) fn load(
         options,
         keep,
         hints,
-        gap_limits: GapLimits::in_files(&files),
+        gap_limits: GapLimits::in_files(&files).filter(|_| !hints.is_copy),
         synced,
         epochs,
         file_epochs,
@@ -284,7 +302,9 @@ impl Recovery<'_> {
 
     /// Did the power go before the end of the last segment was on the disk, while this one was? The metadata log has no other gaps.
     fn has_lost_before(&self, segment: &Segment) -> bool {
-        let is_whole = self.seams.contains(&segment.base_offset) || *self.home.partition.topic == *CLUSTER_METADATA;
+        // In a copy, the mark can be older than a compaction.
+        let is_marked = self.seams.contains(&segment.base_offset) && !self.hints.is_copy;
+        let is_whole = is_marked || *self.home.partition.topic == *CLUSTER_METADATA;
         // Of what is deleted nobody misses anything.
         is_whole && segment.base_offset > self.end.max(self.hints.log_start)
     }
@@ -399,7 +419,10 @@ impl Recovery<'_> {
         // What lies before the log's start is deleted, and may be damaged.
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
         let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
-        let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= self.hints.closed_end);
+        // Only the last segment of a copy can have changed while it was read.
+        let closed_end = if self.hints.is_copy { self.synced } else { self.hints.closed_end };
+        let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= closed_end);
+        let was_synced = is_below(self.synced) && !(self.hints.is_copy && next_offset.is_none());
         let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
         if is_corrupt {
             self.home.health().run.note_corrupt_batch(&self.home.partition, self.end.max(self.hints.log_start));
@@ -415,7 +438,7 @@ impl Recovery<'_> {
         if was_complete
             || is_corrupt
             || is_below(self.hints.recovery_point)
-            || (is_below(self.synced) && intact_batches(self.home, &segment, position)?.is_some())
+            || (was_synced && intact_batches(self.home, &segment, position)?.is_some())
         {
             return Err(segment.damaged(position, reason));
         }
@@ -507,6 +530,7 @@ impl Recovery<'_> {
             high_watermark: Mark::somewhere(log_start),
             last_stable: Mark::somewhere(log_start),
             tail: Tail::default(),
+            last_append: None,
         }
     }
 

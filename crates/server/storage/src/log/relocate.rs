@@ -180,7 +180,9 @@ impl Log {
             return Ok(None);
         }
         let id = Uuid::from_bytes(runtime::random_bytes());
-        match former.move_away(&names::deleted_directory(&self.home.partition, id)) {
+        let moved_away = former.move_away(&names::deleted_directory(&self.home.partition, id));
+        self.withdraw_if_possible(&former.health());
+        match moved_away {
             Ok(path) => {
                 let delay = self.options.load().file_delete_delay_ms;
                 Ok(Some(Removal::new(former.disk.clone(), former.health(), vec![path], delay)))

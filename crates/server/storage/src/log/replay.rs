@@ -40,7 +40,13 @@ pub(super) fn newest_snapshot(
                 return Ok(Some(producers));
             }
             Err(reason) => {
-                tracing::warn!(path = %home.file(&name).display(), reason, "removed an unreadable producer snapshot");
+                // A power failure leaves a snapshot that was not fsynced empty or full of zeros, which loses nothing.
+                let path = home.file(&name);
+                if content.iter().all(|byte| *byte == 0) {
+                    tracing::debug!(path = %path.display(), "removed an empty producer snapshot");
+                } else {
+                    tracing::warn!(path = %path.display(), reason, "removed an unreadable producer snapshot");
+                }
                 home.remove(&name)?;
                 snapshots.remove(&offset);
             }

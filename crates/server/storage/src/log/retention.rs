@@ -26,11 +26,14 @@ pub struct Removal {
     health: Arc<Health>,
     paths: Vec<PathBuf>,
     delay: Duration,
+    /// For a deleted log that has used the journal: how often the journal had been drained at the deletion.
+    journal_drains: Option<u64>,
 }
 
 impl Removal {
     pub(crate) fn new(disk: Disk, health: Arc<Health>, paths: Vec<PathBuf>, delay_ms: i64) -> Removal {
-        Removal { disk, health, paths, delay: Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)) }
+        let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0));
+        Removal { disk, health, paths, delay, journal_drains: None }
     }
 
     /// How long to wait first, for those who still read: `file.delete.delay.ms`.
@@ -41,6 +44,10 @@ impl Removal {
     /// Removes them.
     pub fn run(self) -> Result<(), StorageError> {
         self.health.check()?;
+        // The log's values go with its files. Until then, its directory tells a replay that it was deleted.
+        if let Some(drains) = self.journal_drains {
+            self.health.journal.drain_after(&self.health, drains)?;
+        }
         for path in &self.paths {
             let is_file = path.to_string_lossy().ends_with(names::DELETED);
             match if is_file { self.disk.remove_file(path) } else { self.disk.remove_dir_all(path) } {
@@ -172,7 +179,8 @@ impl Log {
         if writer.delete() {
             self.home.health().remove_log();
             // A start replays the journal only into partitions that are in use.
-            self.leave_journal(Offset::MAX)?;
+            self.stop_journaling()?;
+            self.withdraw_if_possible(&self.home.health());
         }
         self.home.set_aside()
     }
@@ -189,7 +197,9 @@ impl Log {
         let id = Uuid::from_bytes(runtime::random_bytes());
         let path = self.home.move_away(&names::deleted_directory(&self.home.partition, id))?;
         let delay = self.options.load().file_delete_delay_ms;
-        Ok(Some(Removal::new(self.home.disk.clone(), self.home.health(), vec![path], delay)))
+        let health = self.home.health();
+        let journal_drains = self.has_used_journal().then(|| health.journal.drains());
+        Ok(Some(Removal { journal_drains, ..Removal::new(self.home.disk.clone(), health, vec![path], delay) }))
     }
 }
 

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use types::{Offset, canary};
 
 use super::tail::Tail;
+use crate::format::journal::BatchId;
 use crate::segment::Segment;
 
 /// The state that readers get now. Its lock is held while a few marks move, never across a write. An `ArcSwap` would visit a slot of every
@@ -70,6 +71,13 @@ pub(crate) struct Place {
     pub position: u64,
 }
 
+/// The place after a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BatchEnd {
+    pub place: Place,
+    pub batch: BatchId,
+}
+
 /// An offset, with its place where that is known without searching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
@@ -93,6 +101,8 @@ pub(crate) struct LogState {
     pub high_watermark: Mark,
     pub last_stable: Mark,
     pub tail: Tail,
+    /// The batch that this process has appended last. It may have been truncated since.
+    pub last_append: Option<BatchEnd>,
 }
 
 impl LogState {
@@ -104,6 +114,11 @@ impl LogState {
     /// The index of the segment that this offset falls into.
     pub(crate) fn floor(&self, offset: Offset) -> Option<usize> {
         self.segments.partition_point(|segment| segment.base_offset <= offset).checked_sub(1)
+    }
+
+    /// The batch with which the active segment ends, if this process has appended it.
+    pub(crate) fn last_batch(&self) -> Option<BatchEnd> {
+        self.last_append.filter(|last| Some(last.place) == self.end.place)
     }
 
     pub(crate) fn active(&self) -> Option<&Arc<Segment>> {

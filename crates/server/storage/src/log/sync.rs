@@ -43,7 +43,7 @@ impl Log {
         let synced = if canary::planted("sync-skips-old-segments") { segments.len().saturating_sub(1) } else { 0 };
         let written = sealed.and_then(|()| segments[synced..].iter().try_for_each(|segment| segment.sync()));
         let marked = written.and_then(|()| self.unmark_seams_if_possible(end));
-        let marked = marked.and_then(|()| self.note_flushed(state.end.place));
+        let marked = marked.and_then(|()| self.note_flushed(&state));
         if let Err(error) = marked.and_then(|()| self.home.sync_names()) {
             // After a failed sync nobody can tell what is on disk, a full disk included: the pages may be marked clean. But the
             // files of a deleted log may be gone, and the disk is well.
@@ -115,7 +115,7 @@ impl Log {
             self.write_missing_snapshot()?;
         }
         if !writer.is_deleted() {
-            self.leave_journal(Offset::MAX)?;
+            self.stop_journaling()?;
         }
         self.close_seams()?;
         writer.close();
@@ -181,7 +181,7 @@ impl Log {
             open.producers.snapshots.remove(&offset);
         }
         self.write_epochs(true)?;
-        self.leave_journal(Offset::MAX)?;
+        self.stop_journaling()?;
         self.home.sync_names()?;
         self.promise(self.log_end_offset());
         Ok(())

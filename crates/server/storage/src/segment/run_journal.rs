@@ -1,6 +1,7 @@
 //! The open `vltava-run` file of a log directory, to which its logs append their end offsets.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -23,6 +24,8 @@ pub(crate) struct RunJournal {
     has_unrecovered_log: AtomicBool,
     /// The offset at which recovery has found a log corrupt above its recovery point.
     corrupt_batches: Mutex<Offsets>,
+    /// The offsets that recovery has found missing between the segments of a copy.
+    holes: Mutex<Vec<(TopicPartition, Range<Offset>)>>,
     /// `vltava-boot`, which is removed together with `vltava-run`.
     boot_file: Mutex<Option<(Disk, PathBuf)>>,
 }
@@ -105,6 +108,14 @@ impl RunJournal {
 
     pub(crate) fn take_corrupt_batch(&self, partition: &TopicPartition) -> Option<Offset> {
         self.corrupt_batches.lock().remove(partition)
+    }
+
+    pub(crate) fn note_hole(&self, partition: &TopicPartition, offsets: Range<Offset>) {
+        self.holes.lock().push((partition.clone(), offsets));
+    }
+
+    pub(crate) fn take_holes(&self) -> Vec<(TopicPartition, Range<Offset>)> {
+        std::mem::take(&mut *self.holes.lock())
     }
 
     pub(crate) fn needs_rewrite(&self) -> bool {

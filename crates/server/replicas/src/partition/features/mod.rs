@@ -128,7 +128,7 @@ impl Partition {
     }
 
     /// Would the leader get truncated records again, from another cluster?
-    pub(super) fn has_foreign_source(&self) -> bool {
+    pub fn has_foreign_source(&self) -> bool {
         Mirrored::of(self).with(|state| state.is_mirroring()) == Some(true)
     }
 

@@ -1,4 +1,4 @@
-//! Leaders, followers and coordinators that acknowledge after a round of the journal.
+//! Leaders, followers and coordinators that acknowledge after a round of the journal, and what an outage loses.
 
 use types::CONSUMER_OFFSETS;
 use wire::{OffsetCommitRequest, offset_commit_request};
@@ -8,6 +8,8 @@ use crate::clients::{Client, committer};
 
 const PARTITIONS: i32 = 9;
 const ROUNDS: i64 = 12;
+/// Long enough for a survey, and for a checkpoint of the high watermarks.
+const SURVEY_MS: u64 = 6_000;
 
 async fn commit(mut client: Client, committed_offset: i64) {
     let partitions = vec![offset_commit_request::Partition { committed_offset, ..Default::default() }];
@@ -84,7 +86,8 @@ fn acknowledged_writes_survive_a_power_cut_of_all_brokers(shape: &Shape) {
             }
         }
     });
-    assert!(brokers.iter().all(|id| !world.conditions(*id).iter().any(|name| name == "corrupt-journal")));
+    world.run_for(SURVEY_MS);
+    assert_eq!(brokers.iter().flat_map(|id| world.conditions(*id)).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
@@ -95,4 +98,53 @@ fn only_replica_and_its_coordinator_share_the_journal() {
 #[test]
 fn synced_leaders_and_followers_share_the_journal() {
     acknowledged_writes_survive_a_power_cut_of_all_brokers(&Shape { is_synced: true, ..shape(2) });
+}
+
+/// Cuts a broker's power, and leaves only the first record of its log, whatever else had reached the disk.
+fn lose_unflushed_records(world: &mut World, broker: NodeId) {
+    world.lose_power(broker);
+    let disk = world.machine(broker).simulated.disk();
+    let segment = Path::new(LOG_DIR).join(format!("{TOPIC}-0/00000000000000000000.log"));
+    disk.write_durably(&segment, &disk.read(&segment).unwrap()[..batch("kept").len()]).unwrap();
+}
+
+fn losses(world: &World) -> Vec<String> {
+    let all = world.nodes().flat_map(|node| node.conditions.list().conditions);
+    all.filter(|it| it.name == "records-lost").map(|it| it.cause).collect()
+}
+
+#[test]
+fn loss_is_reported_only_if_no_replica_has_the_records() {
+    for losers in [&[A][..], &[A, B], &[A, B, C]] {
+        let settings = vec![("log.flush.offset.checkpoint.interval.ms", "3600000")];
+        let mut world = cluster(&Shape { settings, ..shape(2) }, &[A, B, C], &[]);
+        world.write(A, "kept");
+        for id in [A, B, C] {
+            world.replica(id).unwrap().log().sync().unwrap();
+        }
+        ["second", "third"].into_iter().for_each(|value| world.write(A, value));
+        world.run_for(SURVEY_MS);
+
+        losers.iter().for_each(|id| lose_unflushed_records(&mut world, *id));
+        losers.iter().for_each(|id| world.plan_start(*id, 0));
+        world.wait_for("the ISR stays small", WAIT_MS, |world| {
+            [A, B, C].iter().all(|id| world.machine(*id).is_serving() && world.replica(*id).unwrap().is_in_isr())
+        });
+        world.run_for(SURVEY_MS);
+        if losers.len() < 3 {
+            assert_eq!(losses(&world), [""; 0]);
+            assert!(world.nodes().filter_map(|it| it.directories.at(0)).all(|it| it.losses().is_empty()));
+            continue;
+        }
+
+        // Neither new records at those offsets nor a restart ends the report.
+        let leader = world.registration().leader;
+        (0..3).for_each(|_| world.write(leader, "new"));
+        world.stop(B);
+        world.restart(B);
+        world.run_for(SURVEY_MS);
+        let losses = losses(&world);
+        assert_eq!(losses.len(), 3);
+        assert!(losses.iter().all(|it| it.starts_with("t-0 came back without the offsets 1 to 2;")), "{losses:?}");
+    }
 }

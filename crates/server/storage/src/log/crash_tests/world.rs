@@ -132,6 +132,8 @@ impl World {
             let directory = LogDirectory::open(&self.disk, Path::new(root), CLUSTER, 1, self.clock.clone())?;
             let found = directory.load(&|_| options.clone(), 1)?;
             assert!(directory.corrupt_journals().is_empty(), "a torn journal is taken for a corrupt one");
+            let is_unplaced = |stray: &crate::Stray| stray.truncation == Some(crate::Truncation::Unplaced);
+            assert!(!directory.strays().is_ok_and(|it| it.iter().any(is_unplaced)), "an entry has no place");
             if let Some(failed) = found.failed.first() {
                 // Only the device can be at fault: nothing that was promised is damaged by a loss of power.
                 assert!(directory.failure().is_some(), "the log is out of use: {}", failed.error);

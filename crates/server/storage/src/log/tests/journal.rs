@@ -1,9 +1,13 @@
 //! The journal: what a round costs, what it survives, and what takes a log out of it.
 
+mod copies;
+mod losses;
+
 use super::*;
-use crate::{JournalRound, sync_through_journal};
+use crate::{JournalRound, Truncation, sync_through_journal};
 
 const ROOT: &str = "/logs";
+const SEGMENT: &str = "/logs/t-0/00000000000000000000.log";
 
 /// A directory with several logs, all of them in the journal.
 struct Node {
@@ -40,6 +44,7 @@ impl Node {
         self.directory = None;
         let directory = LogDirectory::open(&self.simulated.disk(), Path::new(ROOT), CLUSTER, 1, self.clock.clone());
         let directory = directory.ok()?;
+        directory.limit_copies(1 << 20);
         let loaded = directory.load(&|_| self.options.clone(), 1).ok()?;
         self.logs = loaded.logs;
         self.directory = Some(directory);
@@ -94,9 +99,55 @@ impl Node {
         found.map(|entry| (Path::new(directory).join(entry.name), entry.length)).collect()
     }
 
+    /// Removes what `find -name '*PATTERN*' -delete` would, durably.
+    fn sweep(&self, pattern: &str) {
+        let disk = self.simulated.disk();
+        for (path, _) in files_below(&disk, Path::new(ROOT)) {
+            if path.to_string_lossy().contains(pattern) {
+                disk.remove_file(&path).unwrap();
+                disk.sync_dir(path.parent().unwrap()).unwrap();
+            }
+        }
+    }
+
+    /// Changes a file durably.
+    fn edit(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut content = self.simulated.disk().read(Path::new(path)).unwrap();
+        change(&mut content);
+        self.simulated.disk().write_durably(Path::new(path), &content).unwrap();
+    }
+
+    /// The offsets in the copies of journal entries that a start could not place.
+    fn unplaced(&self) -> Vec<Offset> {
+        let mut offsets = Vec::new();
+        for stray in self.directory().strays().unwrap().iter().filter(|it| it.truncation == Some(Truncation::Unplaced))
+        {
+            for (path, content) in files_below(&self.simulated.disk(), &stray.path) {
+                if path.extension().is_some_and(|it| it == "log") {
+                    offsets.extend(Batches::new(&content).map(|batch| batch.unwrap().base_offset()));
+                }
+            }
+        }
+        offsets
+    }
+
     fn journal_bytes(&self) -> u64 {
         self.journal_files(ROOT).iter().map(|(_, length)| length).sum()
     }
+}
+
+/// The path and the content of each file in a directory and in those below it.
+fn files_below(disk: &Disk, directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut files = Vec::new();
+    for entry in disk.list(directory).unwrap() {
+        let path = directory.join(&entry.name);
+        if entry.is_dir {
+            files.extend(files_below(disk, &path));
+        } else {
+            files.push((path.clone(), disk.read(&path).unwrap()));
+        }
+    }
+    files
 }
 
 #[test]
@@ -246,18 +297,213 @@ fn compacted_segment_is_not_overwritten() {
 }
 
 #[test]
-fn log_that_another_program_has_opened_is_left_alone() {
-    let mut node = Node::new(1, 2, 1 << 20);
-    let size = node.logs[0].size();
+fn withdrawn_entries_stay_withdrawn_wherever_the_start_is_interrupted() {
+    // The withdrawal is in the other file than the entries, and each of the two files is the older one once.
+    for rotations in [1, 2] {
+        for cut in 0.. {
+            let mut node = Node::new(cut, 1, 1 << 20);
+            for _ in 0..rotations {
+                node.commit(100);
+                node.clock.advance(Duration::from_secs(60));
+                node.directory().write_checkpoint(&node.logs).unwrap();
+            }
+            node.logs[0].truncate_to(rotations).unwrap();
+
+            node.simulated.restore_power();
+            node.simulated.fail_after(cut, Fault::PowerCut);
+            node.try_start();
+            let is_interrupted = !node.simulated.is_powered();
+            node.simulated.clear_faults();
+            node.cut_power();
+            assert_eq!((node.ends(), node.unplaced()), (vec![rotations], vec![]), "cut {cut}");
+            if !is_interrupted {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn entries_are_replayed_across_both_files_in_either_order() {
+    for seed in 0..8 {
+        let mut node = Node::new(seed, 2, 1 << 20);
+        let rotations = 1 + seed as i64 % 2;
+        for _ in 0..rotations {
+            node.commit(700);
+            node.clock.advance(Duration::from_secs(60));
+            node.directory().write_checkpoint(&node.logs).unwrap();
+        }
+        node.commit(700);
+        node.cut_power();
+        assert_eq!((node.ends(), node.unplaced()), (vec![rotations + 2; 2], vec![]), "seed {seed}");
+    }
+}
+
+#[test]
+fn sweep_of_deleted_files_loses_nothing_and_brings_nothing_back() {
+    for seed in 0..6 {
+        let mut node = Node::new(seed, 3, 1 << 20);
+        node.commit(700);
+        if seed % 2 == 0 {
+            node.sweep(".deleted");
+        }
+        node.commit(700);
+        node.logs[2].truncate_to(2).unwrap();
+        node.simulated.restore_power();
+        node.sweep(".deleted");
+        node.start();
+        assert_eq!((node.ends(), node.unplaced()), (vec![3, 3, 2], vec![]), "seed {seed}");
+    }
+}
+
+#[test]
+fn checkpoint_takes_a_log_without_its_marker_out_of_the_journal() {
+    let node = Node::new(1, 1, 1 << 20);
     node.commit(100);
-    // Apache Kafka removes the marker when it opens a log, and may then truncate the log.
-    let disk = node.simulated.disk();
-    disk.remove_file(&node.journal_files("/logs/t-0")[0].0).unwrap();
-    disk.sync_dir(Path::new("/logs/t-0")).unwrap();
-    let segment = disk.open(Path::new("/logs/t-0/00000000000000000000.log"), Open::ReadWrite).unwrap();
-    segment.set_len(size).and_then(|()| segment.sync_data()).unwrap();
+    node.sweep(".deleted");
+    node.directory().checkpoint(&node.logs).unwrap();
+    assert_eq!(node.round(100).is_durable, [false]);
+
+    node.logs[0].sync().unwrap();
+    node.commit(100);
+    assert_eq!(node.journal_files("/logs/t-0").len(), 1, "it has joined again");
+}
+
+#[test]
+fn running_node_notices_a_removed_or_emptied_journal() {
+    for seed in 0..6 {
+        let mut node = Node::new(seed, 3, 1 << 20);
+        node.commit(700);
+        let operations = node.simulated.operations();
+        node.directory().check_journal().unwrap();
+        assert_eq!(node.simulated.operations(), operations, "an intact journal costs no write");
+
+        if seed % 2 == 0 {
+            node.sweep("vltava-journal-");
+        } else {
+            let journal = node.simulated.disk().open(Path::new("/logs/vltava-journal-0"), Open::ReadWrite).unwrap();
+            journal.set_len(0).and_then(|()| journal.sync_data()).unwrap();
+        }
+        node.directory().check_journal().unwrap();
+        node.commit(700);
+        node.cut_power();
+        assert_eq!((node.ends(), node.directory().corrupt_journals()), (vec![3; 3], vec![]), "seed {seed}");
+    }
+}
+
+#[test]
+fn journal_that_is_removed_after_a_power_cut_is_reported() {
+    let mut node = Node::new(1, 1, 1 << 20);
+    node.commit(700);
+    assert!(node.simulated.disk().exists(Path::new("/logs/vltava-must-replay-its-journal")));
+    node.simulated.restore_power();
+    node.sweep("vltava-journal-");
+    node.start();
+    assert_eq!(node.directory().corrupt_journals().len(), 1);
+}
+
+#[test]
+fn entries_that_do_not_continue_their_segment_are_kept_and_change_nothing() {
+    fn other_batch(offset: Offset, bytes: usize) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(offset).leader_epoch(1);
+        builder.append(1000, Some(b"key"), Some(&vec![b'y'; bytes]), &[]);
+        builder.build().unwrap().to_vec()
+    }
+    type Change = fn(&mut Vec<u8>);
+    let changes: [Change; 4] = [
+        // An older copy, behind which the entries would leave a hole.
+        Vec::clear,
+        // Another program has appended a batch of the same size, or of another one.
+        |segment| segment.extend(other_batch(1, 100)),
+        |segment| segment.extend(other_batch(1, 5)),
+        // It has replaced the batch before.
+        |segment| *segment = other_batch(0, 10),
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut node = Node::new(1, 1, 1 << 20);
+        let size = node.logs[0].size() as usize;
+        (0..2).for_each(|_| node.commit(100));
+        node.simulated.restore_power();
+        node.edit(SEGMENT, |segment| segment.truncate(size));
+        node.edit(SEGMENT, change);
+
+        let before = node.simulated.disk().read(Path::new(SEGMENT)).unwrap();
+        node.start();
+        assert_eq!(node.simulated.disk().read(Path::new(SEGMENT)).unwrap(), before, "change {number}");
+        assert_eq!(node.unplaced(), [1, 2], "change {number}");
+    }
+}
+
+#[test]
+fn entries_of_a_removed_partition_are_kept_and_those_of_a_deleted_one_are_not() {
+    let mut node = Node::new(1, 2, 1 << 20);
+    node.commit(100);
+    drop(node.logs[1].delete().unwrap());
+    node.simulated.disk().remove_dir_all(Path::new("/logs/t-0")).unwrap();
+    node.start();
+    assert_eq!((node.ends(), node.unplaced()), (vec![], vec![1]));
+}
+
+#[test]
+fn deleted_values_leave_the_journal_with_the_files_of_their_log() {
+    let mut node = Node::new(1, 3, 1 << 20);
+    node.commit(100);
+    let removals: Vec<_> = node.logs.drain(1..).map(|log| log.delete().unwrap().unwrap()).collect();
+    for (number, removal) in removals.into_iter().enumerate() {
+        removal.run().unwrap();
+        assert_eq!(node.journal_bytes() == 0, number == 0, "one drain serves both");
+        node.commit(100);
+    }
     node.cut_power();
-    assert_eq!(node.ends(), [1, 2]);
+    assert_eq!((node.ends(), node.unplaced()), (vec![4], vec![]));
+}
+
+#[test]
+fn journal_of_an_earlier_copy_is_not_replayed_over_a_clean_shutdown() {
+    let mut node = Node::new(1, 1, 1 << 20);
+    (0..2).for_each(|_| node.commit(100));
+    let first_pass = files_below(&node.simulated.disk(), Path::new(ROOT));
+    node.logs[0].truncate_to(2).unwrap();
+    node.directory().close(&node.logs, EPOCH, 1).unwrap();
+
+    let disk = node.simulated.disk();
+    for (path, content) in first_pass.iter().filter(|(path, _)| !disk.exists(path)) {
+        disk.write_durably(path, content).unwrap();
+    }
+    node.start();
+    assert_eq!((node.ends(), node.unplaced()), (vec![2], vec![2]));
+}
+
+/// A build of commit 7cd5b681 acknowledged `value-0` to `value-7` in four partitions, and then lost its power. The segment of
+/// `t-0` had three records.
+#[test]
+fn journal_of_format_version_1_is_replayed_unless_it_would_leave_a_hole() {
+    let segment = include_bytes!("data/journal-version-1-segment.bin");
+    for length in [segment.len(), 0] {
+        let mut node = Node::new(1, 0, 1 << 20);
+        let disk = node.simulated.disk();
+        disk.create_dir_all(Path::new("/logs/t-0")).unwrap();
+        for (path, content) in [
+            ("/logs/vltava-journal-0", &include_bytes!("data/journal-version-1.bin")[..]),
+            ("/logs/t-0/00000000000000000000.journal-997056d765ba710c.deleted", &[]),
+            (SEGMENT, &segment[..length]),
+        ] {
+            disk.write_durably(Path::new(path), content).unwrap();
+        }
+        node.start();
+        assert_eq!(node.journal_files(ROOT), []);
+
+        if length == 0 {
+            assert_eq!((node.ends(), node.unplaced()), (vec![0], vec![3, 4, 5, 6, 7]));
+            continue;
+        }
+        assert_eq!(read_all(&node.logs[0], 0, Isolation::LogEnd), Vec::from_iter(0..8));
+        let content = disk.read(Path::new(SEGMENT)).unwrap();
+        for (number, batch) in Batches::new(&content).map(Result::unwrap).enumerate() {
+            assert!(batch.crc_is_valid());
+            assert!(String::from_utf8_lossy(batch.body()).contains(&format!("value-{number}")));
+        }
+    }
 }
 
 #[test]

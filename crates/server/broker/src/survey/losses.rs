@@ -1,0 +1,93 @@
+//! Decides whether the records that a replica lacked at the start are lost, and reports those until a dismissal.
+
+use std::collections::BTreeMap;
+
+use broker_state::node::Node;
+use conditions::Condition;
+use conditions::table::logs::RECORDS_LOST;
+use metadata::{ClusterImage, ConfigResource};
+use storage::{Loss, LossState};
+use types::{NO_NODE, TimestampMs, TopicPartition};
+
+pub(crate) const DISMISSED_KEY: &str = "vltava.lost.records.dismissed.ms";
+
+/// One condition for each partition. Waits for the disk if a loss is decided or dismissed.
+pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
+    let mut by_partition: BTreeMap<TopicPartition, Vec<(Loss, TimestampMs)>> = BTreeMap::new();
+    for directory in node.directories.with_metadata() {
+        if node.directories.are_claimed()
+            && directory.failure().is_none()
+            && let Err(error) = directory.review_losses(|loss| review(node, image, loss))
+        {
+            tracing::debug!(directory = %directory.path().display(), %error, "cannot update vltava-lost-offsets");
+        }
+        for loss in directory.losses() {
+            if let LossState::Lost(time_ms) = loss.state {
+                by_partition.entry(loss.partition.clone()).or_default().push((loss, time_ms));
+            }
+        }
+    }
+
+    // With the current time, any broker's command also dismisses what the others report.
+    let latest_ms = by_partition.values().flatten().map(|(_, time_ms)| *time_ms).max();
+    let time_ms = latest_ms.unwrap_or(0).max(node.clock.now_ms());
+    let conditions = by_partition.into_iter().map(|(name, losses)| {
+        let ranges: Vec<String> = losses.iter().map(|(loss, _)| format!("{} to {}", loss.first, loss.end - 1)).collect();
+        let cause = format!(
+            "{name} came back without the offsets {}; later offsets may be lost too, and new records may have reused them",
+            ranges.join(", ")
+        );
+        let since_ms = losses.iter().map(|(_, time_ms)| *time_ms).min().unwrap_or(time_ms);
+        RECORDS_LOST.because(cause).partition(&name.topic, name.partition).with("time", time_ms).since(since_ms)
+    });
+    conditions.collect()
+}
+
+/// Returns false if the loss needs no report, or none any more.
+fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
+    let TopicPartition { topic, partition } = &loss.partition;
+    let Some(topic) = image.topic(topic).filter(|it| it.id == loss.topic_id || loss.topic_id.is_zero()) else {
+        return false;
+    };
+    let dismissed_ms = dismissed_ms(node, image);
+    if let LossState::Lost(time_ms) = loss.state {
+        return time_ms > dismissed_ms;
+    }
+
+    // The other replicas had all committed records, or the reassignment would not have ended.
+    if !topic.partitions.get(partition).is_some_and(|it| it.replicas.contains(&node.id)) {
+        return false;
+    }
+    let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(*partition)) else {
+        return true;
+    };
+    // A mirror copies the records from its source again.
+    if replica.has_foreign_source() {
+        return false;
+    }
+    // Only in the ISR of a live leader does the replica have all that the partition has.
+    let (leader, epoch) = replica.current_leader();
+    if leader == NO_NODE || !replica.is_in_isr() {
+        return true;
+    }
+
+    match loss.first_lost(replica.log(), (leader == node.id).then_some(epoch)) {
+        Ok(Some(first)) => {
+            loss.topic_id = topic.id;
+            loss.first = first;
+            // An earlier dismissal must not cover it, whatever the clocks say.
+            loss.state = LossState::Lost(node.clock.now_ms().max(dismissed_ms.saturating_add(1)));
+            true
+        }
+        Ok(None) => false,
+        // The next survey tries again.
+        Err(_) => true,
+    }
+}
+
+/// The latest dismissal for the cluster, for this broker, or in its file.
+fn dismissed_ms(node: &Node, image: &ClusterImage) -> TimestampMs {
+    let dynamic = [ConfigResource::cluster(), ConfigResource::broker(node.id)];
+    let times = dynamic.iter().filter_map(|resource| image.config(resource, DISMISSED_KEY)?.trim().parse().ok());
+    times.fold(node.settings.get_long(DISMISSED_KEY), TimestampMs::max)
+}

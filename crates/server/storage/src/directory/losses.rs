@@ -1,0 +1,215 @@
+//! Committed records that a replica lacks at a start, and whether its partition has lost them.
+//!
+//! A log that ends below its checkpointed high watermark is listed in `vltava-lost-offsets` before that checkpoint is
+//! lowered. Usually the replica fetches the records again. Once it is in the ISR, its leader epochs decide: a record of
+//! a later epoch at one of those offsets has replaced the committed one.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::mem::discriminant;
+use std::sync::Arc;
+
+use batch::Header;
+use types::{CLUSTER_METADATA, LeaderEpoch, Offset, TopicPartition, Uuid, canary};
+
+use super::{LoadedLogs, LogDirectory};
+use crate::error::{DirectoryError, StorageError};
+use crate::format::losses::{self, CommittedEpochs, Loss, LossState};
+use crate::format::offset_checkpoint::Offsets;
+use crate::journal::contents::{deleted_logs, was_deleted};
+use crate::log::{Isolation, Log};
+use crate::names;
+
+/// Beyond this many losses of a partition, a new one widens the last.
+const MAX_LOSSES_PER_PARTITION: usize = 16;
+
+impl Loss {
+    /// The first of these offsets that the partition has lost, if any. `log` must be in the ISR of a live leader, and
+    /// `own_epoch` is the leader epoch if it leads.
+    pub fn first_lost(&self, log: &Log, own_epoch: Option<LeaderEpoch>) -> Result<Option<Offset>, StorageError> {
+        let first = match self.state {
+            LossState::Lost(_) => self.first,
+            LossState::Short(last_epoch) => {
+                // The leader's own epoch began after the start, also if the epoch of the records is unknown.
+                let is_later = |epoch: LeaderEpoch| epoch > last_epoch || Some(epoch) == own_epoch;
+                // Read first: a leader may append meanwhile.
+                let log_end = log.log_end_offset();
+                let later = log.epoch_starts()?.into_iter().find(|start| is_later(start.epoch));
+                later.map_or(log_end, |start| start.start_offset.min(log_end)).max(self.first)
+            }
+            LossState::Hole if has_offset(log, self.first)? => self.end,
+            LossState::Hole => self.first,
+        };
+        Ok((first < self.end).then_some(first))
+    }
+}
+
+/// An offset that retention has deleted counts as present.
+fn has_offset(log: &Log, offset: Offset) -> Result<bool, StorageError> {
+    if offset < log.local_start_offset().max(log.log_start_offset()) {
+        return Ok(true);
+    }
+    let Some(slice) = log.read(offset.min(log.log_end_offset()), 1, true, Isolation::LogEnd)?.slice else {
+        return Ok(false);
+    };
+    let bytes = slice.read().map_err(|error| StorageError::io("read", &log.path(), error))?;
+    Ok(Header::parse_stored(&bytes).is_ok_and(|header| header.base_offset() <= offset))
+}
+
+impl LogDirectory {
+    /// The losses that starts have found in this directory.
+    pub fn losses(&self) -> Vec<Loss> {
+        self.losses.lock().clone()
+    }
+
+    /// Changes each loss, or removes it if `keep` returns false. The result is durable before anybody sees it.
+    pub fn review_losses(&self, keep: impl FnMut(&mut Loss) -> bool) -> Result<(), StorageError> {
+        let _turn = self.reviewing.lock();
+        let before = self.losses();
+        let mut losses = before.clone();
+        losses.retain_mut(keep);
+        if losses != before {
+            self.store_losses(losses)?;
+        }
+        Ok(())
+    }
+
+    fn store_losses(&self, losses: Vec<Loss>) -> Result<(), StorageError> {
+        self.health.check()?;
+        self.write_durably(&self.path.join(names::LOSSES), &losses::encode_losses(&losses))?;
+        *self.losses.lock() = losses;
+        Ok(())
+    }
+
+    /// The content of `vltava-epoch-checkpoint`. It changes only with the leader epochs.
+    pub(super) fn encode_epochs(&self, logs: &[Arc<Log>]) -> Vec<u8> {
+        let is_listed = |log: &&Arc<Log>| self.has(log) && *log.partition().topic != *CLUSTER_METADATA;
+        let line = |log: &Arc<Log>| Some((log.partition().clone(), (log.topic_id(), log.latest_epoch()?)));
+        losses::encode_epochs(&logs.iter().filter(is_listed).filter_map(line).collect())
+    }
+
+    /// Empty if Apache Kafka or an earlier build has written the high watermarks.
+    pub(super) fn committed_epochs(&self) -> CommittedEpochs {
+        let content = self.read_cache(names::COMMITTED_EPOCHS).unwrap_or_default();
+        losses::decode_epochs(&content).unwrap_or_default()
+    }
+
+    /// Those of the absent partitions that the last process has deleted or moved away.
+    pub(super) fn deleted_among(
+        &self,
+        mut absent: BTreeSet<TopicPartition>,
+        epochs: &CommittedEpochs,
+    ) -> Result<BTreeSet<TopicPartition>, DirectoryError> {
+        if !absent.is_empty() {
+            let listing = self.disk.list(&self.path).map_err(|error| DirectoryError::io("list", &self.path, error))?;
+            let deleted = deleted_logs(&self.disk, &self.path, &listing);
+            absent.retain(|partition| was_deleted(&deleted, partition, epochs.get(partition).map(|it| it.0)));
+        }
+        Ok(absent)
+    }
+
+    /// Reads the stored losses, and adds those of this start. Returns true if there are new ones.
+    pub(super) fn record_losses(
+        &self,
+        loaded: &LoadedLogs,
+        high_watermarks: &Offsets,
+        log_starts: &Offsets,
+        epochs: &CommittedEpochs,
+    ) -> Result<bool, StorageError> {
+        let mut losses = self.read_losses()?;
+        let mut found = short_logs(loaded, high_watermarks, log_starts, epochs);
+        found.extend(self.holes(loaded)?);
+        if found.is_empty() || canary::planted("loss-not-recorded") {
+            *self.losses.lock() = losses;
+            return Ok(false);
+        }
+
+        // The sort is stable, so a partition's losses stay in their order.
+        losses.sort_by(|one, other| one.partition.cmp(&other.partition));
+        let mut added = Vec::new();
+        for loss in found {
+            let start = losses.partition_point(|it| it.partition < loss.partition);
+            let end = losses.partition_point(|it| it.partition <= loss.partition);
+            let known = &mut losses[start..end];
+
+            // An interrupted start has listed it, and may have lowered the checkpointed epoch since.
+            let is_same = |it: &&mut Loss| it.end == loss.end && discriminant(&it.state) == discriminant(&loss.state);
+            if let Some(same) = known.iter_mut().find(is_same) {
+                same.first = same.first.min(loss.first);
+                continue;
+            }
+            match known {
+                [earlier @ .., last] if earlier.len() + 1 >= MAX_LOSSES_PER_PARTITION => {
+                    last.first = last.first.min(loss.first);
+                    last.end = last.end.max(loss.end);
+                }
+                _ => added.push(loss),
+            }
+        }
+        losses.extend(added);
+        self.store_losses(losses).map(|()| true)
+    }
+
+    fn read_losses(&self) -> Result<Vec<Loss>, StorageError> {
+        let path = self.path.join(names::LOSSES);
+        match self.disk.read(&path) {
+            // A report must not keep the logs offline.
+            Ok(content) => Ok(losses::decode_losses(&content).unwrap_or_else(|reason| {
+                tracing::error!(file = %path.display(), reason, "cannot read the list of lost records");
+                Vec::new()
+            })),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(self.failed("read", &path, error)),
+        }
+    }
+
+    /// The holes in a copy that compaction does not explain. A log with one is fetched again if it has other replicas.
+    fn holes(&self, loaded: &LoadedLogs) -> Result<Vec<Loss>, StorageError> {
+        let mut holes = self.health.run.take_holes();
+        if holes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let cleaned_to = self.cleaned_to()?;
+        holes.retain(|(partition, offsets)| cleaned_to.get(partition).is_none_or(|cleaned| *cleaned < offsets.end));
+        holes.sort_by_key(|(partition, offsets)| (partition.clone(), offsets.start));
+
+        let losses = holes.into_iter().filter_map(|(partition, offsets)| {
+            let topic_id = find_log(loaded, &partition)?.topic_id();
+            Some(Loss { partition, topic_id, first: offsets.start, end: offsets.end, state: LossState::Hole })
+        });
+        let losses: Vec<Loss> = losses.collect();
+        self.add_missing_segments(losses.iter().map(|it| (it.partition.clone(), it.first)).collect())?;
+        Ok(losses)
+    }
+}
+
+fn find_log<'l>(loaded: &'l LoadedLogs, partition: &TopicPartition) -> Option<&'l Arc<Log>> {
+    loaded.logs.binary_search_by(|log| log.partition().cmp(partition)).ok().map(|index| &loaded.logs[index])
+}
+
+/// The logs that are absent or end below their checkpointed high watermark. A corrupt log keeps its checkpoint.
+fn short_logs(
+    loaded: &LoadedLogs,
+    high_watermarks: &Offsets,
+    log_starts: &Offsets,
+    epochs: &CommittedEpochs,
+) -> Vec<Loss> {
+    let failed: BTreeSet<_> = loaded.failed.iter().map(|it| &it.partition).collect();
+    let mut losses = Vec::new();
+    for (partition, &end) in high_watermarks {
+        let log = find_log(loaded, partition);
+        let first = log.map_or_else(|| log_starts.get(partition).copied().unwrap_or(0), |log| log.log_end_offset());
+        if !(0..end).contains(&first) || *partition.topic == *CLUSTER_METADATA || failed.contains(partition) {
+            continue;
+        }
+
+        let own_id = log.map(|log| log.topic_id()).filter(|id| !id.is_zero());
+        let listed = epochs.get(partition).filter(|(id, _)| own_id.is_none_or(|own| own == *id));
+        let topic_id = own_id.or(listed.map(|(id, _)| *id)).unwrap_or(Uuid::ZERO);
+        // Apache Kafka may have written the log since, and does not update the file.
+        let in_log = log.and_then(|log| log.latest_epoch()).unwrap_or(LeaderEpoch::MIN);
+        let epoch = listed.map_or(LeaderEpoch::MAX, |(_, epoch)| in_log.max(*epoch));
+        losses.push(Loss { partition: partition.clone(), topic_id, first, end, state: LossState::Short(epoch) });
+    }
+    losses
+}

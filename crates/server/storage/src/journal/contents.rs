@@ -1,0 +1,221 @@
+//! What the journal of a stopped node holds, and which segments that is for. Nothing here changes a file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use runtime::{Disk, Open};
+use types::{Offset, TopicPartition, Uuid};
+
+use crate::error::DirectoryError;
+use crate::format::journal::{Appended, Entry, Frames, SegmentName, parse_marker};
+use crate::format::partition_metadata;
+use crate::names::{self, DirectoryName};
+
+/// One file of a journal.
+pub(crate) struct JournalFile {
+    pub path: PathBuf,
+    /// Where it is kept if it is corrupt.
+    pub aside: PathBuf,
+    /// An invalid frame precedes valid ones.
+    pub has_hole: bool,
+    /// It has batches that apply, and that are neither replayed nor kept elsewhere.
+    pub has_leftovers: bool,
+    /// The tokens of its batches, each with whether the file should also name its segment.
+    tokens: BTreeMap<u64, bool>,
+    withdrawn: BTreeSet<u64>,
+}
+
+/// A segment for which the journal has batches that apply.
+pub(crate) struct Target {
+    pub token: u64,
+    pub name: SegmentName,
+    /// `None` if the segment is gone, or belongs to another topic of the same name.
+    pub path: Option<PathBuf>,
+    /// The topic's partition has segments in the directory.
+    pub has_log: bool,
+    /// The base offset of the partition's first segment; 0 without one.
+    pub first_offset: Offset,
+    /// The base offset of the next segment; `Offset::MAX` without one.
+    pub next_offset: Offset,
+}
+
+/// The journal of a log directory.
+pub(crate) struct Contents {
+    /// A file that withdraws entries of the other comes last.
+    pub files: Vec<JournalFile>,
+    /// In the order of their partitions.
+    pub targets: Vec<Target>,
+}
+
+impl Contents {
+    pub(crate) fn read(disk: &Disk, directory: &Path) -> Result<Contents, DirectoryError> {
+        let listing = list(disk, directory)?;
+        let mut files = Vec::new();
+        let mut segments = BTreeMap::new();
+        for (name, aside) in names::JOURNALS.into_iter().zip(names::CORRUPT_JOURNALS) {
+            if listing.iter().any(|entry| entry.name == name) {
+                let path = directory.join(name);
+                let file = JournalFile::read(disk, &path, directory.join(aside), &mut segments);
+                files.push(file.map_err(|error| DirectoryError::io("read", &path, error))?);
+            }
+        }
+        if let [first, second] = &files[..]
+            && first.withdrawn.iter().any(|token| second.tokens.contains_key(token))
+        {
+            files.swap(0, 1);
+        }
+
+        let is_withdrawn = |token: &u64| files.iter().any(|file| file.withdrawn.contains(token));
+        let tokens: BTreeSet<u64> =
+            files.iter().flat_map(|file| file.tokens.keys().copied()).filter(|token| !is_withdrawn(token)).collect();
+        if tokens.is_empty() {
+            return Ok(Contents { files, targets: Vec::new() });
+        }
+
+        // Version 1 names no segments, and a corrupt frame can take a name with it.
+        if tokens.iter().any(|token| !segments.contains_key(token)) {
+            add_marked_segments(disk, directory, &listing, &mut segments)?;
+        }
+        for file in &mut files {
+            let is_nameless = |token: &u64| tokens.contains(token) && !segments.contains_key(token);
+            // In version 1, a log withdrew its entries by removing the marker.
+            file.has_leftovers = file.tokens.iter().any(|(token, is_named)| *is_named && is_nameless(token));
+        }
+
+        let deleted = deleted_logs(disk, directory, &listing);
+        let mut targets = Vec::new();
+        for (token, name) in segments.into_iter().filter(|(token, _)| tokens.contains(token)) {
+            let target = Target::find(disk, directory, token, name)?;
+            if target.path.is_some() || !was_deleted(&deleted, &target.name.partition, Some(target.name.topic_id)) {
+                targets.push(target);
+            }
+        }
+        targets.sort_by(|one, other| one.name.partition.cmp(&other.name.partition));
+        Ok(Contents { files, targets })
+    }
+}
+
+impl JournalFile {
+    fn read(
+        disk: &Disk,
+        path: &Path,
+        aside: PathBuf,
+        segments: &mut BTreeMap<u64, SegmentName>,
+    ) -> io::Result<JournalFile> {
+        let mut tokens = BTreeMap::new();
+        let mut withdrawn = BTreeSet::new();
+        let mut frames = Frames::new(disk.open(path, Open::Read)?)?;
+        while let Some(frame) = frames.next()? {
+            for (token, entry) in frame.entries() {
+                match entry {
+                    Entry::Segment(name) => {
+                        segments.insert(token, name);
+                    }
+                    Entry::Batches(appended) => {
+                        tokens.insert(token, appended.previous.is_some());
+                    }
+                    Entry::Withdrawn => {
+                        withdrawn.insert(token);
+                    }
+                }
+            }
+        }
+        let has_hole = frames.hole.is_some();
+        Ok(JournalFile { path: path.to_owned(), aside, has_hole, has_leftovers: false, tokens, withdrawn })
+    }
+
+    /// Visits the batches in the order in which they were written, each with its token.
+    pub(crate) fn each_entry(
+        &self,
+        disk: &Disk,
+        mut visit: impl FnMut(u64, Appended<'_>) -> Result<(), DirectoryError>,
+    ) -> Result<(), DirectoryError> {
+        let unreadable = |error| DirectoryError::io("read", &self.path, error);
+        let mut frames = disk.open(&self.path, Open::Read).and_then(Frames::new).map_err(unreadable)?;
+        while let Some(frame) = frames.next().map_err(unreadable)? {
+            for (token, entry) in frame.entries() {
+                match entry {
+                    Entry::Batches(appended) if !appended.bytes.is_empty() => visit(token, appended)?,
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_token(&self, token: u64) -> bool {
+        self.tokens.contains_key(&token)
+    }
+}
+
+impl Target {
+    fn find(disk: &Disk, directory: &Path, token: u64, name: SegmentName) -> Result<Target, DirectoryError> {
+        let home = directory.join(names::partition_directory(&name.partition));
+        let topic_id = topic_id_in(disk, &home);
+        let is_same_topic = topic_id == name.topic_id || topic_id.is_zero() || name.topic_id.is_zero();
+        let files = if is_same_topic && disk.exists(&home) { list(disk, &home)? } else { Vec::new() };
+
+        let named = files.iter().filter_map(|file| names::parse_file_name(&file.name));
+        let bases: BTreeSet<Offset> = named.filter(|(_, kind)| *kind == names::LOG).map(|(base, _)| base).collect();
+        Ok(Target {
+            token,
+            path: bases.contains(&name.base_offset).then(|| home.join(names::file_name(name.base_offset, names::LOG))),
+            has_log: !bases.is_empty(),
+            first_offset: bases.first().copied().unwrap_or(0),
+            next_offset: bases.iter().copied().find(|base| *base > name.base_offset).unwrap_or(Offset::MAX),
+            name,
+        })
+    }
+}
+
+/// The logs of a directory that were deleted or moved away, and whose files wait for their removal.
+pub(crate) fn deleted_logs(disk: &Disk, directory: &Path, listing: &[runtime::Entry]) -> BTreeSet<(i32, Uuid, String)> {
+    let deleted = listing.iter().filter(|it| it.is_dir && names::parse_directory(&it.name) == DirectoryName::Deleted);
+    let identify = |entry: &runtime::Entry| {
+        let name = names::parse_renamed_partition(&entry.name)?;
+        Some((name.partition, topic_id_in(disk, &directory.join(&entry.name)), name.topic.to_string()))
+    };
+    deleted.filter_map(identify).collect()
+}
+
+/// Is this log among the [`deleted_logs`]? Their names may be shortened, so a known topic id decides.
+pub(crate) fn was_deleted(
+    deleted: &BTreeSet<(i32, Uuid, String)>,
+    partition: &TopicPartition,
+    topic_id: Option<Uuid>,
+) -> bool {
+    let from = (partition.partition, topic_id.unwrap_or(Uuid::ZERO), String::new());
+    let mut candidates = deleted.range(from..).take_while(|it| it.0 == partition.partition);
+    match topic_id {
+        Some(id) => candidates.take_while(|it| it.1 == id).any(|it| !id.is_zero() || *it.2 == *partition.topic),
+        None => candidates.any(|it| *it.2 == *partition.topic),
+    }
+}
+
+/// Zero if the partition's directory has no valid id.
+pub(crate) fn topic_id_in(disk: &Disk, home: &Path) -> Uuid {
+    let content = disk.read(&home.join(names::PARTITION_METADATA)).unwrap_or_default();
+    partition_metadata::decode(&content).unwrap_or(Uuid::ZERO)
+}
+
+fn add_marked_segments(
+    disk: &Disk,
+    directory: &Path,
+    listing: &[runtime::Entry],
+    segments: &mut BTreeMap<u64, SegmentName>,
+) -> Result<(), DirectoryError> {
+    for entry in listing.iter().filter(|entry| entry.is_dir) {
+        let DirectoryName::Partition(partition) = names::parse_directory(&entry.name) else { continue };
+        let home = directory.join(&entry.name);
+        for (base_offset, token) in list(disk, &home)?.iter().filter_map(|file| parse_marker(&file.name)) {
+            let name = || SegmentName { partition: partition.clone(), topic_id: topic_id_in(disk, &home), base_offset };
+            segments.entry(token).or_insert_with(name);
+        }
+    }
+    Ok(())
+}
+
+fn list(disk: &Disk, path: &Path) -> Result<Vec<runtime::Entry>, DirectoryError> {
+    disk.list(path).map_err(|error| DirectoryError::io("list", path, error))
+}

@@ -1,0 +1,106 @@
+//! Decides whether a journal entry may be written into a segment. The files may be copies from different moments, or
+//! another program may have written them, so the entry must prove its place:
+//!
+//! 1. The batch that it continues ends at its position. So it leaves no hole.
+//! 2. None of its batches would overwrite another intact one.
+//! 3. Its offsets end before the next segment.
+
+use std::io;
+
+use batch::{BatchView, Batches, HEADER_LENGTH};
+use runtime::File;
+use types::{Offset, canary};
+
+use crate::format::journal::{Appended, BatchId};
+use crate::segment::{Headers, Step, WholeBatches};
+
+/// A segment during a replay.
+pub(crate) struct Replay {
+    pub file: File,
+    /// The base offset of the next segment.
+    next_offset: Offset,
+    /// The end of the last entry that is in the segment. The next one usually continues it.
+    placed_end: Option<u64>,
+    /// For entries of version 1: a position at which a batch ends, and the offset after that batch.
+    walked: (u64, Offset),
+}
+
+impl Replay {
+    pub(crate) fn new(file: File, next_offset: Offset) -> Replay {
+        Replay { file, next_offset, placed_end: None, walked: (0, 0) }
+    }
+
+    /// The segment has this entry now.
+    pub(crate) fn note_placed(&mut self, entry: &Appended<'_>) {
+        self.placed_end = Some(entry.position + entry.bytes.len() as u64);
+    }
+
+    /// May this entry be written?
+    pub(crate) fn accepts(&mut self, entry: &Appended<'_>) -> io::Result<bool> {
+        if canary::planted("replay-trusts-entry") {
+            return Ok(true);
+        }
+        let Some(offsets) = offsets_of(entry.bytes) else { return Ok(false) };
+        let length = self.file.len()?;
+        if offsets.end > self.next_offset || entry.position > length || !self.is_continued_by(entry, offsets.start)? {
+            return Ok(false);
+        }
+
+        let mut position = entry.position;
+        for batch in Batches::stored(entry.bytes).flatten() {
+            if position < length && self.has_other_batch(position, length, &batch)? {
+                return Ok(false);
+            }
+            position += batch.size() as u64;
+        }
+        Ok(true)
+    }
+
+    fn is_continued_by(&mut self, entry: &Appended<'_>, first_offset: Offset) -> io::Result<bool> {
+        if self.placed_end == Some(entry.position) {
+            return Ok(true);
+        }
+        let Some(previous) = entry.previous else { return self.has_boundary(entry.position, first_offset) };
+        let Some(start) = entry.position.checked_sub(previous.size.into()) else { return Ok(false) };
+
+        let mut headers = Headers::new(self.file.clone(), start, entry.position);
+        headers.read_at_once(HEADER_LENGTH);
+        Ok(matches!(headers.next()?, Step::Batch(_, header) if BatchId::of(&header) == previous))
+    }
+
+    /// Version 1 does not name the previous batch. Do the segment's batches lead to this position, and precede this offset?
+    fn has_boundary(&mut self, position: u64, offset: Offset) -> io::Result<bool> {
+        if self.walked.0 > position {
+            self.walked = (0, 0);
+        }
+        let mut headers = Headers::new(self.file.clone(), self.walked.0, position);
+        while let Step::Batch(start, header) = headers.next()? {
+            self.walked = (start + header.size() as u64, header.next_offset());
+        }
+        Ok(self.walked.0 == position && self.walked.1 <= offset)
+    }
+
+    /// Does the segment have an intact batch here that is not this one?
+    fn has_other_batch(&self, position: u64, length: u64, batch: &BatchView<'_>) -> io::Result<bool> {
+        let mut batches = WholeBatches::new(self.file.clone(), position, length).reading(HEADER_LENGTH);
+        let Step::Batch(_, found) = batches.next()? else { return Ok(false) };
+
+        // The CRC does not cover the base offset. A torn write can leave zeros or garbage there, but no later offset.
+        let distance = found.base_offset().saturating_sub(batch.base_offset());
+        let is_later = (1..=Offset::from(i32::MAX)).contains(&distance);
+        let differs = found.bytes()[size_of::<Offset>()..] != batch.bytes()[size_of::<Offset>()..];
+        Ok((is_later || differs) && found.crc_is_valid())
+    }
+}
+
+/// The offsets of an entry's batches; `None` if the bytes are not whole batches.
+pub(crate) fn offsets_of(bytes: &[u8]) -> Option<std::ops::Range<Offset>> {
+    let mut offsets: Option<std::ops::Range<Offset>> = None;
+    let mut length = 0;
+    for batch in Batches::stored(bytes) {
+        let batch = batch.ok()?;
+        length += batch.size();
+        offsets = Some(offsets.map_or(batch.base_offset(), |it| it.start)..batch.next_offset());
+    }
+    offsets.filter(|_| length == bytes.len())
+}
