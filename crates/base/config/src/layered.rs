@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::key::{Key, Scope};
+use crate::key::{Key, Scope, Valid};
 use crate::remote_options::diskless_default;
 use crate::table::find;
 use crate::value::{Value, parse};
@@ -78,11 +78,16 @@ impl<F: Fn(&str) -> Option<String>> Layered<'_, F> {
     }
 }
 
-/// The broker's retention time may be any negative number, the topic's only -1.
+/// The nearest value that a topic's key allows, where another source allows more.
 pub(crate) fn bounded(key: &Key, text: String) -> String {
-    let forever = key.name == "retention.ms" && key.scope == Scope::Topic;
-    match text.trim().parse::<i64>() {
-        Ok(number) if forever && number < -1 => "-1".to_owned(),
+    if key.scope != Scope::Topic {
+        return text;
+    }
+    match (key.name, text.trim().parse::<i64>(), &key.valid) {
+        // The broker's retention time may be any negative number, the topic's only -1.
+        ("retention.ms", Ok(..-1), _) => "-1".to_owned(),
+        // Apache Kafka 3 stored sizes from 14 bytes on. The default of 1 GiB would delay retention and compaction.
+        ("segment.bytes", Ok(bytes @ 14..), Valid::AtLeast(least)) => bytes.max(*least).to_string(),
         _ => text,
     }
 }

@@ -60,6 +60,7 @@ pub use error::{ConfigError, Warning};
 pub use group_options::{GroupOptions, IsolationLevel, OffsetReset};
 pub use key::{Acted, DefaultValue, Importance, Key, Kind, Scope, Synonym, Update, Valid};
 pub use listeners::{Listener, Listeners, SecurityProtocol};
+pub use memory::budget_for;
 pub use nearest::{nearest, nearest_of};
 pub use properties::{MAX_FILE_BYTES, Properties, PropertiesError, Property};
 pub use providers::{Elsewhere, Lookup, has_variable, is_about_providers, resolve_argument, resolve_variables};

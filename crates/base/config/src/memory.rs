@@ -68,6 +68,16 @@ pub(crate) fn shares(total: i64, has_store: bool) -> impl Iterator<Item = (&'sta
     SHARES.iter().chain(INNER_SHARES).map(of(rest)).chain(STORE_SHARES.iter().map(of(total)))
 }
 
+/// The smallest `vltava.memory.bytes`, in steps of 256 MiB, whose fraction for this key is at least `amount`.
+pub fn budget_for(key: &str, amount: i64, has_store: bool) -> i64 {
+    // Large enough that rounding does not matter.
+    const SAMPLE: i64 = 1 << 50;
+    let Some((_, allowed)) = shares(SAMPLE, has_store).find(|share| share.0 == key) else { return LEAST };
+    let exact = i128::from(amount) * i128::from(SAMPLE) / i128::from(allowed);
+    let steps = i64::try_from(exact / i128::from(LEAST)).unwrap_or(i64::MAX);
+    steps.saturating_add(1).saturating_mul(LEAST)
+}
+
 pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let total = settings.get_long(TOTAL);
     if (0..LEAST).contains(&total) {
@@ -154,6 +164,19 @@ mod tests {
         let raised = BTreeMap::from([(key.to_owned(), (100 * GIB).to_string())]);
         let live = settings(&[]).unwrap().on_machine(2 * GIB).overlaid(&raised, &BTreeMap::new()).unwrap();
         assert_eq!(live.get_long(key), 64 << 20);
+    }
+
+    #[test]
+    fn budget_for_an_amount_is_the_smallest_that_allows_it() {
+        for has_store in [false, true] {
+            for (key, amount) in [("vltava.max.partitions", 10_000), ("vltava.offset.memory.bytes", 100_000_000)] {
+                let allows = |total| shares(total, has_store).any(|share| share.0 == key && share.1 >= amount);
+                let budget = budget_for(key, amount, has_store);
+                assert!(allows(budget), "{key}");
+                assert!(!allows(budget - LEAST), "{key}");
+            }
+        }
+        assert_eq!(budget_for("vltava.max.partitions", 0, false), LEAST);
     }
 
     #[test]

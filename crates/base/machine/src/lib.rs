@@ -6,16 +6,15 @@
 
 mod ledger;
 pub mod limits;
-mod shared_map;
 mod time;
 mod timers;
 mod total;
 
 pub use ledger::{DRIVER, Decision, Ledger, Ticket, replay};
-pub use shared_map::SharedMap;
 pub use time::Now;
 pub use timers::Timers;
 pub use total::{Share, Total, for_newcomers};
+pub use types::SharedMap;
 
 use std::time::Duration;
 

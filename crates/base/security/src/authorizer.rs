@@ -9,7 +9,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::acl::{Acl, AclIndex, Found, Permission};
+use crate::acl::{Acl, AclIndex, Permission};
 use crate::{DecisionCache, Operation, Principal, Resource, ResourceType};
 
 /// Decides what a principal may do.
@@ -73,9 +73,11 @@ impl Authorizer {
             return Decision { allowed: true, reason: Reason::SuperUser };
         }
         match standard.acls.find(principal, host, operation, resource) {
-            Found::Entry(acl) => Decision { allowed: acl.permission == Permission::Allow, reason: Reason::Acl(acl) },
-            Found::OthersOnly => Decision { allowed: false, reason: Reason::Default },
-            Found::Nothing => Decision { allowed: standard.allow_without_acl, reason: Reason::Default },
+            Some(acl) => Decision { allowed: acl.permission == Permission::Allow, reason: Reason::Acl(acl) },
+            None => {
+                let allowed = standard.allow_without_acl && !standard.acls.covers(resource);
+                Decision { allowed, reason: Reason::Default }
+            }
         }
     }
 

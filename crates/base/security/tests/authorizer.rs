@@ -227,6 +227,32 @@ proptest! {
     }
 
     #[test]
+    fn removed_acls_leave_no_trace_and_clones_keep_theirs(
+        changes in proptest::collection::vec((arbitrary_acl(), any::<bool>()), 0..24),
+        topic in "[ab]{1,4}",
+        operation in proptest::sample::select(&Operation::ALL[..]),
+    ) {
+        let all: Vec<Acl> = changes.iter().map(|it| it.0.clone()).collect();
+        let kept: Vec<Acl> = changes.iter().filter(|it| it.1).map(|it| it.0.clone()).collect();
+        let original = AclIndex::new(all.clone());
+        let mut changed = original.clone();
+        for (acl, _) in changes.iter().filter(|it| !it.1) {
+            changed.remove(acl);
+        }
+
+        let alice = Principal::user("alice");
+        for (index, acls) in [(original, all), (changed, kept)] {
+            prop_assert_eq!(index.len(), acls.len());
+            prop_assert_eq!(index.has_group_denials(), acls.iter().any(|acl| acl.denied_group().is_some()));
+            for open in [false, true] {
+                let standard = StandardAuthorizer { allow_without_acl: open, acls: Arc::new(index.clone()), ..Default::default() };
+                let allowed = Authorizer::Standard(standard).allows(&alice, HOST, operation, Resource::topic(&topic));
+                prop_assert_eq!(allowed, model::allows(&acls, open, "User:alice", HOST, operation, &topic));
+            }
+        }
+    }
+
+    #[test]
     fn a_connection_that_remembers_is_told_what_the_rules_say_through_all_their_changes(
         rules in proptest::collection::vec((proptest::collection::vec(arbitrary_acl(), 0..8), any::<bool>()), 1..4),
         questions in proptest::collection::vec(

@@ -3,6 +3,7 @@
 mod backoff;
 pub mod canary;
 mod error_code;
+mod shared_map;
 mod sort;
 #[doc(hidden)]
 pub mod test_size;
@@ -12,6 +13,8 @@ mod uuid;
 
 pub use backoff::Backoff;
 pub use error_code::ErrorCode;
+#[doc(hidden)]
+pub use shared_map::SharedMap;
 pub use sort::SharedSort;
 pub use text::Str;
 pub use topic::{

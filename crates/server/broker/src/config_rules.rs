@@ -17,6 +17,7 @@ use types::{ErrorCode, SharedSort, Str};
 
 /// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
 const LONGEST_DEFAULT: usize = 512;
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 /// The table of keys, with this node's settings for the defaults.
 #[derive(Debug)]
@@ -31,17 +32,30 @@ impl KeyTable {
 
     /// Whoever is told that a mechanism is gone must not find that it still lets people in.
     fn check_mechanisms(&self, changed: &Settings) -> Result<(), Refusal> {
-        const KEY: &str = "sasl.enabled.mechanisms";
         let mut with_sasl = self.settings.listeners().all.iter().filter(|it| it.security_protocol.has_sasl());
-        let differs =
-            |name: &str| changed.listener_value(name, None, KEY) != self.settings.listener_value(name, None, KEY);
+        let differs = |name: &str| {
+            changed.listener_value(name, None, MECHANISMS) != self.settings.listener_value(name, None, MECHANISMS)
+        };
         let Some(listener) = with_sasl.find(|listener| differs(&listener.name)) else { return Ok(()) };
         let message = format!(
-            "{KEY} of listener {} cannot be changed dynamically: edit the configuration file and restart; if it was \
-             set dynamically, delete the dynamic config",
+            "{MECHANISMS} of listener {} cannot be changed dynamically: edit the configuration file and restart; if \
+             it was set dynamically, delete the dynamic config",
             listener.name
         );
         Err(Refusal::new(ErrorCode::InvalidConfig, message))
+    }
+
+    /// The rules between the keys of one resource. Each value fits its key.
+    fn check_together(&self, scope: Scope, configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+        match scope {
+            // Otherwise the node would ignore some of them.
+            Scope::Broker => match self.settings.overlaid(configs, &BTreeMap::new()) {
+                Ok(_) => Ok(()),
+                Err(errors) => errors.into_iter().next().map_or(Ok(()), Err),
+            },
+            Scope::Group => config::validate_group(configs, |name| self.default_of(name)),
+            Scope::Topic => config::validate_topic(configs, |name| self.default_of(name)),
+        }
     }
 
     fn default_of(&self, name: &str) -> Option<String> {
@@ -96,52 +110,80 @@ fn check_name_rules(name: &str, value: &str) -> Result<(), Refusal> {
     kerberos::NameRules::parse(&rules).map(drop).map_err(refused)
 }
 
-/// The stored dismissal, if the new one is earlier. Each share coordinator prints a command with its own time, and an
+/// The stored dismissal, if the new one is earlier. Each broker prints a command with its own time, and an
 /// operator may run these in any order.
-fn later_dismissal(present: &Configs, configs: &Configs) -> Option<(Str, Str)> {
-    const KEY: &str = "vltava.share.deleted.records.dismissed.ms";
-    let time = |configs: &Configs| configs.get(KEY)?.trim().parse::<i64>().ok();
+fn later_dismissal(key: &str, present: &Configs, configs: &Configs) -> Option<(Str, Str)> {
+    let time = |configs: &Configs| configs.get(key)?.trim().parse::<i64>().ok();
     let stored = time(present)?;
-    (time(configs)? < stored).then(|| (KEY.into(), stored.to_string().into()))
+    (time(configs)? < stored).then(|| (key.into(), stored.to_string().into()))
+}
+
+fn invalid_config(error: ConfigError) -> Refusal {
+    Refusal::new(ErrorCode::InvalidConfig, error.to_string())
+}
+
+/// Checks one key and its value, without the resource's other keys.
+fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(), Refusal> {
+    match scope_of(resource.kind) {
+        Some(Scope::Broker) => {
+            match config::validate_broker_change(name, value, resource.name.is_empty()) {
+                // Kafka keeps broker keys that it does not know: plug-ins read them.
+                Err(ConfigError::Unknown { .. }) => {}
+                checked => checked.map_err(invalid_config)?,
+            }
+            check_login(name, value)?;
+            check_name_rules(name, value)
+        }
+        Some(scope) => config::validate(scope, name, value).map_err(invalid_config),
+        None => Subscription::parse(&resource.name, &Configs::from([(name.clone(), value.clone())])).map(drop),
+    }
+}
+
+/// The configs without those that are invalid by themselves.
+fn valid_part(resource: &ConfigResource, configs: &Configs) -> Configs {
+    let mut valid = configs.clone();
+    valid.retain(|name, value| check_alone(resource, name, value).is_ok());
+    valid
 }
 
 impl ConfigRules for KeyTable {
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal> {
-        if resource.kind == ResourceType::CLIENT_METRICS {
-            return Subscription::parse(&resource.name, configs).map(drop);
-        }
-        let refused = |error: ConfigError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
-        let Some(scope) = scope_of(resource.kind) else {
+        self.check_change(resource, &Configs::new(), configs)
+    }
+
+    fn check_change(&self, resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
+        let scope = scope_of(resource.kind);
+        if scope.is_none() && resource.kind != ResourceType::CLIENT_METRICS {
             let message = "configs of this resource type cannot be altered";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
-        };
-        for (name, value) in configs {
-            let checked = match scope {
-                Scope::Broker => config::validate_broker_change(name, value, resource.name.is_empty()),
-                scope => config::validate(scope, name, value),
-            };
-            match checked {
-                // Kafka keeps broker keys that it does not know: plug-ins read them.
-                Err(ConfigError::Unknown { .. }) if scope == Scope::Broker => {}
-                checked => checked.map_err(refused)?,
+        }
+
+        let changed = || configs.iter().filter(|(name, value)| present.get(*name) != Some(*value));
+        for (name, value) in changed() {
+            check_alone(resource, name, value)?;
+        }
+        let valid = valid_part(resource, configs);
+        let Some(scope) = scope else { return Subscription::parse(&resource.name, &valid).map(drop) };
+
+        let mut before = plain(&valid_part(resource, present));
+        let mut after = plain(&valid);
+        while let Err(error) = self.check_together(scope, &after) {
+            let is_stored = !present.is_empty() && self.check_together(scope, &before).as_ref() == Err(&error);
+            if !is_stored {
+                return Err(invalid_config(error));
             }
-            if scope == Scope::Broker {
-                check_login(name, value)?;
-                check_name_rules(name, value)?;
+            // Only the first conflict is reported, and the stored one must not hide a new one.
+            before.remove(error.key());
+            if after.remove(error.key()).is_none() {
+                break;
             }
         }
-        if scope == Scope::Broker {
-            // Each value fits its key; all of them must fit together, or the node would pass some over.
-            match self.settings.overlaid(&plain(configs), &BTreeMap::new()) {
-                Ok(together) => self.check_mechanisms(&together)?,
-                Err(errors) => errors.into_iter().next().map_or(Ok(()), |error| Err(refused(error)))?,
-            }
-        }
-        if scope == Scope::Group {
-            config::validate_group(&plain(configs), |name| self.default_of(name)).map_err(refused)?;
-        }
-        if scope == Scope::Topic {
-            config::validate_topic(&plain(configs), |name| self.default_of(name)).map_err(refused)?;
+
+        if scope == Scope::Broker
+            && changed().any(|(name, _)| name.ends_with(MECHANISMS))
+            && let Ok(together) = self.settings.overlaid(&after, &BTreeMap::new())
+        {
+            self.check_mechanisms(&together)?;
         }
         Ok(())
     }
@@ -158,7 +200,10 @@ impl ConfigRules for KeyTable {
         configs: &Configs,
     ) -> Result<Vec<(Str, Str)>, Refusal> {
         if resource.kind == ResourceType::GROUP {
-            return Ok(Vec::from_iter(later_dismissal(present, configs)));
+            return Ok(Vec::from_iter(later_dismissal("vltava.share.deleted.records.dismissed.ms", present, configs)));
+        }
+        if resource.kind == ResourceType::BROKER {
+            return Ok(Vec::from_iter(later_dismissal(crate::survey::DISMISSED_LOSSES_KEY, present, configs)));
         }
         if resource.kind != ResourceType::TOPIC {
             return Ok(Vec::new());
@@ -239,6 +284,42 @@ mod tests {
         tiered.remove("diskless.enable");
         let implied = plain(&topic_rules::implied(&stored, &tiered, |_| None).into_iter().collect());
         assert_eq!(implied, set(&[("local.retention.ms", "300000"), ("remote.storage.enable", "true")]));
+    }
+
+    fn configs(text: &str) -> Configs {
+        text.split_whitespace().filter_map(|it| it.split_once('=')).map(|(a, b)| (a.into(), b.into())).collect()
+    }
+
+    #[test]
+    fn what_kafka_3_stored_blocks_no_change_and_hides_no_error() {
+        let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
+        let topic = (ConfigResource::topic("t"), "retention.ms=1", "remote.storage.enable=true local.retention.ms=-1");
+        let broker = (ConfigResource::broker(1), "max.connections=7", "max.connections.per.ip=0");
+        let metrics = ConfigResource { kind: ResourceType::CLIENT_METRICS, name: "m".into() };
+        let metrics = (metrics, "interval.ms=1000", "interval.ms=1");
+        for ((resource, valid, invalid), stored) in [
+            (&topic, "message.format.version=2.8"),
+            (&topic, "message.downconversion.enable=true"),
+            (&topic, "message.timestamp.difference.max.ms=5"),
+            (&topic, "segment.bytes=1000"),
+            (&topic, "min.compaction.lag.ms=9 max.compaction.lag.ms=5"),
+            (&broker, "log.segment.bytes=1000"),
+            (&broker, "metric.reporters=com.example.Reporter"),
+            (&broker, "log.dirs=/elsewhere"),
+            (&metrics, "match=client_id=(?<=a"),
+        ] {
+            let change =
+                |added: &str| rules.check_change(resource, &configs(stored), &configs(&format!("{stored} {added}")));
+            assert!(rules.check(resource, &configs(stored)).is_err(), "{stored} cannot be set today");
+            assert_eq!(change(valid), Ok(()), "{stored}");
+            assert!(change(invalid).is_err(), "{invalid} beside {stored}");
+        }
+    }
+
+    #[test]
+    fn small_segments_of_kafka_3_get_the_smallest_size_and_not_the_default() {
+        let options = config::TopicOptions::resolve(&plain(&configs("segment.bytes=1000")), |_| None);
+        assert_eq!(options.segment_bytes, 1 << 20);
     }
 
     #[test]

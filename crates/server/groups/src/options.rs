@@ -1,9 +1,9 @@
 //! `GroupOptions`: the settings of a coordinator, with Kafka's defaults, and the limits of what it keeps in memory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use batch::{Codec, Compression, DecompressionLimit};
+use machine::SharedMap;
 use types::Str;
 
 use crate::{ConsumerOptions, ShareOptions, StreamsOptions};
@@ -24,15 +24,15 @@ pub struct GroupOptions {
     /// Groups of the consumer protocol.
     pub consumer: ConsumerOptions,
     /// The same for groups that have settings of their own.
-    pub consumer_of_group: Arc<BTreeMap<Str, ConsumerOptions>>,
+    pub consumer_of_group: Arc<SharedMap<Str, ConsumerOptions>>,
     /// Streams groups.
     pub streams: StreamsOptions,
     /// The same for groups that have settings of their own.
-    pub streams_of_group: Arc<BTreeMap<Str, StreamsOptions>>,
+    pub streams_of_group: Arc<SharedMap<Str, StreamsOptions>>,
     /// Share groups.
     pub share: ShareOptions,
     /// The same for groups that have settings of their own.
-    pub share_of_group: Arc<BTreeMap<Str, ShareOptions>>,
+    pub share_of_group: Arc<SharedMap<Str, ShareOptions>>,
     /// The longest time a heartbeat of the consumer protocol with nothing to say is held, whatever its interval; 0 answers all
     /// at once. See `consumer::heartbeat`.
     pub consumer_heartbeat_hold_ms: i32,

@@ -44,6 +44,8 @@ pub struct Soft {
     /// What the cluster has.
     pub(crate) topics: Topics,
     pub(crate) timers: Timers,
+    /// Set while a search for expired offsets is unfinished.
+    pub(crate) expiry_cursor: Option<crate::offsets::ExpiryCursor>,
     /// Groups that were seen idle; they are dropped at the next turn. At most one entry a living group.
     pub(crate) idle: BTreeSet<Str>,
     /// DeleteGroups requests that are not done, at most `max_pending_deletions`.
@@ -103,6 +105,7 @@ impl Soft {
             shares: BTreeMap::new(),
             topics: Topics::new(Arc::new(NoTopics)),
             timers,
+            expiry_cursor: None,
             idle: BTreeSet::new(),
             deletions: VecDeque::new(),
             deleting: None,

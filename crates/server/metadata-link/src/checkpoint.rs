@@ -5,17 +5,21 @@
 
 use std::path::Path;
 
-use batch::{BatchBuilder, Batches, Records};
+use batch::{BatchBuilder, BatchView, Batches, Records};
 use bytes::Bytes;
 use quorum::{ControlRecord, Framing, Part, SnapshotId};
 use records::MetadataRecord;
 use runtime::Disk;
+use storage::inspect::{BatchFile, Found};
 use types::{LeaderEpoch, TimestampMs};
 
 /// Records in one batch.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The file that formatting leaves for the first active controller.
 pub const BOOTSTRAP: &str = "bootstrap.checkpoint";
+
+/// Takes the records of a snapshot in order. An error ends the read.
+pub type Visitor<'a> = &'a mut dyn FnMut(MetadataRecord) -> Result<(), String>;
 
 /// What a snapshot holds.
 #[derive(Clone, Debug, Default)]
@@ -39,15 +43,26 @@ pub struct InvalidFile {
 impl Checkpoint {
     /// The file's content.
     pub fn encode(&self, epoch: LeaderEpoch, metadata_version: i16, now_ms: TimestampMs) -> Result<Bytes, String> {
+        self.encode_with(&mut self.records.iter().cloned(), epoch, metadata_version, now_ms)
+    }
+
+    /// The same with these records in place of `records`, so that they need not be in memory together.
+    pub fn encode_with(
+        &self,
+        records: &mut dyn Iterator<Item = MetadataRecord>,
+        epoch: LeaderEpoch,
+        metadata_version: i16,
+        now_ms: TimestampMs,
+    ) -> Result<Bytes, String> {
         let mut file = Vec::new();
         let mut offset = 0;
         let header = ControlRecord::SnapshotHeader { last_contained_log_timestamp: self.last_contained_ms };
         let first: Vec<&ControlRecord> = std::iter::once(&header).chain(&self.quorum).collect();
         offset = push_control(&mut file, offset, epoch, &first, now_ms)?;
         let mut builder = BatchBuilder::new(offset).leader_epoch(epoch);
-        for record in &self.records {
+        for record in records {
             let version = record.highest_version(metadata_version);
-            let value = records::metadata::encode(record, version).map_err(|error| error.to_string())?;
+            let value = records::metadata::encode(&record, version).map_err(|error| error.to_string())?;
             if builder.size() + value.len() > BATCH_BYTES && !builder.is_empty() {
                 offset += i64::from(builder.count());
                 let full = std::mem::replace(&mut builder, BatchBuilder::new(offset).leader_epoch(epoch));
@@ -65,28 +80,52 @@ impl Checkpoint {
 
     /// Reads a file's content.
     pub fn decode(bytes: &Bytes) -> Result<Checkpoint, String> {
+        let mut batches = Batches::new(bytes).map(|batch| match batch {
+            Ok(batch) => Ok(bytes.slice_ref(batch.bytes())),
+            Err(error) => Err(error.to_string()),
+        });
+        let mut records = Vec::new();
+        let checkpoint = Checkpoint::scan(&mut batches, &mut |record| {
+            records.push(record);
+            Ok(())
+        })?;
+        Ok(Checkpoint { records, ..checkpoint })
+    }
+
+    /// Reads a file one batch at a time. The records go to `visit`, and the result has none.
+    pub fn stream(disk: &Disk, path: &Path, visit: Visitor<'_>) -> Result<Checkpoint, InvalidFile> {
+        let invalid = |reason: String| InvalidFile { path: path.display().to_string(), reason };
+        let mut file = BatchFile::open(disk, path).map_err(|error| invalid(error.to_string()))?;
+        let mut batches = std::iter::from_fn(|| file.next_found().transpose()).map(|found| match found {
+            Ok(Found::Batch { bytes, .. }) => Ok(bytes),
+            Ok(Found::Damage(damage)) => Err(format!("at byte {}: {}", damage.position, damage.reason)),
+            Err(error) => Err(error.to_string()),
+        });
+        Checkpoint::scan(&mut batches, visit).map_err(invalid)
+    }
+
+    fn scan(
+        batches: &mut dyn Iterator<Item = Result<Bytes, String>>,
+        visit: Visitor<'_>,
+    ) -> Result<Checkpoint, String> {
         let mut checkpoint = Checkpoint::default();
         let mut framing = Framing::default();
-        let mut position = 0;
-        for batch in Batches::new(bytes) {
-            let batch = batch.map_err(|error| error.to_string())?;
+        for bytes in batches {
+            let bytes = bytes?;
+            let batch = BatchView::parse_stored(&bytes).map_err(|error| error.to_string())?;
             batch.check_crc().map_err(|error| error.to_string())?;
-            let size = batch.bytes().len();
-            let control = batch.header().is_control();
-            for record in Records::new(&bytes.slice(position..position + size)).map_err(|error| error.to_string())? {
+            for record in Records::new(&bytes).map_err(|error| error.to_string())? {
                 let record = record.map_err(|error| error.to_string())?;
-                let part = if control {
+                let part = if batch.header().is_control() {
                     checkpoint.take_control(record)?
                 } else {
-                    let value = record.value.ok_or("a record has no value")?;
-                    checkpoint.records.push(records::metadata::decode(value).map_err(|error| error.to_string())?.0);
+                    visit(decode_record(record.value)?)?;
                     Some(Part::Data)
                 };
                 if let Some(part) = part {
                     framing.next(part).map_err(|error| error.to_string())?;
                 }
             }
-            position += size;
         }
         framing.finish().map_err(|error| error.to_string())?;
         Ok(checkpoint)
@@ -129,6 +168,12 @@ impl Checkpoint {
         disk.write_durably(path, &content).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         Ok(content.len() as u64)
     }
+}
+
+/// Decodes a metadata record from a copy of its value. Otherwise an ACL in the image would keep its batch in memory.
+pub fn decode_record(value: Option<Bytes>) -> Result<MetadataRecord, String> {
+    let value = Bytes::copy_from_slice(&value.ok_or("a record has no value")?);
+    records::metadata::decode(value).map(|(record, _)| record).map_err(|error| error.to_string())
 }
 
 fn push_control(

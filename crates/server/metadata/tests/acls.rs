@@ -65,3 +65,75 @@ fn the_bounds_are_in_bytes() {
     assert_eq!(delete(&mut cluster, 1_000)[0], Err(ErrorCode::InvalidRequest));
     assert_eq!(delete(&mut cluster, 10)[9], Ok(1));
 }
+
+/// Every combination of a few names, principals and pattern types, without those that the seed's bits leave out.
+fn some_acls(seed: u64) -> Vec<Acl> {
+    let mut acls = Vec::new();
+    for name in ["*", "a", "ab", "abc", "b", "é"] {
+        for principal in ["User:a", "User:ab", "User:*"] {
+            for pattern in [PatternType::Literal, PatternType::Prefixed] {
+                acls.push(Acl { pattern, principal: principal.into(), ..entry(name.to_owned()) });
+            }
+        }
+    }
+    let bits = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    acls.into_iter().enumerate().filter(|(index, _)| bits >> index & 1 == 1).map(|(_, acl)| acl).collect()
+}
+
+#[test]
+fn filters_find_what_a_search_of_all_acls_finds() {
+    for seed in 1..=8 {
+        let mut cluster = Cluster::of(version("4.3"), 1);
+        let mut present = std::collections::BTreeSet::new();
+        for acls in [some_acls(seed), some_acls(seed + 100)] {
+            present.extend(acls.clone());
+            let seed = cluster.seed();
+            cluster.ask(Command::CreateAcls(CreateAcls { acls, seed }));
+        }
+        assert_eq!(cluster.image().acls().len(), present.len(), "an ACL that exists is not created again");
+
+        for name in [Some("ab"), Some("éa"), Some("*"), None] {
+            for (principal, pattern_type) in
+                [(Some("User:a"), 3), (Some("User:ab"), 2), (None, 4), (None, 2), (None, 1)]
+            {
+                let raw = RawFilter {
+                    resource_type: 1,
+                    resource_name: name.map(Str::from),
+                    pattern_type,
+                    principal: principal.map(Str::from),
+                    host: None,
+                    operation: 1,
+                    permission_type: 1,
+                };
+                let filter = AclFilter::read(raw).unwrap();
+                let expected: Vec<Acl> = present.extract_if(.., |acl| filter.matches(acl)).collect();
+                let mut found: Vec<Acl> = cluster.image().matching_acls(&filter).collect();
+                found.sort();
+                assert_eq!(found, expected, "seed {seed}: {filter:?}");
+                assert_eq!(delete_by(&mut cluster, vec![filter]), [Ok(expected.len())]);
+            }
+        }
+        assert!(cluster.image().acls().is_empty());
+    }
+}
+
+#[test]
+fn filters_with_a_name_do_not_count_the_other_acls() {
+    let mut cluster = Cluster::of(version("4.3"), 1);
+    let seed = cluster.seed();
+    let acls = (0..ENTRIES).map(|number| entry(format!("t{number}"))).collect();
+    cluster.ask(Command::CreateAcls(CreateAcls { acls, seed }));
+
+    let filter = |number: usize| RawFilter {
+        resource_type: 2,
+        resource_name: Some(format!("t{number}").into()),
+        pattern_type: 3,
+        principal: None,
+        host: None,
+        operation: 1,
+        permission_type: 1,
+    };
+    let filters = (0..21_000).map(|number| AclFilter::read(filter(number)).unwrap()).collect();
+    assert!(delete_by(&mut cluster, filters).iter().all(Result::is_ok));
+    assert!(cluster.image().acls().is_empty());
+}

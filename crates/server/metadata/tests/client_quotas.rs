@@ -132,3 +132,24 @@ fn too_many_changes_at_once_are_refused_as_a_whole() {
     let (codes, records) = alter(&mut cluster, entries.collect(), false);
     assert!(records.is_empty() && codes.iter().all(|code| *code == ErrorCode::PolicyViolation));
 }
+
+#[test]
+fn quota_that_kafka_stored_for_a_host_name_can_be_removed_but_not_changed() {
+    use machine::{Ledger, Now};
+
+    let key = "connection_creation_rate";
+    let host = records::client_quota_record::Entity {
+        entity_type: IP.into(),
+        entity_name: Some("db".into()),
+        ..Default::default()
+    };
+    let stored = records::ClientQuotaRecord { entity: vec![host], key: key.into(), value: 5.0, ..Default::default() };
+    let mut controller = Controller::default();
+    controller.apply(&MetadataRecord::ClientQuota(stored));
+
+    for (value, written) in [(Some(6.0), 0), (None, 1)] {
+        let entries = vec![changes(&[(IP, Some("db"))], &[(key, value)])];
+        let command = Command::AlterClientQuotas(AlterClientQuotas { entries, validate_only: false });
+        assert_eq!(controller.decide(&mut Soft::default(), Now::at_ms(0), 1, command).records.len(), written);
+    }
+}

@@ -99,7 +99,7 @@ fn add_token_of(cluster: &mut Cluster, id: &str, owner: &Str, renewers: usize) -
 #[test]
 fn entries_have_a_limit_in_bytes_whatever_they_are() {
     let mut cluster = limited();
-    let added = add_acls(&mut cluster, 0..60);
+    let added = add_acls(&mut cluster, 0..48);
     assert!(added.iter().all(Result::is_ok), "{added:?}");
     let held = cluster.image().entry_bytes();
     assert!((60_000..=LIMIT).contains(&held), "{held}");
@@ -111,7 +111,7 @@ fn entries_have_a_limit_in_bytes_whatever_they_are() {
         assert_eq!(refusal.code, ErrorCode::PolicyViolation);
         assert!(refusal.message.contains("vltava.metadata.memory.bytes"), "{refusal}");
     }
-    assert_eq!(cluster.image().acls().len(), 60, "nothing of the request was written");
+    assert_eq!(cluster.image().acls().len(), 48, "nothing of the request was written");
 
     let long = Str::from("n".repeat(15_000));
     assert_eq!(limit_user(&mut cluster, &long, Some(1.0)), Err(ErrorCode::PolicyViolation));
@@ -187,7 +187,7 @@ fn tokens_leave_room_for_everything_else_and_one_owner_for_the_others() {
         (0..).take_while(made).count()
     };
     assert_eq!([fill("a"), fill("b"), fill("c"), fill("d")], [6, 6, 1, 0]);
-    assert!(add_acls(&mut cluster, 0..40).iter().all(Result::is_ok));
+    assert!(add_acls(&mut cluster, 0..36).iter().all(Result::is_ok));
     assert_eq!(add_token_of(&mut limited(), "t", &Str::from("a"), 101), Err(ErrorCode::InvalidRequest));
 }
 

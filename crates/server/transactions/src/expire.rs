@@ -13,13 +13,14 @@ impl Turn<'_> {
         // Half of what the log takes: the sizes are estimates.
         let mut room = options.max_record_bytes / 2;
         let mut next = self.now.after_ms(options.expiration_check_interval_ms);
-        let transactions = self.durable.transactions.iter();
+        let transactions = self.durable.transactions.range(std::mem::take(&mut self.soft.expiry_cursor)..);
         let expired = transactions.filter(|(_, it)| it.state.is_idle() && it.last_update_ms <= expired_before);
         for (id, _) in expired {
             let record = TransactionRecord::Removed { transactional_id: id.clone() };
             let size = record.estimated_bytes();
             if size > room && !self.out.records.is_empty() {
                 next = self.now.monotonic;
+                self.soft.expiry_cursor = id.clone();
                 break;
             }
             room = room.saturating_sub(size);

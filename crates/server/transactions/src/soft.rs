@@ -23,6 +23,8 @@ pub struct Soft {
     /// About what the transactions that are here take, as a part of what those of all coordinators do.
     pub(crate) bytes: Share,
     pub(crate) rejections: Rejections,
+    /// The id at which an unfinished search for expired ids continues.
+    pub(crate) expiry_cursor: Str,
 }
 
 impl Soft {
@@ -36,6 +38,7 @@ impl Soft {
             last_epochs: BTreeMap::new(),
             bytes: Share::default(),
             rejections: Rejections::default(),
+            expiry_cursor: Str::EMPTY,
         }
     }
 

@@ -1,5 +1,7 @@
 //! Which entries a request means (`AclBindingFilter`): every part that is given must fit.
 
+use std::collections::BTreeSet;
+
 use super::{Acl, Granted, PatternType, Permission, WILDCARD};
 use crate::ResourceType;
 use types::Str;
@@ -8,6 +10,8 @@ use types::Str;
 const ANY: i8 = 1;
 /// Kafka's number for patterns that would match a name, whatever their type.
 const MATCH: i8 = 2;
+/// The longest name whose prefixes [`AclFilter::names`] lists. No topic's name is longer.
+const MAX_LISTED_NAME: usize = 255;
 
 /// A filter of access control entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,6 +83,26 @@ impl AclFilter {
             && self.host.as_ref().is_none_or(|host| *host == acl.host)
             && self.operation.is_none_or(|operation| operation == acl.operation)
             && self.permission.is_none_or(|permission| permission == acl.permission)
+    }
+
+    /// All names that a matching ACL can have, in ascending order. `None` if they cannot be listed.
+    pub fn names(&self) -> Option<Vec<Str>> {
+        let name = self.name.as_ref()?;
+        if self.pattern != Pattern::Match {
+            return Some(vec![name.clone()]);
+        }
+        if name.len() > MAX_LISTED_NAME {
+            return None;
+        }
+
+        let prefixes = (0..=name.len()).filter_map(|length| name.get(..length));
+        let names: BTreeSet<&str> = prefixes.chain([WILDCARD]).collect();
+        Some(names.into_iter().map(Str::from).collect())
+    }
+
+    /// The principal that a matching ACL has, if the filter names one.
+    pub fn principal(&self) -> Option<&Str> {
+        self.principal.as_ref()
     }
 
     fn matches_name(&self, acl: &Acl) -> bool {

@@ -1,60 +1,51 @@
-//! `AclIndex`: the entries of a cluster, found by resource and principal without looking at others.
+//! `AclIndex`: the ACLs of a cluster, found by principal and resource without looking at others.
 //!
 //! ```text
-//!  kind ─▶ literal name ─┐
-//!      ─▶ "*"            ├─▶ bucket ─▶ principal ─▶ rules
-//!      ─▶ prefixes       ┘         ├─▶ Group:*   ─▶ rules
-//!                                  └─▶ everyone  ─▶ rules
+//!  principal ─┐                  ┌─▶ literal name, and "*" ─▶ rules
+//!  Group:*    ├─▶ resource type ─┤
+//!  User:*    ─┘                  └─▶ prefixes              ─▶ rules
 //! ```
 //!
-//! The prefixes that may fit a name are found by trying the lengths that prefixes of this kind have, each one look-up. An index is
-//! built as a whole when entries change, and never changed.
+//! The prefixes that may match a name are found with one look-up for each length that prefixes have. All maps are
+//! `SharedMap`s, so a clone costs nothing, and a change copies only the paths to its ACL.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use foldhash::{HashMap, HashSet};
+use types::{SharedMap, Str};
 
 use super::{Acl, AclHost, Granted, PatternType, Permission, WILDCARD};
 use crate::{Operation, Principal, Resource, ResourceType};
 
-/// What the entries say about a question.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found<'a> {
-    /// This entry decides.
-    Entry(&'a Acl),
-    /// There are entries for the resource, and none of them fits.
-    OthersOnly,
-    /// There is no entry for the resource.
-    Nothing,
-}
-
-/// The entries of a cluster. The default has none.
+/// The ACLs of a cluster. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct AclIndex {
-    kinds: HashMap<ResourceType, Kind>,
-    count: usize,
-    /// The groups that an ACL denies something.
-    denied_groups: HashSet<Principal>,
+    by_principal: SharedMap<Principal, Patterns<Rules>>,
+    every_group: Patterns<Rules>,
+    everyone: Patterns<Rules>,
+    /// The number of ACLs for each pattern, whatever their principal.
+    counts: Patterns<usize>,
+    len: usize,
+    /// The number of denials for each group.
+    denied_groups: SharedMap<Principal, usize>,
     /// `Group:*` is one of them.
     denies_every_group: bool,
 }
 
+/// A value for each resource pattern.
 #[derive(Clone, Debug, Default)]
-struct Kind {
-    literal: HashMap<Box<str>, Bucket>,
-    every_name: Bucket,
-    prefixed: HashMap<Box<str>, Bucket>,
-    /// The lengths that prefixes have, each once.
-    prefix_lengths: Vec<usize>,
+struct Patterns<T>(SharedMap<ResourceType, Names<T>>);
+
+#[derive(Clone, Debug, Default)]
+struct Names<T> {
+    literal: SharedMap<Str, T>,
+    prefixed: SharedMap<Str, T>,
+    /// Each length that prefixes have, in ascending order, with their number.
+    prefix_lengths: Vec<(usize, usize)>,
 }
 
-/// The entries for one pattern.
-#[derive(Clone, Debug, Default)]
-struct Bucket {
-    by_principal: HashMap<Principal, Vec<Rule>>,
-    every_group: Vec<Rule>,
-    everyone: Vec<Rule>,
-}
+/// The ACLs of one principal for one pattern.
+type Rules = Arc<Vec<Rule>>;
 
 #[derive(Clone, Debug)]
 struct Rule {
@@ -62,27 +53,112 @@ struct Rule {
     host: AclHost,
 }
 
+/// A map's value, which is removed when nothing is left in it.
+trait Slot: Clone + Default {
+    fn is_vacant(&self) -> bool;
+}
+
+impl Slot for usize {
+    fn is_vacant(&self) -> bool {
+        *self == 0
+    }
+}
+
+impl Slot for Rules {
+    fn is_vacant(&self) -> bool {
+        self.is_empty()
+    }
+}
+
+impl<T: Slot> Slot for Names<T> {
+    fn is_vacant(&self) -> bool {
+        self.literal.is_empty() && self.prefixed.is_empty()
+    }
+}
+
+impl<T: Slot> Slot for Patterns<T> {
+    fn is_vacant(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+fn update<K: Ord + Clone, T: Slot>(map: &mut SharedMap<K, T>, key: &K, change: impl FnOnce(&mut T)) {
+    if let Some(slot) = map.get_mut(key) {
+        change(slot);
+        if slot.is_vacant() {
+            map.remove(key);
+        }
+        return;
+    }
+
+    let mut slot = T::default();
+    change(&mut slot);
+    if !slot.is_vacant() {
+        map.insert(key.clone(), slot);
+    }
+}
+
 impl AclIndex {
-    /// An index of these entries. Those whose principal cannot be read fit nobody, and still count as entries for their resource.
+    /// An index of these ACLs. One whose principal is malformed matches nobody, but counts as an ACL of its resource.
     pub fn new(acls: impl IntoIterator<Item = Acl>) -> AclIndex {
         let mut index = AclIndex::default();
         for acl in acls {
-            index.count += 1;
-            index.denied_groups.extend(acl.denied_group());
-            index.kinds.entry(acl.kind).or_default().enter(acl);
+            index.insert(&acl);
         }
-        index.denies_every_group = index.denied_groups.iter().any(Principal::is_every_group);
         index
+    }
+
+    /// Adds an ACL. One that is added twice must be removed twice.
+    pub fn insert(&mut self, acl: &Acl) {
+        self.update_rules(acl, |rules| {
+            // Nearly every list has one or two rules.
+            rules.reserve_exact(1);
+            rules.push(Rule { acl: acl.clone(), host: AclHost::parse(&acl.host).unwrap_or(AclHost::Nowhere) });
+        });
+        self.update_counts(acl, |count| *count += 1);
+    }
+
+    /// Removes an ACL, which must have been added.
+    pub fn remove(&mut self, acl: &Acl) {
+        self.update_rules(acl, |rules| {
+            if let Some(position) = rules.iter().position(|rule| rule.acl == *acl) {
+                rules.remove(position);
+            }
+        });
+        self.update_counts(acl, |count| *count = count.saturating_sub(1));
+    }
+
+    fn update_rules(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Rule>)) {
+        let Some(principal) = acl.principal() else { return };
+        let change = |patterns: &mut Patterns<Rules>| patterns.update(acl, |rules| change(Arc::make_mut(rules)));
+        if principal.is_everyone() {
+            change(&mut self.everyone);
+        } else if principal.is_every_group() {
+            change(&mut self.every_group);
+        } else {
+            update(&mut self.by_principal, &principal, change);
+        }
+    }
+
+    fn update_counts(&mut self, acl: &Acl, change: fn(&mut usize)) {
+        change(&mut self.len);
+        self.counts.update(acl, change);
+        if let Some(group) = acl.denied_group() {
+            update(&mut self.denied_groups, &group, change);
+            if group.is_every_group() {
+                self.denies_every_group = self.denied_groups.contains_key(&group);
+            }
+        }
     }
 
     /// How many entries there are.
     pub fn len(&self) -> usize {
-        self.count
+        self.len
     }
 
     /// Is there none?
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.len == 0
     }
 
     /// Whether any ACL denies a group something.
@@ -92,35 +168,38 @@ impl AclIndex {
 
     /// A group of this principal that an ACL denies something. A node that ignores groups could allow it too much.
     pub fn denied_group_of<'a>(&self, principal: &'a Principal) -> Option<&'a Principal> {
-        principal.groups().iter().find(|group| self.denies_every_group || self.denied_groups.contains(*group))
+        principal.groups().iter().find(|group| self.denies_every_group || self.denied_groups.contains_key(*group))
     }
 
-    /// What the entries say: one that denies comes before all that allow.
+    /// The ACL that decides: one that denies comes before all that allow.
     pub(crate) fn find(
         &self,
         principal: &Principal,
         host: IpAddr,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Found<'_> {
-        let Some(kind) = self.kinds.get(&resource.kind) else { return Found::Nothing };
-        let mut found = Found::Nothing;
-        for bucket in kind.buckets(resource.name) {
-            if matches!(found, Found::Nothing) {
-                found = Found::OthersOnly;
-            }
-            for rule in bucket.rules_of(principal).filter(|rule| rule.fits(host, operation)) {
+    ) -> Option<&Acl> {
+        let mut allowing = None;
+        for names in self.names_of(principal, resource.kind) {
+            let rules = names.matching(resource.name).flat_map(|rules| rules.iter());
+            for rule in rules.filter(|rule| rule.fits(host, operation)) {
                 if rule.acl.permission == Permission::Deny {
-                    return Found::Entry(&rule.acl);
+                    return Some(&rule.acl);
                 }
-                found = Found::Entry(&rule.acl);
+                allowing = Some(&rule.acl);
             }
         }
-        found
+        allowing
     }
 
-    /// May the principal do this to at least one resource of the kind? Names that an entry allows and another denies as a whole do not
-    /// count. Implied operations do not count either, as in Kafka (`Authorizer.authorizeByResourceType`).
+    /// Is there an ACL for this resource, for any principal?
+    pub(crate) fn covers(&self, resource: Resource<'_>) -> bool {
+        self.counts.0.get(&resource.kind).is_some_and(|names| names.matching(resource.name).next().is_some())
+    }
+
+    /// May the principal do this to at least one resource of the kind? Names that an entry allows and another denies
+    /// as a whole do not count. Implied operations do not count either, as in Kafka
+    /// (`Authorizer.authorizeByResourceType`).
     pub(crate) fn allows_any(
         &self,
         principal: &Principal,
@@ -128,77 +207,72 @@ impl AclIndex {
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
-        let Some(kind) = self.kinds.get(&kind) else { return false };
-        let states = |bucket: &Bucket, permission: Permission| {
-            let mut rules = bucket.rules_of(principal);
-            rules.any(|rule| rule.states(host, operation) && rule.acl.permission == permission)
+        let all: Vec<&Names<Rules>> = self.names_of(principal, kind).collect();
+        let states = |rules: &Rules, permission: Permission| {
+            rules.iter().any(|rule| rule.states(host, operation) && rule.acl.permission == permission)
         };
-        if states(&kind.every_name, Permission::Deny) {
+        let literal_states = |name: &str, permission: Permission| {
+            all.iter().filter_map(|names| names.literal.get(name)).any(|rules| states(rules, permission))
+        };
+        if literal_states(WILDCARD, Permission::Deny) {
             return false;
         }
-        if states(&kind.every_name, Permission::Allow) {
+        if literal_states(WILDCARD, Permission::Allow) {
             return true;
         }
-        let prefix_denied = |name: &str| kind.prefixes_of(name).any(|bucket| states(bucket, Permission::Deny));
-        kind.literal.iter().any(|(name, bucket)| {
-            states(bucket, Permission::Allow) && !states(bucket, Permission::Deny) && !prefix_denied(name)
-        }) || kind.prefixed.iter().any(|(name, bucket)| states(bucket, Permission::Allow) && !prefix_denied(name))
-    }
-}
 
-impl Kind {
-    fn enter(&mut self, acl: Acl) {
-        let bucket = match acl.pattern {
-            PatternType::Literal if acl.name == WILDCARD => &mut self.every_name,
-            PatternType::Literal => self.literal.entry(acl.name.as_str().into()).or_default(),
-            PatternType::Prefixed => {
-                if let Err(place) = self.prefix_lengths.binary_search(&acl.name.len()) {
-                    self.prefix_lengths.insert(place, acl.name.len());
-                }
-                self.prefixed.entry(acl.name.as_str().into()).or_default()
-            }
+        let is_open = |name: &str, rules: &Rules| {
+            let mut prefixes = all.iter().flat_map(|names| names.prefixes_of(name));
+            states(rules, Permission::Allow) && !prefixes.any(|rules| states(rules, Permission::Deny))
         };
-        bucket.enter(acl);
+        all.iter().any(|names| {
+            names.literal.iter().any(|(name, rules)| is_open(name, rules) && !literal_states(name, Permission::Deny))
+                || names.prefixed.iter().any(|(name, rules)| is_open(name, rules))
+        })
     }
 
-    /// The entries for a resource of this name, as far as there are any.
-    fn buckets<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Bucket> {
-        let literal = self.literal.get(name);
-        let every = Some(&self.every_name).filter(|bucket| !bucket.is_empty());
-        literal.into_iter().chain(every).chain(self.prefixes_of(name))
-    }
-
-    fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Bucket> {
-        let fitting = self.prefix_lengths.iter().take_while(|&&length| length <= name.len());
-        fitting.filter_map(|&length| self.prefixed.get(name.get(..length)?))
+    /// The rules that apply to a principal: its own, those of its groups, and those for everyone.
+    fn names_of<'a>(&'a self, principal: &Principal, kind: ResourceType) -> impl Iterator<Item = &'a Names<Rules>> {
+        let named = std::iter::once(principal).chain(principal.groups()).filter_map(|it| self.by_principal.get(it));
+        let of_every_group = (!principal.groups().is_empty()).then_some(&self.every_group);
+        named.chain(of_every_group).chain([&self.everyone]).filter_map(move |patterns| patterns.0.get(&kind))
     }
 }
 
-impl Bucket {
-    fn enter(&mut self, acl: Acl) {
-        let rule = Rule { host: AclHost::parse(&acl.host).unwrap_or(AclHost::Nowhere), acl };
-        match rule.acl.principal() {
-            Some(principal) if principal.is_everyone() => self.everyone.push(rule),
-            Some(principal) if principal.is_every_group() => self.every_group.push(rule),
-            // No session has a principal without a kind: such an entry is there and fits nobody.
-            principal => {
-                let principal = principal.unwrap_or_else(|| Principal::user(""));
-                let nobody = rule.acl.principal().is_none();
-                let rule = if nobody { Rule { host: AclHost::Nowhere, ..rule } } else { rule };
-                self.by_principal.entry(principal).or_default().push(rule);
-            }
+impl<T: Slot> Patterns<T> {
+    fn update(&mut self, acl: &Acl, change: impl FnOnce(&mut T)) {
+        update(&mut self.0, &acl.kind, |names| match acl.pattern {
+            PatternType::Literal => update(&mut names.literal, &acl.name, change),
+            PatternType::Prefixed => names.update_prefixed(&acl.name, change),
+        });
+    }
+}
+
+impl<T: Slot> Names<T> {
+    fn update_prefixed(&mut self, prefix: &Str, change: impl FnOnce(&mut T)) {
+        let before = self.prefixed.len();
+        update(&mut self.prefixed, prefix, change);
+
+        let lengths = &mut self.prefix_lengths;
+        let index = lengths.binary_search_by_key(&prefix.len(), |it| it.0).unwrap_or_else(|index| {
+            lengths.insert(index, (prefix.len(), 0));
+            index
+        });
+        lengths[index].1 = lengths[index].1 + self.prefixed.len() - before;
+        if lengths[index].1 == 0 {
+            lengths.remove(index);
         }
     }
 
-    fn is_empty(&self) -> bool {
-        self.everyone.is_empty() && self.every_group.is_empty() && self.by_principal.is_empty()
+    /// The values of all patterns that match a resource of this name.
+    fn matching<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> {
+        let literal = self.literal.get(name).into_iter().chain(self.literal.get(WILDCARD));
+        literal.chain(self.prefixes_of(name))
     }
 
-    fn rules_of(&self, principal: &Principal) -> impl Iterator<Item = &Rule> {
-        let own = if self.by_principal.is_empty() { None } else { self.by_principal.get(principal) };
-        let of_groups = principal.groups().iter().filter_map(|group| self.by_principal.get(group));
-        let of_every_group = (!principal.groups().is_empty()).then_some(&self.every_group);
-        own.into_iter().chain(of_groups).chain(of_every_group).flatten().chain(&self.everyone)
+    fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> {
+        let fitting = self.prefix_lengths.iter().take_while(|it| it.0 <= name.len());
+        fitting.filter_map(|it| self.prefixed.get(name.get(..it.0)?))
     }
 }
 

@@ -11,7 +11,6 @@ use types::Str;
 pub use filter::{AclFilter, RawFilter};
 pub use host::{AclHost, MalformedRange};
 pub use index::AclIndex;
-pub(crate) use index::Found;
 
 use crate::{Operation, Principal, ResourceType};
 

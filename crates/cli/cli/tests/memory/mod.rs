@@ -90,6 +90,43 @@ async fn the_node_stays_within_its_memory_under_the_slow_floods_too() {
     fill_and_flood(true).await;
 }
 
+/// A decoded record takes many times its bytes in the log, so a start must not hold them all.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restart_takes_no_memory_for_the_history_of_the_metadata_log() {
+    let mut process = BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &[]).with_threads(THREADS);
+    process.format();
+    process.start().await;
+    let Some(fresh) = process.most_resident_data_bytes() else {
+        return testkit::skipped("this system does not tell the memory of a process");
+    };
+
+    let mut client = Client::connect(process.address()).await;
+    for round in 0..100 {
+        let entry = |number: i32| {
+            let name = Some(number.to_string().into());
+            let user = wire::alter_client_quotas_request::Entity {
+                entity_type: "user".into(),
+                entity_name: name,
+                ..Default::default()
+            };
+            let rate = wire::alter_client_quotas_request::Op {
+                key: "producer_byte_rate".into(),
+                value: f64::from(1 + round),
+                ..Default::default()
+            };
+            wire::alter_client_quotas_request::Entry { entity: vec![user], ops: vec![rate], ..Default::default() }
+        };
+        let request = wire::AlterClientQuotasRequest { entries: (0..1_000).map(entry).collect(), ..Default::default() };
+        assert!(client.ask(1, &request).await.entries.iter().all(|it| it.error_code == 0));
+    }
+    process.kill();
+    process.start().await;
+
+    // Together, the 100,000 decoded records would take more than 40 MiB.
+    let growth = process.most_resident_data_bytes().unwrap().saturating_sub(fresh);
+    assert!(growth < 16 << 20, "the restart took {} MiB more than the first start", growth >> 20);
+}
+
 async fn fill_and_flood(with_slow_steps: bool) {
     let mut node = Watched::start().await;
     if node.process.most_resident_data_bytes().is_none()

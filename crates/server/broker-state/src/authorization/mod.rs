@@ -1,6 +1,6 @@
 //! Who may do what on this node: the authorizer in force, kept up with the metadata log.
 //!
-//! A decision takes a look-up in an index (`security::AclIndex`), which is made anew when entries change, before the image that says so is
+//! A decision takes a look-up in an index (`security::AclIndex`), which gets each change before its image is
 //! published. Until then, a connection remembers what it may do (`security::DecisionCache`).
 
 mod audit;
@@ -93,18 +93,27 @@ impl Authorization {
         standard.acls.denied_group_of(principal)
     }
 
-    /// Access control entries have changed.
-    pub fn follow(&self, changes: &Changes, image: &ClusterImage) {
+    /// Applies the changes of ACLs. `before` is the image of the previous call.
+    pub fn follow(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
         let Authorizer::Standard(standard) = &**self.now() else { return };
         if changes.acls.is_empty() && standard.allow_without_acl == self.allow_without_acl {
             return;
         }
-        let acls = Arc::new(AclIndex::new(image.acl_entries()));
+
+        let mut acls = AclIndex::clone(&standard.acls);
+        for &id in &changes.acls {
+            if let Some(removed) = before.acl(id) {
+                acls.remove(&removed);
+            }
+            if let Some(added) = image.acl(id) {
+                acls.insert(&added);
+            }
+        }
         if !changes.acls.is_empty() {
             tracing::info!(entries = acls.len(), "ACLs changed");
         }
         let (epoch, allow_without_acl) = (standard.epoch + 1, self.allow_without_acl);
-        let updated = StandardAuthorizer { acls, epoch, allow_without_acl, ..standard.clone() };
+        let updated = StandardAuthorizer { acls: Arc::new(acls), epoch, allow_without_acl, ..standard.clone() };
         self.current.store(Arc::new(Authorizer::Standard(updated)));
     }
 

@@ -75,7 +75,7 @@ impl Publisher {
             self.kraft.status().history.follow(&changes, &before, &image, self.clock.now_ms());
         }
         self.mirror_guard.follow(&image, offset);
-        self.authorization.follow(&changes, &image);
+        self.authorization.follow(&changes, &before, &image);
         self.tokens.follow(&changes, &image);
         self.quotas.follow(&changes, &image);
         self.update_listeners(&changes, &before, &image);

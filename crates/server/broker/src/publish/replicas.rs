@@ -322,8 +322,12 @@ impl ReplicaPublisher {
     ) -> bool {
         let has_changed = |kind| changes.configs.iter().any(|it| it.kind == kind);
         let brokers_changed = has_changed(ResourceType::BROKER) && LiveConfig::of(before, self.node) != *live;
-        if brokers_changed || has_changed(ResourceType::GROUP) {
+        if brokers_changed {
             self.groups.set_options(group_options(&live.settings(&self.settings), live, image));
+        } else if has_changed(ResourceType::GROUP) {
+            let groups = changes.configs.iter().filter(|it| it.kind == ResourceType::GROUP);
+            let names: Vec<types::Str> = groups.map(|it| it.name.clone()).collect();
+            self.groups.update_groups(&names, &live.settings(&self.settings), live, image);
         }
         if brokers_changed || changes.features.iter().any(|name| name == TRANSACTION_VERSION) {
             let level = image.feature_level(TRANSACTION_VERSION);

@@ -115,6 +115,13 @@ impl Active {
         }
     }
 
+    /// `image` has all records of the log. Without drafts it equals the controller's own, which then takes no memory.
+    pub(super) fn share_image(&mut self, image: &ClusterImage) {
+        if self.drafts.is_empty() {
+            self.ledger.share_image(image);
+        }
+    }
+
     /// Replies to the commands whose records are committed.
     pub(super) fn committed(&mut self, high_watermark: Offset) {
         while let Some((end, answer, reply)) = self.waiting.pop_front_if(|(end, ..)| *end <= high_watermark) {

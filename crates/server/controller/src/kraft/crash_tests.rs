@@ -98,13 +98,17 @@ impl World {
             directory.create_log(TopicPartition::new(CLUSTER_METADATA, 0), Uuid::METADATA_TOPIC, options.clone())
         });
         let metadata = MetadataLog::new(disk, directory, log.clone());
-        let replayed = metadata.replay()?;
-        let mut topics: Vec<String> = replayed.snapshot.iter().map(name_of).collect();
+        let mut topics: Vec<String> = Vec::new();
+        let replayed = metadata.replay(&mut |record| {
+            topics.push(name_of(&record));
+            Ok(())
+        })?;
         assert_eq!(topics.len() as Offset, replayed.snapshot_end, "a snapshot has everything before its end");
-        for (offset, record) in &replayed.records {
-            assert_eq!(*offset, topics.len() as Offset, "nothing is missing between two records");
-            topics.push(name_of(record));
-        }
+        metadata.read_records(replayed.snapshot_end..metadata.end(), &mut |offset, record| {
+            assert_eq!(offset, topics.len() as Offset, "nothing is missing between two records");
+            topics.push(name_of(&record));
+            Ok(())
+        })?;
         self.found = Some(Found { topics, state: metadata.quorum_state()? });
         self.log = Some((metadata, log));
         Ok(())
@@ -145,10 +149,10 @@ impl World {
                 self.durable = self.written.len();
                 let end_offset = self.written.len() as Offset;
                 metadata.committed(end_offset);
-                let records = self.written.iter().map(|name| topic(name)).collect();
-                let checkpoint = Checkpoint { records, ..Checkpoint::default() };
-                metadata.write_snapshot(SnapshotId { end_offset, epoch }, &checkpoint, LEVEL, NOW_MS)?;
-                metadata.trim_to(SnapshotId { end_offset, epoch }, KEEP_BYTES)?;
+                let mut records = self.written.iter().map(|name| topic(name));
+                let id = SnapshotId { end_offset, epoch };
+                metadata.write_snapshot(id, &Checkpoint::default(), &mut records, LEVEL, NOW_MS)?;
+                metadata.trim_to(id, KEEP_BYTES)?;
                 // As a node does from time to time.
                 let removal = log.retain(NOW_MS).map_err(|error| error.to_string())?;
                 removal.map_or(Ok(()), |removal| removal.run()).map_err(|error| error.to_string())

@@ -82,6 +82,10 @@ pub struct Driver {
     /// The image of all committed records.
     committed: ClusterImage,
     committed_end: Offset,
+    /// Uncommitted records before this offset were replayed or fetched. They are only on the disk, because a whole
+    /// log of decoded records takes many times the memory of its image.
+    on_disk_end: Offset,
+    /// The later ones, which this node has written as the controller.
     uncommitted: VecDeque<(Offset, MetadataRecord)>,
     /// The offset that this node must commit before it publishes anything: the first high watermark that it learns.
     catch_up_to: Option<Offset>,
@@ -103,15 +107,15 @@ impl Driver {
     pub fn open(parts: DriverParts) -> Result<Driver, String> {
         let log = MetadataLog::new(parts.disk.clone(), parts.directory.clone(), parts.log.clone());
         foreign::check_no_foreign_quorum(&log.disk, &log.path)?;
-        let replayed = log.replay()?;
         let mut committed = ClusterImage::new();
-        replayed.snapshot.iter().try_for_each(|record| committed.apply(record)).map_err(|error| error.to_string())?;
+        let replayed = log.replay(&mut |record| committed.apply(&record).map_err(|error| error.to_string()))?;
         let mut out = Vec::new();
         let now = Now { monotonic: parts.clock.monotonic(), wall_ms: parts.clock.now_ms() };
         let timeout = tasks::millis(parts.quorum.request_timeout_ms);
         let mut driver = Driver {
             machine: Quorum::start(parts.quorum.clone(), log.quorum_state()?, &replayed.facts, now, &mut out),
             network: Arc::new(Network::new(parts.kraft.clone(), parts.peers.clone(), parts.lost.clone(), timeout)),
+            on_disk_end: log.end(),
             log,
             disk: DiskState::new(&parts.kraft, replayed.facts.identity),
             outputs: VecDeque::new(),
@@ -121,7 +125,7 @@ impl Driver {
             lost_epoch: None,
             committed,
             committed_end: replayed.snapshot_end,
-            uncommitted: replayed.records.into(),
+            uncommitted: VecDeque::new(),
             catch_up_to: None,
             offered_end: 0,
             deleted_topics: Vec::new(),
@@ -213,6 +217,9 @@ impl Driver {
         self.notes.tell(&self.machine, self.parts.kraft.status());
         if let Some(active) = &mut self.active {
             active.committed(self.committed_end);
+            if self.uncommitted.is_empty() {
+                active.share_image(&self.committed);
+            }
         }
         self.snapshot_if_due()
     }
@@ -329,6 +336,7 @@ impl Driver {
             Output::Append(batches) => self.append_fetched(&batches)?,
             Output::Truncate { end_offset } => {
                 self.log.truncate(end_offset)?;
+                self.on_disk_end = self.on_disk_end.min(self.log.end());
                 self.uncommitted.retain(|(offset, _)| *offset < end_offset);
                 self.notes.truncated(end_offset);
             }
@@ -401,9 +409,10 @@ impl Driver {
         let fetched = fetched::decode(&batches.bytes)?;
         self.log.append_fetched(&batches.bytes)?;
         self.since_snapshot += batches.bytes.len() as u64;
-        self.parts.kraft.status().fetched_records.add(fetched.records.len() as u64);
+        self.parts.kraft.status().fetched_records.add(fetched.records);
         self.notes.fetched(self.log.end(), fetched.last_ms, self.parts.clock.monotonic());
-        self.uncommitted.extend(fetched.records);
+        self.on_disk_end = self.log.end();
+        self.uncommitted.clear();
         Ok(())
     }
 
@@ -434,16 +443,24 @@ impl Driver {
     fn commit(&mut self, high_watermark: Offset) -> Result<(), String> {
         self.log.committed(high_watermark);
         self.read_checksums();
-        let uncommitted = self.uncommitted.len();
-        while let Some((offset, record)) = self.uncommitted.pop_front_if(|(offset, _)| *offset < high_watermark) {
+
+        let mut applied = 0;
+        let mut apply = |offset: Offset, record: MetadataRecord| {
             self.committed.apply(&record).map_err(|error| format!("record {offset} of the metadata log: {error}"))?;
             if let MetadataRecord::RemoveTopic(removed) = record {
                 self.deleted_topics.push(removed.topic_id);
             }
+            applied += 1;
+            Ok(())
+        };
+        self.log.read_records(self.committed_end..self.on_disk_end.min(high_watermark), &mut apply)?;
+        while let Some((offset, record)) = self.uncommitted.pop_front_if(|(offset, _)| *offset < high_watermark) {
+            apply(offset, record)?;
         }
         self.committed_end = self.committed_end.max(high_watermark);
+
         let status = self.parts.kraft.status();
-        status.batches.record((uncommitted - self.uncommitted.len()) as u64);
+        status.batches.record(applied);
         self.notes.committed(high_watermark, self.parts.clock.monotonic(), status);
         Ok(())
     }
@@ -478,6 +495,7 @@ impl Driver {
         if self.active.is_some() || self.committed_end <= start || self.machine.append_epoch() != Some(epoch) {
             return;
         }
+        debug_assert!(self.on_disk_end <= self.committed_end, "earlier epochs are applied");
         let mut active = Active::new(epoch, self.parts.controller.clone(), self.committed.clone());
         let activate = Command::Activate(Activate { bootstrap: self.parts.bootstrap.clone() });
         active.decide(activate, None, self.log.end(), self.now());
@@ -608,16 +626,24 @@ impl Driver {
                 return Ok(Input::SnapshotRejected { id });
             }
         };
+        let mut logged = Vec::new();
+        let read = self.log.read_records(self.committed_end..self.log.end(), &mut |_, record| {
+            if let MetadataRecord::Topic(topic) = record {
+                logged.push(topic.topic_id);
+            }
+            Ok(())
+        });
+        if let Err(error) = read {
+            tracing::warn!(%error, "cannot read the metadata log that the leader's snapshot replaces");
+        }
+
         self.log.install_snapshot(id)?;
         tracing::info!(end_offset = id.end_offset, "installed the leader's metadata snapshot");
         // This node never sees the records that deleted the topics which the snapshot lacks.
-        let logged = self
-            .uncommitted
-            .iter()
-            .filter_map(|(_, it)| if let MetadataRecord::Topic(topic) = it { Some(topic.topic_id) } else { None });
         let known = self.committed.topics().map(|topic| topic.id).chain(logged);
         self.deleted_topics.extend(known.filter(|&id| downloaded.image.topic_by_id(id).is_none()));
         (self.committed, self.committed_end) = (downloaded.image, id.end_offset);
+        self.on_disk_end = id.end_offset;
         self.uncommitted.clear();
         self.since_snapshot = 0;
         self.notes.installed_snapshot();

@@ -3,14 +3,14 @@
 use batch::{BatchError, Records};
 use bytes::Bytes;
 use quorum::{BatchFacts, Batches, ControlRecord};
-use records::MetadataRecord;
 use types::{Offset, TimestampMs};
 
 /// Fetched batches that passed all checks.
 #[derive(Default)]
 pub(super) struct Fetched {
     pub(super) batches: Batches,
-    pub(super) records: Vec<(Offset, MetadataRecord)>,
+    /// The number of metadata records.
+    pub(super) records: u64,
     /// The timestamp of the last batch.
     pub(super) last_ms: TimestampMs,
 }
@@ -39,7 +39,8 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
                 let key = record.key.unwrap_or_default();
                 facts.control.extend(ControlRecord::read(&key, value).map_err(|error| invalid(&error))?);
             } else {
-                fetched.records.push((offset, records::metadata::decode(value).map_err(|error| invalid(&error))?.0));
+                records::metadata::decode(value).map_err(|error| invalid(&error))?;
+                fetched.records += 1;
             }
         }
         length += batch.bytes().len();

@@ -29,7 +29,7 @@ impl MetadataLog {
         let stored = self.disk.read_at_most(&self.path.join(COMMITTED_FILE), MAX_FILE_BYTES);
         facts.committed.extend(stored.ok().and_then(|bytes| decode_committed(&bytes)));
         // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed.
-        let last = replayed.records.last().map(|(offset, _)| *offset);
+        let last = replayed.last_record;
         let start = facts.epochs.iter().rfind(|it| Some(it.start_offset) < last);
         let start = start.filter(|it| self.epoch_checksum(it.start_offset).is_some());
         facts.committed.extend(start.map(|it| EpochEnd { epoch: it.epoch, end_offset: it.start_offset + 1 }));

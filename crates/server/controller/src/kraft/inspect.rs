@@ -8,23 +8,38 @@ use batch::BatchView;
 use metadata::controller::Bootstrap;
 use metadata::features::{METADATA_VERSION, supported_levels};
 use quorum::{CheckpointName, Stage};
-use records::MetadataRecord;
+use records::{FeatureLevelRecord, MetadataRecord};
 use runtime::Disk;
 use storage::inspect::{BatchFile, Damage, FileKind, Found, SmallFile, base_offset, believed_to, read_small};
 use types::{CLUSTER_METADATA, Offset, TopicPartition};
 
-use super::log::{Replayed, check_start, damaged_at, read_checkpoint, read_quorum_state, take_batch};
+use super::log::{check_start, damaged_at, decode_batch, read_quorum_state, stream_checkpoint};
 use super::{bootstrap, foreign, identity};
+
+/// What the check keeps of the records.
+#[derive(Default)]
+struct Inspected {
+    snapshot_end: Offset,
+    features: Vec<FeatureLevelRecord>,
+}
+
+impl Inspected {
+    fn take(&mut self, record: MetadataRecord) -> Result<(), String> {
+        if let MetadataRecord::FeatureLevel(feature) = record {
+            self.features.push(feature);
+        }
+        Ok(())
+    }
+}
 
 /// Checks the metadata in a log directory, and returns its bootstrap records.
 pub fn inspect(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
     let bootstrap = bootstrap::read(disk, directory)?;
-    let mut found = Replayed::default();
+    let mut found = Inspected::default();
     let read = read_metadata(disk, directory, &mut found);
     // An unsupported level is reported first, because it explains a record that cannot be decoded.
     let mut levels = BTreeMap::new();
-    for record in found.snapshot.iter().chain(found.records.iter().map(|(_, record)| record)) {
-        let MetadataRecord::FeatureLevel(feature) = record else { continue };
+    for feature in &found.features {
         // Replay needs every metadata version of the log, but only the last level of other features.
         if feature.name == METADATA_VERSION {
             check_level(directory, METADATA_VERSION, feature.feature_level)?;
@@ -49,7 +64,7 @@ pub(super) fn check_level(directory: &Path, name: &str, level: i16) -> Result<()
     ))
 }
 
-fn read_metadata(disk: &Disk, directory: &Path, found: &mut Replayed) -> Result<(), String> {
+fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result<(), String> {
     let partition = TopicPartition::new(CLUSTER_METADATA, 0);
     let path = directory.join(partition.to_string());
     if !disk.exists(&path) {
@@ -61,7 +76,7 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Replayed) -> Result<
     let entries = disk.list(&path).map_err(|error| unreadable(&path, &error))?;
     let names = entries.iter().filter_map(|entry| CheckpointName::parse(&entry.name));
     if let Some(latest) = names.filter(|name| name.stage == Stage::Complete).map(|name| name.id).max() {
-        found.snapshot = read_checkpoint(disk, &path.join(latest.file_name()))?.records;
+        stream_checkpoint(disk, &path.join(latest.file_name()), &mut |record| found.take(record))?;
         found.snapshot_end = latest.end_offset;
     }
     let files = entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|entry| path.join(&entry.name));
@@ -79,7 +94,13 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Replayed) -> Result<
 }
 
 /// Decodes the records after the snapshot. Returns false at corruption that log recovery may repair.
-fn read_segment(disk: &Disk, path: &Path, base: Offset, flushed: Offset, found: &mut Replayed) -> Result<bool, String> {
+fn read_segment(
+    disk: &Disk,
+    path: &Path,
+    base: Offset,
+    flushed: Offset,
+    found: &mut Inspected,
+) -> Result<bool, String> {
     let (from, mut next) = (found.snapshot_end, base);
     let mut file = open_near(disk, path, from).map_err(|error| unreadable(path, &error))?;
     while let Some(item) = file.next_found().map_err(|error| unreadable(path, &error))? {
@@ -91,7 +112,8 @@ fn read_segment(disk: &Disk, path: &Path, base: Offset, flushed: Offset, found: 
                 match BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc().map(|()| batch.next_offset()))
                 {
                     Ok(end) => {
-                        take_batch(&bytes, from, found).map_err(|reason| format!("{}: {reason}", path.display()))?;
+                        let decoded = decode_batch(&bytes, &(from..Offset::MAX), &mut |_, record| found.take(record));
+                        decoded.map_err(|reason| format!("{}: {reason}", path.display()))?;
                         next = end;
                         continue;
                     }

@@ -1,12 +1,13 @@
 //! The metadata log on disk: an ordinary log, its snapshots, and `quorum-state`.
 
 use std::fmt::Display;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
-use metadata_link::checkpoint::{Checkpoint, control_batch};
+use metadata_link::checkpoint::{Checkpoint, Visitor, control_batch, decode_record};
 use quorum::{
     CheckpointName, ControlRecord, EpochStart, LogFacts, QUORUM_STATE_FILE, QuorumState, SnapshotFacts, SnapshotId,
     Stage,
@@ -19,8 +20,10 @@ use types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::controller::Draft;
 
+/// The most bytes read at once for a follower.
+const MAX_READ_BYTES: u32 = 8 * 1024 * 1024;
 /// Bytes read at once while replaying.
-const REPLAY_CHUNK: u32 = 8 * 1024 * 1024;
+const REPLAY_CHUNK: u32 = 256 * 1024;
 /// Bytes of one batch of records; a decision that is larger takes several.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// The most bytes that a record takes in a batch beside its value.
@@ -28,6 +31,10 @@ const RECORD_OVERHEAD: usize = 24;
 /// A disk that was full counts as writable when this temporary file fits on it.
 const PROBE_FILE: &str = "vltava-probe";
 const PROBE_BYTES: u64 = 1024 * 1024;
+
+/// Takes records of the log in order. An error ends the read.
+pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(Offset, MetadataRecord) -> Result<(), String>;
+type BatchVisitor<'a> = &'a mut dyn FnMut(&Bytes) -> Result<(), String>;
 
 /// Why records could not be appended.
 #[derive(Debug)]
@@ -73,13 +80,13 @@ pub(super) struct MetadataLog {
 pub(super) struct Replayed {
     /// For the quorum.
     pub(super) facts: LogFacts,
-    /// The image of the latest snapshot, as records.
-    pub(super) snapshot: Vec<MetadataRecord>,
-    /// Where the snapshot ends.
+    /// Where the latest snapshot ends.
     pub(super) snapshot_end: Offset,
-    /// The records behind it.
-    pub(super) records: Vec<(Offset, MetadataRecord)>,
-    /// How many bytes they take.
+    /// The offset of the last metadata record after it.
+    pub(super) last_record: Option<Offset>,
+    /// The first such record is none of the bootstrap records.
+    lacks_bootstrap: bool,
+    /// The bytes of the batches after the snapshot.
     pub(super) bytes: u64,
     /// When the last record was written.
     pub(super) last_ms: TimestampMs,
@@ -189,7 +196,7 @@ impl MetadataLog {
 
     /// Reads whole batches for a follower, at least one.
     pub(super) fn read(&self, offset: Offset, max_bytes: i32) -> Result<Bytes, String> {
-        let max_bytes = (max_bytes.max(0) as u32).min(REPLAY_CHUNK);
+        let max_bytes = (max_bytes.max(0) as u32).min(MAX_READ_BYTES);
         let read =
             self.log.read(offset, max_bytes, true, storage::Isolation::LogEnd).map_err(|error| error.to_string())?;
         read.slice.map_or(Ok(Bytes::new()), |slice| slice.read().map_err(|error| error.to_string()))
@@ -249,11 +256,12 @@ impl MetadataLog {
         &self,
         id: SnapshotId,
         checkpoint: &Checkpoint,
+        records: &mut dyn Iterator<Item = MetadataRecord>,
         metadata_version: i16,
         now_ms: TimestampMs,
     ) -> Result<SnapshotFacts, String> {
         let path = self.path.join(id.file_name());
-        let content = checkpoint.encode(id.epoch, metadata_version, now_ms)?;
+        let content = checkpoint.encode_with(records, id.epoch, metadata_version, now_ms)?;
         self.directory.write_durably(&path, &content).map_err(|error| error.to_string())?;
         Ok(SnapshotFacts { id, size_bytes: content.len() as i64 })
     }
@@ -291,8 +299,9 @@ impl MetadataLog {
         Ok(found)
     }
 
-    /// Reads everything: the latest snapshot and the log behind it.
-    pub(super) fn replay(&self) -> Result<Replayed, String> {
+    /// Passes the records of the latest snapshot to `visit`, and checks the log after it. The log's records stay on the
+    /// disk until they are known to be committed: see [`MetadataLog::read_records`].
+    pub(super) fn replay(&self, visit: Visitor<'_>) -> Result<Replayed, String> {
         if let Some(latest) = self.snapshots(true)?.iter().map(|snapshot| snapshot.id).max() {
             self.catch_up_with(latest)?;
         }
@@ -308,71 +317,99 @@ impl MetadataLog {
         facts.epochs =
             epochs.into_iter().map(|it| EpochStart { epoch: it.epoch, start_offset: it.start_offset }).collect();
         facts.snapshots = self.snapshots(false)?;
-        let mut replayed = Replayed {
-            facts,
-            snapshot: Vec::new(),
-            snapshot_end: 0,
-            records: Vec::new(),
-            bytes: 0,
-            last_ms: types::NO_TIMESTAMP,
-        };
-        if let Some(latest) = replayed.facts.snapshots.iter().map(|snapshot| snapshot.id).max() {
-            self.read_snapshot(latest, &mut replayed)?;
-        }
-        check_start(&self.path, replayed.facts.start_offset, replayed.snapshot_end)?;
-        self.read_log(&mut replayed)?;
-        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them without
-        // appending them, so a log that does not start with bootstrap records still needs them.
-        let is_bootstrap = |record: &MetadataRecord| {
-            matches!(record, MetadataRecord::BeginTransaction(_) | MetadataRecord::FeatureLevel(_))
-        };
-        if replayed.snapshot_end == 0 && replayed.records.first().is_none_or(|(_, record)| is_bootstrap(record)) {
-            replayed.snapshot.clear();
+
+        let latest = facts.snapshots.iter().map(|snapshot| snapshot.id).max();
+        let snapshot_end = latest.map_or(0, |id| id.end_offset);
+        check_start(&self.path, facts.start_offset, snapshot_end)?;
+        let mut replayed = Replayed { facts, snapshot_end, last_ms: types::NO_TIMESTAMP, ..Replayed::default() };
+        self.read_batches(snapshot_end..self.end(), &mut |batch| replayed.note_batch(batch))?;
+        if let Some(latest) = latest {
+            self.read_snapshot(latest, &mut replayed, visit)?;
         }
         self.read_identity(&mut replayed)?;
         Ok(replayed)
     }
 
-    fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed) -> Result<(), String> {
-        let checkpoint = read_checkpoint(&self.disk, &self.path.join(id.file_name()))?;
+    /// Follows the scan of the log.
+    fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed, visit: Visitor<'_>) -> Result<(), String> {
+        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them without
+        // appending them, so a log that does not start with bootstrap records still needs them.
+        let applies = id.end_offset > 0 || replayed.lacks_bootstrap;
+        let path = self.path.join(id.file_name());
+        let checkpoint = stream_checkpoint(&self.disk, &path, &mut |it| if applies { visit(it) } else { Ok(()) })?;
+
         let offset = if id == SnapshotId::BOOTSTRAP { -1 } else { id.end_offset - 1 };
+        let mut earlier = LogFacts::default();
         for record in checkpoint.quorum {
-            note_control(record, offset, &mut replayed.facts);
+            note_control(record, offset, &mut earlier);
         }
-        replayed.last_ms = checkpoint.last_contained_ms;
-        replayed.snapshot = checkpoint.records;
-        replayed.snapshot_end = id.end_offset;
+        replayed.facts.kraft_versions.splice(..0, earlier.kraft_versions);
+        replayed.facts.voters.splice(..0, earlier.voters);
+        if replayed.bytes == 0 {
+            replayed.last_ms = checkpoint.last_contained_ms;
+        }
         Ok(())
     }
 
-    fn read_log(&self, replayed: &mut Replayed) -> Result<(), String> {
-        let mut offset = self.log.log_start_offset().max(replayed.snapshot_end);
+    /// Decodes the metadata records at these offsets, one at a time.
+    pub(super) fn read_records(&self, offsets: Range<Offset>, visit: RecordVisitor<'_>) -> Result<(), String> {
+        self.read_batches(offsets.clone(), &mut |batch| decode_batch(batch, &offsets, visit))
+    }
+
+    fn read_batches(&self, offsets: Range<Offset>, visit: BatchVisitor<'_>) -> Result<(), String> {
+        let mut unread = offsets;
         // KAFKA-14104: a metadata log that is damaged must not be believed.
-        self.read_from(&mut offset, replayed).map_err(|reason| {
-            match first_damage(&self.disk, &self.path, offset, Offset::MAX) {
+        self.read_from(&mut unread, visit).map_err(|reason| {
+            match first_damage(&self.disk, &self.path, unread.start, Offset::MAX) {
                 Ok(Some((path, damage))) => damaged_at(&path, &damage),
                 _ => format!("{}: {reason}", self.path.display()),
             }
         })
     }
 
-    fn read_from(&self, offset: &mut Offset, replayed: &mut Replayed) -> Result<(), String> {
-        let end = self.end();
-        while *offset < end {
-            let read = self.log.read(*offset, REPLAY_CHUNK, true, storage::Isolation::LogEnd);
-            let Some(slice) = read.map_err(|error| error.to_string())?.slice else { break };
+    fn read_from(&self, unread: &mut Range<Offset>, visit: BatchVisitor<'_>) -> Result<(), String> {
+        while !unread.is_empty() {
+            let read = self.log.read(unread.start, REPLAY_CHUNK, true, storage::Isolation::LogEnd);
+            let slice = read.map_err(|error| error.to_string())?.slice;
+            let slice = slice.ok_or_else(|| format!("the log has no batch at offset {}", unread.start))?;
             let bytes = slice.read().map_err(|error| error.to_string())?;
-            let mut position = 0;
             for batch in Batches::new(&bytes) {
+                if unread.is_empty() {
+                    break;
+                }
                 let batch = batch.map_err(|error| error.to_string())?;
                 batch.check_crc().map_err(|error| error.to_string())?;
-                let size = batch.bytes().len();
-                let header = *batch.header();
-                take_batch(&bytes.slice(position..position + size), *offset, replayed)?;
-                position += size;
-                replayed.bytes += size as u64;
-                replayed.last_ms = header.max_timestamp();
-                *offset = header.next_offset().max(*offset);
+                visit(&bytes.slice_ref(batch.bytes()))?;
+                unread.start = batch.next_offset().max(unread.start);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Replayed {
+    /// Takes what the quorum needs to know from a batch after the snapshot.
+    fn note_batch(&mut self, batch: &Bytes) -> Result<(), String> {
+        let records = Records::new(batch).map_err(|error| error.to_string())?;
+        let header = *records.header();
+        self.bytes += batch.len() as u64;
+        self.last_ms = header.max_timestamp();
+
+        for record in records {
+            let record = record.map_err(|error| error.to_string())?;
+            if record.offset < self.snapshot_end {
+                continue;
+            }
+            if header.is_control() {
+                let key = record.key.unwrap_or_default();
+                let read = ControlRecord::read(&key, record.value.unwrap_or_default());
+                if let Some(read) = read.map_err(|error| error.to_string())? {
+                    note_control(read, record.offset, &mut self.facts);
+                }
+            } else if self.last_record.replace(record.offset).is_none() {
+                let first = decode_at(record.offset, record.value)?;
+                self.lacks_bootstrap =
+                    !matches!(first, MetadataRecord::BeginTransaction(_) | MetadataRecord::FeatureLevel(_));
             }
         }
         Ok(())
@@ -413,34 +450,27 @@ pub(super) fn damaged_at(path: &Path, damage: &Damage) -> String {
     damaged(format!("{} at byte {}: {}", path.display(), damage.position, damage.reason))
 }
 
-pub(super) fn read_checkpoint(disk: &Disk, path: &Path) -> Result<Checkpoint, String> {
-    Checkpoint::read(disk, path).map_err(|error| error.to_string())
+pub(super) fn stream_checkpoint(disk: &Disk, path: &Path, visit: Visitor<'_>) -> Result<Checkpoint, String> {
+    Checkpoint::stream(disk, path, visit).map_err(|error| error.to_string())
 }
 
-pub(super) fn take_batch(batch: &Bytes, from: Offset, replayed: &mut Replayed) -> Result<(), String> {
+/// Decodes the metadata records of a batch that have these offsets.
+pub(super) fn decode_batch(batch: &Bytes, offsets: &Range<Offset>, visit: RecordVisitor<'_>) -> Result<(), String> {
     let records = Records::new(batch).map_err(|error| error.to_string())?;
-    let control = records.header().is_control();
+    if records.header().is_control() {
+        return Ok(());
+    }
     for record in records {
         let record = record.map_err(|error| error.to_string())?;
-        if record.offset < from {
-            continue;
-        }
-        if control {
-            let key = record.key.unwrap_or_default();
-            let read =
-                ControlRecord::read(&key, record.value.unwrap_or_default()).map_err(|error| error.to_string())?;
-            if let Some(read) = read {
-                note_control(read, record.offset, &mut replayed.facts);
-            }
-        } else {
-            let value =
-                record.value.ok_or_else(|| format!("record {} of the metadata log has no value", record.offset))?;
-            let (decoded, _) = records::metadata::decode(value)
-                .map_err(|error| format!("record {} of the metadata log cannot be read: {error}", record.offset))?;
-            replayed.records.push((record.offset, decoded));
+        if offsets.contains(&record.offset) {
+            visit(record.offset, decode_at(record.offset, record.value)?)?;
         }
     }
     Ok(())
+}
+
+fn decode_at(offset: Offset, value: Option<Bytes>) -> Result<MetadataRecord, String> {
+    decode_record(value).map_err(|error| format!("record {offset} of the metadata log cannot be read: {error}"))
 }
 
 fn note_control(record: ControlRecord, offset: Offset, facts: &mut LogFacts) {
@@ -472,11 +502,18 @@ mod tests {
         metadata.append_records(&[records], 1, 0).unwrap();
         metadata.committed(5);
         let id = SnapshotId { end_offset: 3, epoch: 1 };
-        metadata.write_snapshot(id, &Checkpoint::default(), 30, 0).unwrap();
+        metadata.write_snapshot(id, &Checkpoint::default(), &mut std::iter::empty(), 30, 0).unwrap();
         metadata.trim_to(id, 0).unwrap();
-        assert_eq!(metadata.replay().map(|replayed| replayed.records.len()), Ok(2));
+        assert_eq!(metadata.replay(&mut |_| Ok(())).map(|replayed| replayed.last_record), Ok(Some(4)));
+        let mut offsets = Vec::new();
+        let mut note = |offset, _| {
+            offsets.push(offset);
+            Ok(())
+        };
+        metadata.read_records(3..4, &mut note).unwrap();
+        assert_eq!(offsets, [3], "the batch has records before and after the range");
         disk.remove_file(&log.path().join(id.file_name())).unwrap();
-        let refusal = metadata.replay().map(|_| ()).unwrap_err();
+        let refusal = metadata.replay(&mut |_| Ok(())).map(|_| ()).unwrap_err();
         assert!(refusal.contains("starts at offset 3") && refusal.contains(".checkpoint"), "{refusal}");
     }
 }

@@ -5,11 +5,10 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use metadata::ClusterImage;
-use metadata_link::checkpoint::Checkpoint;
 use quorum::{ControlRecord, Input, PARTIAL_SUFFIX, SnapshotFacts, SnapshotId};
 use runtime::Open;
 
-use super::log::MetadataLog;
+use super::log::{MetadataLog, stream_checkpoint};
 
 /// The most bytes of a snapshot in one response.
 const MAX_PIECE: usize = 8 * 1024 * 1024;
@@ -53,10 +52,13 @@ impl MetadataLog {
 
     /// Decodes a complete download and applies it to an empty image. This changes nothing.
     pub(super) fn check_download(&self, id: SnapshotId, current: &ClusterImage) -> Result<Downloaded, String> {
-        let content = Bytes::from(self.disk.read(&self.partial(id)).map_err(|error| error.to_string())?);
-        let checkpoint = Checkpoint::decode(&content)?;
+        let path = self.partial(id);
+        let length =
+            self.disk.open(&path, Open::Read).and_then(|file| file.len()).map_err(|error| error.to_string())?;
         let mut image = ClusterImage::new();
-        checkpoint.records.iter().try_for_each(|record| image.apply(record)).map_err(|error| error.to_string())?;
+        let checkpoint = stream_checkpoint(&self.disk, &path, &mut |record| {
+            image.apply(&record).map_err(|error| error.to_string())
+        })?;
         // No record removes metadata.version. Such an image would make the broker delete its replicas.
         if image.finalized_metadata_version().is_none() && current.finalized_metadata_version().is_some() {
             return Err("it has no metadata.version".to_owned());
@@ -69,7 +71,7 @@ impl MetadataLog {
                 _ => {}
             }
         }
-        let snapshot = SnapshotFacts { id, size_bytes: content.len() as i64 };
+        let snapshot = SnapshotFacts { id, size_bytes: length as i64 };
         Ok(Downloaded { image, installed: Input::SnapshotInstalled { snapshot, kraft_version, voters } })
     }
 

@@ -33,8 +33,8 @@ const MAX_DOUBLINGS_BELOW_MIN_ISR: u32 = 2;
 pub(super) const MAX_HELD_BACK: usize = 20_000;
 /// An fsync that takes this long counts as failed.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// Bytes read at once while loading.
-const LOAD_CHUNK: u32 = 4 * 1024 * 1024;
+/// Bytes read at once while loading. After a start, 150 coordinators can load at the same time.
+const LOAD_CHUNK: u32 = 128 * 1024;
 const SURVEY_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// A load that takes longer raises a condition.
 const SLOW_LOAD: Duration = Duration::from_secs(60);

@@ -189,6 +189,21 @@ impl GroupCoordinators {
         self.hosts.read().values().for_each(|host| host.tell(Command::TopicsDeleted(topics.to_vec())));
     }
 
+    /// The configs of these groups have changed.
+    pub fn update_groups(
+        &self,
+        names: &[Str],
+        settings: &config::Settings,
+        live: &metadata_link::live_config::LiveConfig,
+        image: &ClusterImage,
+    ) {
+        let mut updated = self.options.read().clone();
+        for name in names {
+            options::update_group(&mut updated, name, settings, live, image);
+        }
+        self.set_options(updated);
+    }
+
     /// Groups see this image from now on.
     pub fn show(&self, image: Arc<ClusterImage>) {
         self.world.show(image);

@@ -51,6 +51,31 @@ pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImag
     }
 }
 
+/// Takes one group's own settings from the image.
+pub(super) fn update_group(
+    options: &mut GroupOptions,
+    name: &Str,
+    settings: &Settings,
+    live: &LiveConfig,
+    image: &ClusterImage,
+) {
+    let consumers = Arc::make_mut(&mut options.consumer_of_group);
+    let streams = Arc::make_mut(&mut options.streams_of_group);
+    let shares = Arc::make_mut(&mut options.share_of_group);
+    let set = set_for(image, &ConfigResource::group(name.clone()));
+    if set.is_empty() {
+        consumers.remove(name);
+        streams.remove(name);
+        shares.remove(name);
+        return;
+    }
+
+    let own = live.group_options(settings, Some(&set));
+    consumers.insert(name.clone(), consumer_options(settings, &own));
+    streams.insert(name.clone(), streams_options(settings, &own));
+    shares.insert(name.clone(), share_options(settings, &own));
+}
+
 /// The settings of groups of the consumer protocol, on top of which a group's own stand.
 fn consumer_options(settings: &Settings, own: &config::GroupOptions) -> ConsumerOptions {
     let within = |value: i32, key: &str| {

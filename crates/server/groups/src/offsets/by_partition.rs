@@ -2,7 +2,7 @@
 //!
 //! Names are kept in buffers of their own, and go when the last partition under them goes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::Str;
 
@@ -26,13 +26,15 @@ pub(crate) type Topics<T> = BTreeMap<Str, BTreeMap<i32, T>>;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ByPartition<T> {
     groups: BTreeMap<Str, Topics<T>>,
+    /// Each topic with each group that has it.
+    readers: BTreeSet<(Str, Str)>,
     len: usize,
     bytes: usize,
 }
 
 impl<T> Default for ByPartition<T> {
     fn default() -> Self {
-        ByPartition { groups: BTreeMap::new(), len: 0, bytes: 0 }
+        ByPartition { groups: BTreeMap::new(), readers: BTreeSet::new(), len: 0, bytes: 0 }
     }
 }
 
@@ -60,9 +62,10 @@ impl<T> ByPartition<T> {
         self.groups.get(group)
     }
 
-    /// The groups that have anything.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&Str, &Topics<T>)> {
-        self.groups.iter()
+    /// The groups that have this topic, with its partitions.
+    pub(crate) fn of_topic<'a>(&'a self, topic: &'a Str) -> impl Iterator<Item = (&'a Str, &'a BTreeMap<i32, T>)> {
+        let readers = self.readers.range((topic.clone(), Str::EMPTY)..).take_while(move |it| it.0 == *topic);
+        readers.filter_map(|(topic, group)| Some((group, self.groups.get(group)?.get(topic)?)))
     }
 
     /// Everything, in order.
@@ -84,6 +87,7 @@ impl<T: WithText> ByPartition<T> {
         let partitions = child(topics, topic);
         if partitions.is_empty() {
             self.bytes += TOPIC_BYTES + topic.len();
+            self.readers.insert((topic.detached(), group.detached()));
         }
         self.bytes += PARTITION_BYTES + value.text_bytes();
         match partitions.insert(partition, value) {
@@ -100,6 +104,7 @@ impl<T: WithText> ByPartition<T> {
         self.bytes -= PARTITION_BYTES + removed.text_bytes();
         if partitions.is_empty() {
             topics.remove(topic);
+            self.readers.remove(&(Str::from(topic), Str::from(group)));
             self.bytes -= TOPIC_BYTES + topic.len();
         }
         if topics.is_empty() {
@@ -152,6 +157,8 @@ mod tests {
         values.insert(&group, &topic, 1, 'a');
         values.insert(&group, &topic, 1, 'b');
         assert_eq!(values.get("g", "t", 1), Some(&'b'));
+        assert_eq!(values.of_topic(&topic).map(|(group, it)| (group, it.len())).collect::<Vec<_>>(), [(&group, 2)]);
+        assert_eq!(values.of_topic(&Str::from("s")).count(), 0);
         assert_eq!(values.remove("g", "t", 7), None);
         assert_eq!(values.remove("g", "t", 0), Some('a'));
         assert_eq!((values.iter().count(), values.len()), (1, 1));

@@ -9,6 +9,8 @@
 //!
 //! An offset whose commit said when it expires keeps to that. One with a pending successor stays.
 
+use std::collections::BTreeMap;
+
 use types::{Str, TimestampMs};
 
 use super::OffsetAndMetadata;
@@ -26,16 +28,43 @@ enum Since {
     Never,
 }
 
+/// The kinds of groups, in the order in which a search for expired offsets visits them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    Classic,
+    Consumer,
+    Streams,
+}
+
+/// The group at which an unfinished search continues.
+pub(crate) type ExpiryCursor = (Stage, Str);
+
+/// The groups of one kind that the search has not finished.
+fn remaining<'a, T>(
+    groups: &'a BTreeMap<Str, T>,
+    stage: Stage,
+    cursor: Option<&ExpiryCursor>,
+) -> impl Iterator<Item = (&'a Str, &'a T)> + use<'a, T> {
+    let first = match cursor {
+        Some((at, _)) if *at > stage => None,
+        Some((at, group_id)) if *at == stage => Some(group_id.clone()),
+        _ => Some(Str::EMPTY),
+    };
+    first.into_iter().flat_map(move |first| groups.range(first..))
+}
+
 impl Turn<'_> {
     /// Looks through all groups. What one decision cannot write is left to the next, which follows at once.
     pub(crate) fn remove_expired(&mut self) {
         let mut room = Room::new(&self.soft.options);
         let durable = self.durable;
-        for (group_id, stored) in &durable.groups {
+        let resumed = self.soft.expiry_cursor.take();
+        for (group_id, stored) in remaining(&durable.groups, Stage::Classic, resumed.as_ref()) {
             let records = self.expired_records(group_id, stored);
             let is_buried = matches!(records.last(), Some(GroupRecord::GroupMetadata { value: None, .. }));
             for record in records {
                 if !room.admits(&record) {
+                    self.soft.expiry_cursor = Some((Stage::Classic, group_id.clone()));
                     self.soft.timers.schedule(Timer::Cleanup, self.now.monotonic);
                     return;
                 }
@@ -45,7 +74,7 @@ impl Turn<'_> {
                 self.bury(group_id);
             }
         }
-        for (group_id, group) in &durable.consumers {
+        for (group_id, group) in remaining(&durable.consumers, Stage::Consumer, resumed.as_ref()) {
             let is_read = |topic: &str| group.is_subscribed_to(topic);
             let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
             let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
@@ -56,6 +85,7 @@ impl Turn<'_> {
             }
             for record in records {
                 if !room.admits(&record) {
+                    self.soft.expiry_cursor = Some((Stage::Consumer, group_id.clone()));
                     self.soft.timers.schedule(Timer::Cleanup, self.now.monotonic);
                     return;
                 }
@@ -65,15 +95,15 @@ impl Turn<'_> {
                 self.forget_consumer_group(group_id);
             }
         }
-        let is_done = self.expire_streams(&mut room);
+        let is_done = self.expire_streams(&mut room, resumed.as_ref());
         let interval_ms = if is_done { self.soft.options.retention_check_interval_ms } else { 0 };
         self.soft.timers.schedule(Timer::Cleanup, self.now.after_ms(interval_ms));
     }
 
     /// The same for streams groups. Returns false if the decision is full before the end.
-    fn expire_streams(&mut self, room: &mut Room) -> bool {
+    fn expire_streams(&mut self, room: &mut Room, resumed: Option<&ExpiryCursor>) -> bool {
         let durable = self.durable;
-        for group_id in durable.streams.keys() {
+        for (group_id, _) in remaining(&durable.streams, Stage::Streams, resumed) {
             let Some(group) = self.streams_group(group_id) else { continue };
             let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
             let (mut records, all_expired) =
@@ -84,6 +114,7 @@ impl Turn<'_> {
             }
             for record in records {
                 if !room.admits(&record) {
+                    self.soft.expiry_cursor = Some((Stage::Streams, group_id.clone()));
                     return false;
                 }
                 self.out.records.push(record);

@@ -14,6 +14,7 @@ mod topics_deleted;
 use by_partition::{ByPartition, WithText};
 pub use commit::{CommitOffsets, CommitPartition, CommitTopic, CommittedTopic};
 pub use delete::{DeleteOffsets, DeleteOffsetsAnswer, DeletedOffsets};
+pub(crate) use expire::ExpiryCursor;
 pub(crate) use fetch::is_same_topic;
 pub use fetch::{FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
 pub(crate) use pending::PendingOffsets;

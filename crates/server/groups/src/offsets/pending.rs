@@ -64,9 +64,12 @@ impl PendingOffsets {
         self.open.group(group)
     }
 
-    /// All partitions with pending offsets, by group.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&Str, &Topics<BTreeSet<i64>>)> {
-        self.open.groups()
+    /// The partitions of a topic with pending offsets, by group.
+    pub(crate) fn of_topic<'a>(
+        &'a self,
+        topic: &'a Str,
+    ) -> impl Iterator<Item = (&'a Str, &'a BTreeMap<i32, BTreeSet<i64>>)> {
+        self.open.of_topic(topic)
     }
 
     /// Whatever is pending for this partition was overruled by a tombstone.

@@ -51,16 +51,15 @@ impl Turn<'_> {
 impl GroupCoordinator {
     /// Tombstones for all that was committed for a topic, pending or not.
     fn topic_tombstones<'t>(&'t self, topic: &'t DeletedTopic) -> impl Iterator<Item = GroupRecord> + 't {
-        let committed = self.offsets.groups().flat_map(move |(group_id, topics)| {
-            let offsets = topics.get(topic.name.as_str()).into_iter().flatten();
-            offsets.filter_map(move |(&partition, offset)| {
+        let committed = self.offsets.of_topic(&topic.name).flat_map(move |(group_id, offsets)| {
+            offsets.iter().filter_map(move |(&partition, offset)| {
                 let is_gone = offset.topic_id.is_zero() || offset.topic_id == topic.topic_id;
                 is_gone.then(|| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
             })
         });
-        let pending = self.pending.groups().flat_map(move |(group_id, topics)| {
-            let open = topics.get(topic.name.as_str()).into_iter().flat_map(|open| open.keys());
-            open.filter(move |&&partition| self.offsets.get(group_id, &topic.name, partition).is_none())
+        let pending = self.pending.of_topic(&topic.name).flat_map(move |(group_id, open)| {
+            open.keys()
+                .filter(move |&&partition| self.offsets.get(group_id, &topic.name, partition).is_none())
                 .map(move |&partition| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
         });
         committed.chain(pending)

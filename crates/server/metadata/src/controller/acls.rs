@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use records::{MetadataRecord, RemoveAccessControlEntryRecord};
+use records::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use security::{Acl, AclFilter, AclHost, CLUSTER_NAME, ResourceType};
 use types::{ErrorCode, Uuid};
 
@@ -18,8 +18,8 @@ use crate::image::acl::{entry, record};
 pub const MAX_ACLS_PER_REQUEST: usize = 10_000;
 /// The answer to a deletion names an entry for each filter that means it. Those that it names again may take so many bytes.
 const MAX_REPEATED_BYTES: usize = 4 * 1024 * 1024;
-/// Each filter of a deletion is held against each entry, while everything else waits for the controller: so often at the most, a fifth of a second.
-const MAX_COMPARISONS: usize = 20_000_000;
+/// The most ACLs that the filters of one deletion may visit, while everything else waits for the controller.
+const MAX_VISITS: usize = 2_000_000;
 /// About what an entry takes in an answer beside its texts.
 const TOLD_BYTES: usize = 256;
 
@@ -40,7 +40,6 @@ pub struct DeleteAcls {
 }
 
 pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(), Refusal>> {
-    let mut present: BTreeSet<Acl> = draft.image().acl_entries().collect();
     let mut random = Random::new(command.seed);
     let asked = command.acls.len();
     let mut results = Vec::with_capacity(asked);
@@ -48,7 +47,8 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(
     let mut created = 0;
     for acl in command.acls {
         let checked = check(&acl);
-        if checked.is_ok() && !present.contains(&acl) {
+        let new = record(Uuid::ZERO, &acl);
+        if checked.is_ok() && draft.image().acl_id(&new).is_none() {
             created += 1;
             if created > MAX_ACLS_PER_REQUEST {
                 draft.roll_back(before);
@@ -56,8 +56,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(
                 return vec![Err(Refusal::new(ErrorCode::PolicyViolation, message)); asked];
             }
             let id = new_id(draft, &mut random);
-            draft.push(MetadataRecord::AccessControlEntry(record(id, &acl)));
-            present.insert(acl);
+            draft.push(MetadataRecord::AccessControlEntry(AccessControlEntryRecord { id, ..new }));
         }
         results.push(checked);
     }
@@ -96,19 +95,21 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
 }
 
 pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {
-    let entries: Vec<(Uuid, Acl)> =
-        draft.image().acls().iter().filter_map(|(id, record)| Some((*id, entry(record)?))).collect();
-    let most = (MAX_COMPARISONS / entries.len().max(1)).max(1);
-    if command.filters.len() > most {
-        let message =
-            format!("Too many filters for the current number of ACLs: send at most {most} filters per request.");
+    // One filter is always allowed, whatever it visits.
+    let limit = MAX_VISITS.max(draft.image().acls().len());
+    let candidates = command.filters.iter().flat_map(|filter| draft.image().acl_candidates(filter));
+    if candidates.take(limit + 1).count() > limit {
+        let message = "Too many filters for the current number of ACLs: send fewer filters per request, or give each \
+                       a resource name and a principal.";
         return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
     }
+
     let mut gone = BTreeSet::new();
     let mut repeated = 0;
     let mut results = Vec::new();
     for filter in &command.filters {
-        let meant: Vec<&(Uuid, Acl)> = entries.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let candidates = draft.image().acl_candidates(filter).filter_map(|it| Some((it.id, entry(it)?)));
+        let meant: Vec<(Uuid, Acl)> = candidates.filter(|(_, acl)| filter.matches(acl)).collect();
         let again = meant.iter().filter(|(id, _)| !gone.insert(*id));
         repeated +=
             again.map(|(_, acl)| TOLD_BYTES + acl.name.len() + acl.principal.len() + acl.host.len()).sum::<usize>();
@@ -119,7 +120,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
             };
             return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
         }
-        results.push(Ok(meant.into_iter().map(|(_, acl)| acl.clone()).collect()));
+        results.push(Ok(meant.into_iter().map(|(_, acl)| acl).collect()));
     }
     for id in gone {
         let record = RemoveAccessControlEntryRecord { id, ..Default::default() };

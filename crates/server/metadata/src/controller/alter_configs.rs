@@ -119,7 +119,7 @@ pub(super) fn change(
         configs.insert(name, value);
     }
     check_amount(resource, &present, &configs)?;
-    draft.options().configs.check(resource, &configs)?;
+    draft.options().configs.check_change(resource, &present, &configs)?;
     for (name, value) in configs.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
         draft.options().configs.check_new(resource.kind, name, value)?;
     }
@@ -127,7 +127,10 @@ pub(super) fn change(
         changes.retain(|change| change.0 != name);
         changes.push((name, Some(value)));
     }
-    check_existence(draft, resource)?;
+    // Keys can outlive their resource, such as those of a broker that was unregistered.
+    if present.is_empty() || changes.iter().any(|(_, value)| value.is_some()) {
+        check_existence(draft, resource)?;
+    }
     let mut clears_eligible = false;
     for (name, value) in changes {
         if resource.kind != ResourceType::BROKER && present.get(&name) == value.as_ref() {
@@ -160,12 +163,15 @@ pub(super) fn backup_configs(
 /// committed, and once that one leads nobody else is eligible.
 fn clear_eligible_replicas(draft: &mut Draft<'_>, resource: &ConfigResource) {
     let topic_name = if resource.kind == ResourceType::TOPIC { resource.name.clone() } else { Str::EMPTY };
-    let topic_id = draft.image().topic_id(&topic_name);
-    let leaderless = draft.partitions_where(|partition| !partition.has_leader() && partition.isr.is_empty());
+    let image = draft.image();
+    let topics: Vec<_> = match resource.kind {
+        ResourceType::TOPIC => image.topic(&topic_name).into_iter().collect(),
+        _ => image.topics().collect(),
+    };
+    let partitions =
+        topics.iter().flat_map(|topic| topic.partitions.iter().map(|(number, it)| (topic.id, *number, it)));
     let mut kept = Vec::new();
-    for (id, number) in leaderless.into_iter().filter(|(id, _)| topic_id.is_none_or(|only| only == *id)) {
-        let partition = draft.image().topic_by_id(id).and_then(|topic| topic.partitions.get(&number));
-        let Some(partition) = partition else { continue };
+    for (id, number, partition) in partitions.filter(|(.., it)| !it.has_leader() && it.isr.is_empty()) {
         let single = Some(partition.eligible_leader_replicas.clone()).filter(|eligible| eligible.len() == 1);
         let last_known = Some(partition.last_known_elr.clone()).filter(|last_known| !last_known.is_empty());
         if single.is_some() || last_known.is_some() {

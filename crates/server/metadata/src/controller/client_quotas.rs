@@ -79,7 +79,10 @@ fn invalid(message: String) -> Result<(), Refusal> {
 }
 
 fn alter_one(draft: &mut Draft<'_>, entity: &QuotaEntity, changes: Vec<(Str, Option<f64>)>) -> Result<(), Refusal> {
-    check_entity(entity)?;
+    // Apache Kafka stores entities that are invalid here, such as a host name. Their quotas can be removed.
+    if !draft.image().client_quotas().contains_key(entity) || changes.iter().any(|(_, value)| value.is_some()) {
+        check_entity(entity)?;
+    }
     let mut seen = BTreeSet::new();
     for (key, value) in &changes {
         if !seen.insert(key) {

@@ -10,6 +10,12 @@ pub trait ConfigRules: Send + Sync {
     /// May the resource be configured like this, all in all? `configs` is everything that would be set for it.
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal>;
 
+    /// The same for a resource that has the `present` values. What was wrong with those and stays as it is, is no
+    /// error: an earlier version of Apache Kafka stored it under other rules.
+    fn check_change(&self, resource: &ConfigResource, _present: &Configs, configs: &Configs) -> Result<(), Refusal> {
+        self.check(resource, configs)
+    }
+
     /// Checks one value that is about to be stored. Unlike `check`, this never sees values that are stored already.
     fn check_new(&self, _kind: ResourceType, _name: &str, _value: &str) -> Result<(), Refusal> {
         Ok(())

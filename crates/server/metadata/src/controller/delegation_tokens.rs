@@ -97,14 +97,15 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
 
 /// Whoever can log in may make tokens. So they get a quarter of the memory of all entries, which leaves the rest to administrators, and one owner half of that.
 fn check_room(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), Refusal> {
-    let all = || draft.image().delegation_tokens().values().map(|token| &token.0).chain([new]);
-    let own = || all().filter(|token| token.owner == new.owner);
+    let image = draft.image();
+    let size = size::of_token(new);
+    let (own_count, own_bytes) = image.tokens_of(&new.owner);
     let share = draft.options().max_entry_bytes / 4;
-    let message = if own().count() > MAX_OF_ONE_OWNER || own().map(size::of_token).sum::<usize>() > share / 2 {
+    let message = if own_count >= MAX_OF_ONE_OWNER || own_bytes + size > share / 2 {
         "The owner already has too many delegation tokens.".to_owned()
-    } else if all().count() > MAX_DELEGATION_TOKENS {
+    } else if image.delegation_tokens().len() >= MAX_DELEGATION_TOKENS {
         format!("The limit of {MAX_DELEGATION_TOKENS} delegation tokens is reached.")
-    } else if all().map(size::of_token).sum::<usize>() > share {
+    } else if image.token_bytes() + size > share {
         format!("Delegation tokens are limited to {share} bytes, a quarter of vltava.metadata.memory.bytes.")
     } else {
         return Ok(());

@@ -1,8 +1,6 @@
 //! Changes of a mirror and its topics. Brokers decide them. The controller applies each as a whole, and only to the
 //! version of the mirror that the broker has seen.
 
-use std::collections::BTreeMap;
-
 use records::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use types::{ErrorCode, Str, Uuid};
 use wire::MirrorUpdate;
@@ -118,23 +116,9 @@ fn update_group(draft: &mut Draft<'_>, mirror: &str, group: &wire::mirror_update
 
 fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random) -> Result<(), Refusal> {
     let resource = acls_resource(&update.mirror);
-    let mut present = BTreeMap::new();
-    if !update.acls.is_empty() {
-        present.extend(draft.image().acls().iter().map(|(id, it)| {
-            let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
-            ((codes, [&it.resource_name, &it.principal, &it.host].map(Str::clone)), *id)
-        }));
-    }
+    let before = draft.image().clone();
     for acl in &update.acls {
-        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
-        if let Some(id) = present.get(&(codes, [&acl.resource_name, &acl.principal, &acl.host].map(Str::clone))) {
-            set(draft, &resource, &id.to_string(), Some(ADOPTED_ACL.into()))?;
-            continue;
-        }
-        let id = super::acls::new_id(draft, random);
-        set(draft, &resource, &id.to_string(), Some(Str::EMPTY))?;
-        draft.push(MetadataRecord::AccessControlEntry(AccessControlEntryRecord {
-            id,
+        let mut record = AccessControlEntryRecord {
             resource_type: acl.resource_type,
             resource_name: acl.resource_name.detached(),
             pattern_type: acl.pattern_type,
@@ -143,7 +127,18 @@ fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random
             operation: acl.operation,
             permission_type: acl.permission_type,
             ..Default::default()
-        }));
+        };
+        if let Some(id) = draft.image().acl_id(&record) {
+            // An update may name an ACL twice. One that the mirror has just created is not adopted.
+            if before.acls().contains_key(&id) {
+                set(draft, &resource, &id.to_string(), Some(ADOPTED_ACL.into()))?;
+            }
+            continue;
+        }
+
+        record.id = super::acls::new_id(draft, random);
+        set(draft, &resource, &record.id.to_string(), Some(Str::EMPTY))?;
+        draft.push(MetadataRecord::AccessControlEntry(record));
     }
     for &id in &update.removed_acl_ids {
         if draft.image().config(&resource, &id.to_string()).is_some() && draft.image().acls().contains_key(&id) {

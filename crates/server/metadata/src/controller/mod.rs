@@ -128,6 +128,11 @@ impl Controller {
         &self.image
     }
 
+    /// Replaces the image with an equal one, to share its memory.
+    pub fn share_image(&mut self, image: &ClusterImage) {
+        self.image = image.clone();
+    }
+
     /// What it was told about this cluster.
     pub fn options(&self) -> &ControllerOptions {
         &self.options

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use machine::SharedMap;
 use records::{
-    BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord,
-    MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord, UserScramCredentialRecord,
+    BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord,
+    FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord, UserScramCredentialRecord,
 };
 use types::{NodeId, Str, Uuid};
 
@@ -87,11 +87,11 @@ impl ClusterImage {
             MetadataRecord::ClientQuota(record) => self.apply_quota(record),
             MetadataRecord::ProducerIds(record) => self.next_producer_id = Some(record.next_producer_id),
             MetadataRecord::AccessControlEntry(record) => {
-                let replaced = self.acls.insert(record.id, Arc::new(record.clone()));
+                let replaced = self.acls.insert(record);
                 self.count_entry(Some(size::of_acl(record)), replaced.map(|gone| size::of_acl(&gone)));
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
-                let gone = self.acls.remove(&record.id);
+                let gone = self.acls.remove(record.id);
                 self.count_entry(None, gone.map(|gone| size::of_acl(&gone)));
             }
             MetadataRecord::UserScramCredential(record) => self.apply_scram(record),
@@ -100,15 +100,8 @@ impl ClusterImage {
                 let gone = self.scram_credentials.remove(&key);
                 self.count_entry(None, gone.map(|gone| size::of_scram(&gone.0)));
             }
-            MetadataRecord::DelegationToken(record) => {
-                let token = Arc::new(DelegationToken(record.clone()));
-                let replaced = self.delegation_tokens.insert(record.token_id.detached(), token);
-                self.count_entry(Some(size::of_token(record)), replaced.map(|gone| size::of_token(&gone.0)));
-            }
-            MetadataRecord::RemoveDelegationToken(record) => {
-                let gone = self.delegation_tokens.remove(&record.token_id);
-                self.count_entry(None, gone.map(|gone| size::of_token(&gone.0)));
-            }
+            MetadataRecord::DelegationToken(record) => self.apply_token(record),
+            MetadataRecord::RemoveDelegationToken(record) => self.remove_token(&record.token_id),
             MetadataRecord::BeginTransaction(_) => self.begin_transaction()?,
             MetadataRecord::EndTransaction(_) => {
                 self.before_transaction.take().ok_or(InvalidRecord::NoTransaction)?;
@@ -284,6 +277,29 @@ impl ClusterImage {
             self.count_entry(Some(size::ENTRY), None);
             self.client_quotas.insert(entity, quotas);
         }
+    }
+
+    fn apply_token(&mut self, record: &DelegationTokenRecord) {
+        self.remove_token(&record.token_id);
+        self.delegation_tokens.insert(record.token_id.detached(), Arc::new(DelegationToken(record.clone())));
+
+        let size = size::of_token(record);
+        let (count, bytes) = self.tokens_of(&record.owner);
+        self.tokens_by_owner.insert(record.owner.detached(), (count + 1, bytes + size));
+        self.token_bytes += size;
+        self.count_entry(Some(size), None);
+    }
+
+    fn remove_token(&mut self, id: &str) {
+        let Some(token) = self.delegation_tokens.remove(id) else { return };
+
+        let size = size::of_token(&token.0);
+        match self.tokens_of(&token.0.owner) {
+            (..=1, _) => self.tokens_by_owner.remove(&token.0.owner),
+            (count, bytes) => self.tokens_by_owner.insert(token.0.owner.clone(), (count - 1, bytes - size)),
+        };
+        self.token_bytes -= size;
+        self.count_entry(None, Some(size));
     }
 
     fn apply_scram(&mut self, record: &UserScramCredentialRecord) {

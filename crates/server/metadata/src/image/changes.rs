@@ -72,7 +72,7 @@ impl Changes {
         old.client_quotas.differences(&new.client_quotas, same, |entity, _, _| {
             changes.client_quotas.push(entity.clone());
         });
-        old.acls.differences(&new.acls, same, |id, _, _| changes.acls.push(*id));
+        old.acls().differences(new.acls(), same, |id, _, _| changes.acls.push(*id));
         old.scram_credentials.differences(&new.scram_credentials, same, |key, _, _| {
             changes.scram_users.push(key.user.clone());
         });

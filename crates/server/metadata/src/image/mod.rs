@@ -57,9 +57,12 @@ pub struct ClusterImage {
     configs: SharedMap<ConfigResource, Arc<Configs>>,
     client_quotas: SharedMap<QuotaEntity, Arc<std::collections::BTreeMap<Str, f64>>>,
     next_producer_id: Option<i64>,
-    acls: SharedMap<Uuid, Arc<AccessControlEntryRecord>>,
+    acls: acl::Acls,
     scram_credentials: SharedMap<ScramKey, Arc<ScramCredential>>,
     delegation_tokens: SharedMap<Str, Arc<DelegationToken>>,
+    /// The number and the bytes of each owner's tokens, and the bytes of all.
+    tokens_by_owner: SharedMap<Str, (usize, usize)>,
+    token_bytes: usize,
     /// What configurations, quotas, access control entries, credentials and tokens take.
     entry_bytes: usize,
     /// The image from before the metadata transaction that is open.
@@ -199,7 +202,8 @@ impl ClusterImage {
 
     /// The groups that have settings of their own.
     pub fn configured_groups(&self) -> impl Iterator<Item = &Str> {
-        self.configs.keys().filter(|resource| resource.kind == ResourceType::GROUP).map(|resource| &resource.name)
+        let following = self.configs.iter_from(&ConfigResource::group(Str::EMPTY)).map(|(resource, _)| resource);
+        following.take_while(|resource| resource.kind == ResourceType::GROUP).map(|resource| &resource.name)
     }
 
     /// Everything configured for a resource; none if nothing is.
@@ -224,7 +228,7 @@ impl ClusterImage {
 
     /// Access control entries by their id.
     pub fn acls(&self) -> &SharedMap<Uuid, Arc<AccessControlEntryRecord>> {
-        &self.acls
+        &self.acls.by_id
     }
 
     /// SCRAM credentials by user and mechanism.
@@ -235,6 +239,16 @@ impl ClusterImage {
     /// Delegation tokens by their id.
     pub fn delegation_tokens(&self) -> &SharedMap<Str, Arc<DelegationToken>> {
         &self.delegation_tokens
+    }
+
+    /// The number and the bytes of an owner's delegation tokens.
+    pub(crate) fn tokens_of(&self, owner: &str) -> (usize, usize) {
+        self.tokens_by_owner.get(owner).copied().unwrap_or_default()
+    }
+
+    /// The bytes of all delegation tokens.
+    pub(crate) fn token_bytes(&self) -> usize {
+        self.token_bytes
     }
 
     /// What configurations, quotas, access control entries, SCRAM credentials and delegation tokens take in memory.

@@ -6,11 +6,13 @@ use super::{ConfigResource, Configs, QuotaEntity};
 
 /// What an entry takes beside its texts: its place in the image and its places with those who follow the image.
 pub(super) const ENTRY: usize = 512;
+/// What an ACL takes beside its texts: its record, its places in the image's three orders, and the authorizer's rule.
+const ACL: usize = 896;
 /// What a value in an entry takes beside its texts.
 const VALUE: usize = 128;
 
 pub(super) fn of_acl(record: &AccessControlEntryRecord) -> usize {
-    ENTRY + record.resource_name.len() + record.principal.len() + record.host.len()
+    ACL + record.resource_name.len() + record.principal.len() + record.host.len()
 }
 
 pub(super) fn of_scram(record: &UserScramCredentialRecord) -> usize {

@@ -17,14 +17,15 @@ impl ClusterImage {
         self.published().records().collect()
     }
 
-    fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+    /// The records of this image, one at a time. Call it on [`ClusterImage::published`].
+    pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.feature_records()
             .chain(self.node_records())
             .chain(self.topic_records())
             .chain(self.config_records())
             .chain(self.quota_records())
             .chain(self.next_producer_id.map(producer_ids_record))
-            .chain(self.acls.values().map(|entry| MetadataRecord::AccessControlEntry((**entry).clone())))
+            .chain(self.acls().values().map(|entry| MetadataRecord::AccessControlEntry((**entry).clone())))
             .chain(self.scram_credentials.values().map(|it| MetadataRecord::UserScramCredential(it.0.clone())))
             .chain(self.delegation_tokens.values().map(|it| MetadataRecord::DelegationToken(it.0.clone())))
     }

@@ -4,7 +4,7 @@
 //! client id, then any client id. A quota of a pair is had by each pair, one of a user by all his clients together, one of a client id
 //! by all who use it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
 use metadata::ClusterImage;
@@ -35,45 +35,63 @@ enum Part {
 #[derive(Debug, Default)]
 pub struct Limits {
     clients: HashMap<(QuotaKey, Part, Part), f64>,
-    addresses: HashMap<IpAddr, f64>,
+    /// The number of entries in `clients` for each key.
+    client_counts: HashMap<QuotaKey, usize>,
+    /// Several entities can spell one address. The last one counts.
+    addresses: HashMap<IpAddr, BTreeMap<Str, f64>>,
     other_addresses: Option<f64>,
 }
 
 impl Limits {
-    pub fn of(image: &ClusterImage) -> Limits {
-        let mut limits = Limits::default();
-        for (entity, quotas) in image.client_quotas().iter() {
-            // A log may hold what another version of Kafka knows; a limit of nothing would stop a client for good.
-            let known = quotas.iter().filter_map(|(name, value)| Some((QuotaKey::named(name)?, *value)));
-            known.filter(|(_, value)| *value > 0.0).for_each(|(key, value)| limits.enter(entity, key, value));
-        }
-        limits
-    }
-
-    fn enter(&mut self, entity: &QuotaEntity, key: QuotaKey, value: f64) {
+    /// Takes an entity's quotas from the image.
+    pub(crate) fn update(&mut self, entity: &QuotaEntity, image: &ClusterImage) {
+        let quotas = image.client_quotas().get(entity);
+        // A log may hold what another version of Kafka knows; a limit of nothing would stop a client for good.
+        let limit = |key: QuotaKey| quotas?.get(key.name()).copied().filter(|value| *value > 0.0);
         match entity.0.get(IP) {
-            Some(None) => self.other_addresses = Some(value),
-            Some(Some(address)) => {
-                if let Ok(address) = address.parse::<IpAddr>() {
-                    self.addresses.insert(address.to_canonical(), value);
+            Some(None) => self.other_addresses = limit(QuotaKey::ConnectionCreationRate),
+            Some(Some(address)) => self.set_address(address, limit(QuotaKey::ConnectionCreationRate)),
+            None => {
+                for key in QuotaKey::ALL {
+                    self.set_client(entity, key, limit(key));
                 }
             }
-            None => {
-                let part = |kind: &str| match entity.0.get(kind) {
-                    None => Part::Nobody,
-                    Some(None) => Part::Others,
-                    Some(Some(name)) => Part::One(name.clone()),
-                };
-                self.clients.insert((key, part(USER), part(CLIENT_ID)), value);
-            }
         }
+    }
+
+    fn set_address(&mut self, text: &Str, limit: Option<f64>) {
+        let Ok(address) = text.parse::<IpAddr>().map(|it| it.to_canonical()) else { return };
+        let spellings = self.addresses.entry(address).or_default();
+        match limit {
+            Some(limit) => spellings.insert(text.clone(), limit),
+            None => spellings.remove(text),
+        };
+        if spellings.is_empty() {
+            self.addresses.remove(&address);
+        }
+    }
+
+    fn set_client(&mut self, entity: &QuotaEntity, key: QuotaKey, limit: Option<f64>) {
+        let part = |kind: &str| match entity.0.get(kind) {
+            None => Part::Nobody,
+            Some(None) => Part::Others,
+            Some(Some(name)) => Part::One(name.clone()),
+        };
+        let limited = (key, part(USER), part(CLIENT_ID));
+        let previous = match limit {
+            Some(limit) => self.clients.insert(limited, limit),
+            None => self.clients.remove(&limited),
+        };
+
+        let count = self.client_counts.entry(key).or_default();
+        *count = *count + usize::from(limit.is_some()) - usize::from(previous.is_some());
     }
 
     /// Is anybody limited in this?
     pub(crate) fn limit_any(&self, key: QuotaKey) -> bool {
         match key.is_of_addresses() {
             true => self.other_addresses.is_some() || !self.addresses.is_empty(),
-            false => self.clients.keys().any(|(limited, ..)| *limited == key),
+            false => self.client_counts.get(&key).is_some_and(|count| *count > 0),
         }
     }
 
@@ -100,7 +118,8 @@ impl Limits {
 
     /// New connections a second from an address.
     pub(crate) fn of_address(&self, address: IpAddr) -> Option<f64> {
-        self.addresses.get(&address.to_canonical()).copied().or(self.other_addresses)
+        let own = self.addresses.get(&address.to_canonical()).and_then(|spellings| spellings.values().next_back());
+        own.copied().or(self.other_addresses)
     }
 }
 
@@ -131,7 +150,34 @@ mod tests {
             let record = ClientQuotaRecord { entity, key: key.name().into(), value: *value, ..Default::default() };
             image.apply(&MetadataRecord::ClientQuota(record)).expect("it fits");
         }
-        Limits::of(&image)
+        let mut limits = Limits::default();
+        image.client_quotas().keys().for_each(|entity| limits.update(entity, &image));
+        limits
+    }
+
+    #[test]
+    fn removing_an_entity_leaves_the_others() {
+        let rate = QuotaKey::ConnectionCreationRate;
+        let parts = [(USER, Some("a")), (USER, Some("b")), (IP, Some("::1")), (IP, Some("0::1"))];
+        let mut limits = limits(&[
+            (&parts[..1], KEY, 1.0),
+            (&parts[1..2], KEY, 2.0),
+            (&parts[2..3], rate, 3.0),
+            (&parts[3..], rate, 4.0),
+        ]);
+        let remove = |limits: &mut Limits, (kind, name): (&str, Option<&str>)| {
+            limits.update(&QuotaEntity([(kind.into(), name.map(Str::from))].into()), &ClusterImage::new());
+        };
+
+        remove(&mut limits, parts[0]);
+        remove(&mut limits, parts[2]);
+        assert_eq!(limits.of_client(KEY, &client("a", "")), None);
+        assert!(limits.limit_any(KEY));
+        assert_eq!(limits.of_address("::1".parse().unwrap()), Some(4.0));
+
+        remove(&mut limits, parts[1]);
+        remove(&mut limits, parts[3]);
+        assert!(!QuotaKey::ALL.into_iter().any(|key| limits.limit_any(key)));
     }
 
     #[test]

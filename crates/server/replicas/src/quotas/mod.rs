@@ -17,11 +17,11 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use config::Settings;
 use metadata::image::QuotaKey;
 use metadata::{Changes, ClusterImage};
 use observe::Page;
+use parking_lot::RwLock;
 use types::Str;
 
 pub use connections::{Connections, Place};
@@ -48,7 +48,7 @@ const MEASURED: [(QuotaKey, &str, &str); 4] = [
 pub struct Quotas {
     /// A bit for each key in which somebody is limited.
     limited: AtomicU8,
-    limits: ArcSwap<Limits>,
+    limits: RwLock<Limits>,
     used: [Usage<Client>; 4],
 }
 
@@ -72,7 +72,7 @@ impl Quotas {
             QuotaKey::ControllerMutationRate => Usage::new(windows("controller."), any_client_of_his),
             _ => Usage::new(windows(""), any_client_of_his),
         });
-        Quotas { limited: AtomicU8::new(0), limits: ArcSwap::default(), used }
+        Quotas { limited: AtomicU8::new(0), limits: RwLock::default(), used }
     }
 
     /// Quotas have changed. They hold from the next request on.
@@ -80,10 +80,12 @@ impl Quotas {
         if changes.client_quotas.is_empty() {
             return;
         }
-        let limits = Limits::of(image);
+        let mut limits = self.limits.write();
+        for entity in &changes.client_quotas {
+            limits.update(entity, image);
+        }
         let limited =
             QuotaKey::ALL.into_iter().filter(|key| limits.limit_any(*key)).fold(0, |bits, key| bits | bit(key));
-        self.limits.store(limits.into());
         self.limited.store(limited, Ordering::Release);
     }
 
@@ -137,7 +139,7 @@ impl Quotas {
 
     /// New connections a second from an address, if they are limited.
     fn connection_rate(&self, address: IpAddr) -> Option<f64> {
-        self.limit(QuotaKey::ConnectionCreationRate).then(|| self.limits.load().of_address(address)).flatten()
+        self.limit(QuotaKey::ConnectionCreationRate).then(|| self.limits.read().of_address(address)).flatten()
     }
 
     /// What a client used of a quota, its limit, and who shares it; none if he has none.
@@ -145,7 +147,7 @@ impl Quotas {
         if !self.limit(key) {
             return None;
         }
-        let (limit, mut shared) = self.limits.load().of_client(key, client)?;
+        let (limit, mut shared) = self.limits.read().of_client(key, client)?;
         // Clients choose their ids, and these are kept and printed: the beginning must do.
         if let Some((end, _)) = shared.client_id.char_indices().nth(MAX_CLIENT_ID_CHARS) {
             shared.client_id = Str::from(&shared.client_id[..end]);
@@ -163,7 +165,7 @@ impl Quotas {
                 gauge(measure, used.rate.per_second(now, windows));
                 gauge("throttle_time", used.average_pause_ms(now, windows));
                 if *key == QuotaKey::ControllerMutationRate
-                    && let Some((limit, _)) = self.limits.load().of_client(*key, client)
+                    && let Some((limit, _)) = self.limits.read().of_client(*key, client)
                 {
                     gauge("tokens", used.bucket.left(limit, now, windows));
                 }

@@ -32,7 +32,7 @@ pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> De
     };
     let image = context.node.cluster.image();
     let mut resources: BTreeMap<(i8, i8, Str), Vec<AclDescription>> = BTreeMap::new();
-    for acl in image.acl_entries().filter(|acl| filter.matches(acl)) {
+    for acl in image.matching_acls(&filter) {
         let resource = (acl.kind.code(), acl.pattern.code(), acl.name.clone());
         resources.entry(resource).or_default().push(described(acl));
     }

@@ -23,13 +23,23 @@ pub(crate) async fn handle(
         };
     }
     let image = context.node.cluster.image();
+    let asked: Vec<Str> = request.users.unwrap_or_default().into_iter().map(|user| user.name).collect();
+    let stored = image.scram_credentials();
+    let mut credentials = BTreeMap::new();
+    if asked.is_empty() {
+        credentials.extend(stored);
+    }
+    for user in &asked {
+        let first = metadata::image::ScramKey { user: user.clone(), mechanism: i8::MIN };
+        credentials.extend(stored.iter_from(&first).take_while(|(key, _)| key.user == *user));
+    }
+
     let mut known: BTreeMap<Str, Vec<CredentialInfo>> = BTreeMap::new();
-    for (key, credential) in image.scram_credentials().iter() {
+    for (key, credential) in credentials {
         let iterations = credential.0.iterations;
         let info = CredentialInfo { mechanism: key.mechanism, iterations, ..CredentialInfo::default() };
         known.entry(key.user.clone()).or_default().push(info);
     }
-    let asked: Vec<Str> = request.users.unwrap_or_default().into_iter().map(|user| user.name).collect();
     let results = if asked.is_empty() {
         known.into_iter().map(|(user, infos)| told(user, infos)).collect()
     } else {

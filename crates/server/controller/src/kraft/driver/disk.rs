@@ -172,9 +172,15 @@ impl Driver {
         self.since_snapshot = 0;
         let (now, log, image) = (self.now(), self.log.clone(), self.committed.published().clone());
         self.disk.snapshots.start(now.monotonic, move || {
-            let checkpoint = Checkpoint { quorum, records: image.to_records(), last_contained_ms: now.wall_ms };
+            let checkpoint = Checkpoint { quorum, records: Vec::new(), last_contained_ms: now.wall_ms };
             log.sync()?;
-            log.write_snapshot(point.id, &checkpoint, image.metadata_version().level(), now.wall_ms)
+            log.write_snapshot(
+                point.id,
+                &checkpoint,
+                &mut image.records(),
+                image.metadata_version().level(),
+                now.wall_ms,
+            )
         })
     }
 
