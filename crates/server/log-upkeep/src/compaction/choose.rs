@@ -1,19 +1,21 @@
-//! Which log comes next: of those that are due, the one with the largest dirty part.
+//! Which log comes next. A scan of all logs queues those that are due, the one with the largest dirty part first.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use conditions::Raiser;
 use conditions::table::logs::COMPACTION_FAILED;
 use replicas::partition::Partition;
 use storage::{Cleanable, Log, LogDirectory};
-use types::TopicPartition;
+use types::{SharedSort, TopicPartition};
 
 use super::Compaction;
 
-/// Logs that are not looked at.
+/// The logs that wait for a thread, and those that a scan skips.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
+    /// They were due at the last scan, or have just been compacted and may need another run.
+    pub(super) queue: VecDeque<TopicPartition>,
     /// A thread is at work on them.
     running: HashSet<TopicPartition>,
     /// They cannot be compacted.
@@ -44,72 +46,80 @@ pub(super) struct Choice {
     pub(super) cleanable: Cleanable,
 }
 
-/// The dirtiest log that is due; nobody else gets it until it is given back.
-pub(super) fn dirtiest(compaction: &Compaction) -> Option<Choice> {
-    let (mut best, mut dirtiest, mut longest) = (None::<Choice>, 0.0f64, 0);
-    for (directory, log, mut cleanable) in candidates(compaction) {
-        dirtiest = dirtiest.max(cleanable.dirty_ratio());
-        longest = longest.max(cleanable.overdue_ms);
-        let due = cleanable.is_due(log.options().min_cleanable_dirty_ratio);
-        let better = best.as_ref().is_none_or(|best| best.cleanable.dirty_ratio() < cleanable.dirty_ratio());
-        if due
-            && better
-            && let Some(partition) = replica_of(compaction, &log)
-            && !partition.is_damaged()
-            && let end = partition.compactable_end()
-            && end > cleanable.first_dirty
-        {
-            cleanable.first_uncleanable = cleanable.first_uncleanable.min(end);
-            best = Some(Choice { partition, log, directory, cleanable });
+/// Visits all compacted logs, and replaces the queue.
+pub(super) fn scan(compaction: &Compaction) {
+    let mut due = Vec::new();
+    let mut compacted = HashSet::new();
+    let mut dirtiest = 0.0f64;
+    let mut longest_delay_ms = 0;
+    for partition in compaction.logs.partitions.all().iter().filter(|it| it.log().options().compact) {
+        let name = partition.log().partition();
+        compacted.insert(name.clone());
+        let Some(choice) = examine(compaction, partition) else { continue };
+        let ratio = choice.cleanable.dirty_ratio();
+        dirtiest = dirtiest.max(ratio);
+        longest_delay_ms = longest_delay_ms.max(choice.cleanable.overdue_ms);
+        if choice.if_due().is_some() {
+            due.push((ratio, name.clone()));
         }
     }
-    compaction.stats.looked(compaction.logs.clock.now_ms(), dirtiest, longest);
-    let choice = best?;
-    compaction.taken.lock().running.insert(choice.log.partition().clone());
-    Some(choice)
-}
+    compaction.stats.looked(compaction.logs.clock.now_ms(), dirtiest, longest_delay_ms);
 
-fn replica_of(compaction: &Compaction, log: &Log) -> Option<Arc<Partition>> {
-    compaction.logs.partitions.topic(&log.partition().topic)?.partition(log.partition().partition)
-}
-
-/// The logs that may be compacted, and what there is to do.
-fn candidates(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, Arc<Log>, Cleanable)> {
-    let now_ms = compaction.logs.clock.now_ms();
-    let mut found = Vec::new();
-    let mut there = HashSet::new();
-    for (directory, logs) in compaction.logs.directories.grouped(&compaction.logs.partitions.all()) {
-        let compacted: Vec<_> = logs.into_iter().filter(|log| log.options().compact).collect();
-        if compacted.is_empty() || directory.failure().is_some() {
-            continue;
-        }
-        let cleaned_to = directory.cleaned_to().unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read cleaner-offset-checkpoint; compacting from the log start offset");
-            BTreeMap::new()
-        });
-        for log in compacted {
-            let partition = log.partition().clone();
-            there.insert(partition.clone());
-            if is_taken(compaction, &partition) || compaction.moves.has(&partition) {
-                continue;
-            }
-            match log.cleanable(cleaned_to.get(&partition).copied(), now_ms) {
-                Ok(None) => {}
-                Ok(Some(cleanable)) => {
-                    if cleanable.is_reset
-                        && let Err(error) = directory.set_cleaned_to(&log, cleanable.first_dirty)
-                    {
-                        tracing::warn!(%partition, %error, "cannot reset the first dirty offset in cleaner-offset-checkpoint");
-                    }
-                    found.push((directory.clone(), log, cleanable));
-                }
-                Err(error) => mark_uncleanable(compaction, &log, &error),
-            }
-        }
-    }
+    due.shared_sort_by(|one, other| other.0.total_cmp(&one.0));
+    let mut taken = compaction.taken.lock();
+    taken.queue = due.into_iter().map(|(_, name)| name).collect();
     // Another topic of the same name deserves a new try.
-    compaction.taken.lock().uncleanable.retain(|partition, _| there.contains(partition));
-    found
+    taken.uncleanable.retain(|name, _| compacted.contains(name));
+}
+
+/// The first queued log that is still due. No other thread gets it until it is given back.
+pub(super) fn next(compaction: &Compaction) -> Option<Choice> {
+    loop {
+        let name = compaction.taken.lock().queue.pop_front()?;
+        let Some(partition) = replica_of(compaction, &name) else { continue };
+        if let Some(choice) = examine(compaction, &partition).and_then(Choice::if_due) {
+            compaction.taken.lock().running.insert(name);
+            return Some(choice);
+        }
+    }
+}
+
+impl Choice {
+    fn if_due(mut self) -> Option<Choice> {
+        if !self.cleanable.is_due(self.log.options().min_cleanable_dirty_ratio) || self.partition.is_damaged() {
+            return None;
+        }
+        let end = self.partition.compactable_end();
+        self.cleanable.first_uncleanable = self.cleanable.first_uncleanable.min(end);
+        (end > self.cleanable.first_dirty).then_some(self)
+    }
+}
+
+fn replica_of(compaction: &Compaction, name: &TopicPartition) -> Option<Arc<Partition>> {
+    compaction.logs.partitions.topic(&name.topic)?.partition(name.partition)
+}
+
+/// What there is to compact in a log now. `None` if it must be left alone.
+fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice> {
+    let log = partition.log().clone();
+    let name = log.partition();
+    let directory = compaction.logs.directories.at(partition.directory())?.clone();
+    if directory.failure().is_some() || is_taken(compaction, name) || compaction.moves.has(name) {
+        return None;
+    }
+
+    let cleaned_to = directory.cleaned_offset(name).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read cleaner-offset-checkpoint; compacting from the log start offset");
+        None
+    });
+    let cleanable = log.cleanable(cleaned_to, compaction.logs.clock.now_ms());
+    let cleanable = cleanable.inspect_err(|error| mark_uncleanable(compaction, &log, error)).ok()??;
+    if cleanable.is_reset
+        && let Err(error) = directory.set_cleaned_to(&log, cleanable.first_dirty)
+    {
+        tracing::warn!(partition = %name, %error, "cannot reset the first dirty offset in cleaner-offset-checkpoint");
+    }
+    Some(Choice { partition: partition.clone(), log, directory, cleanable })
 }
 
 fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
@@ -121,7 +131,8 @@ fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
 pub(crate) fn uncleanable(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, usize, u64)> {
     let names: HashSet<TopicPartition> = compaction.taken.lock().uncleanable.keys().cloned().collect();
     let grouped = compaction.logs.directories.grouped(&compaction.logs.partitions.all());
-    let is_corrupt = |log: &Log| log.options().compact && replica_of(compaction, log).is_some_and(|it| it.is_damaged());
+    let is_corrupt =
+        |log: &Log| log.options().compact && replica_of(compaction, log.partition()).is_some_and(|it| it.is_damaged());
     let of_directory = |(directory, logs): (Arc<LogDirectory>, Vec<Arc<Log>>)| {
         let uncleanable: Vec<_> =
             logs.iter().filter(|log| names.contains(log.partition()) || is_corrupt(log)).collect();

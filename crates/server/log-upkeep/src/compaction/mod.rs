@@ -1,7 +1,7 @@
 //! Log compaction as a node does it: the dirtiest log first, on so many blocking threads as `log.cleaner.threads` says.
 //!
 //! ```text
-//!  every log.cleaner.backoff.ms, and after each run:  dirtiest log that is due? ─▶ Log::clean ─▶ cleaner-offset-checkpoint
+//!  every log.cleaner.backoff.ms: scan ─▶ queue, the dirtiest first ─▶ still due? ─▶ Log::clean ─▶ cleaner-offset-checkpoint
 //! ```
 //!
 //! What a run does is `storage`'s business. Here are the choice of the log, the pace, and what is told of it. A log whose batches cannot
@@ -35,6 +35,8 @@ pub use stats::Stats;
 
 /// The shortest pause between two looks for work.
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
+/// A scan replaces a queue that still has logs only after this time, so that its cost is spread over many runs.
+const QUEUE_LIFETIME: Duration = Duration::from_secs(15);
 /// A log that could not be compacted for lack of room is left alone for so long at least.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
@@ -71,19 +73,42 @@ pub async fn run(compaction: Arc<Compaction>, group: Group) {
     // One message for each run that has ended.
     let (ended, mut ends) = mpsc::unbounded_channel();
     let mut running = 0;
+    let mut scanned_at = None;
     loop {
         let options = Options::of(&compaction);
-        while running < options.threads {
-            let looking = compaction.clone();
+        let backoff = options.backoff.max(SHORTEST_BACKOFF);
+        let interval = if compaction.taken.lock().queue.is_empty() { backoff } else { backoff.max(QUEUE_LIFETIME) };
+        if scanned_at.is_none_or(|at| tasks::now() - at >= interval) {
+            let scanning = compaction.clone();
             // An error means that the work panicked, which was reported when it happened.
-            let Ok(Some(choice)) = group.blocking(move || choose::dirtiest(&looking)).await else { break };
+            let _ = group.blocking(move || scan(&scanning)).await;
+            scanned_at = Some(tasks::now());
+        }
+
+        while running < options.threads && !compaction.taken.lock().queue.is_empty() {
+            let looking = compaction.clone();
+            let Ok(Some(choice)) = group.blocking(move || choose::next(&looking)).await else { break };
             running += 1;
             group.spawn(run_one(compaction.clone(), choice, options, group.clone(), ended.clone()));
         }
-        if tasks::timeout(options.backoff.max(SHORTEST_BACKOFF), ends.recv()).await.is_some() {
+
+        let age = scanned_at.map_or(Duration::ZERO, |at| tasks::now() - at);
+        let wait = if running < options.threads { backoff.saturating_sub(age).max(SHORTEST_BACKOFF) } else { backoff };
+        if tasks::timeout(wait, ends.recv()).await.is_some() {
             running -= 1;
         }
     }
+}
+
+/// Stores the progress since the last scan, and queues the logs that are due.
+fn scan(compaction: &Compaction) {
+    let directories = (0..).map_while(|index| compaction.logs.directories.at(index));
+    for directory in directories.filter(|it| it.failure().is_none()) {
+        if let Err(error) = directory.write_cleaned_offsets() {
+            tracing::error!(directory = %directory.path().display(), %error, "cannot write cleaner-offset-checkpoint");
+        }
+    }
+    choose::scan(compaction);
 }
 
 async fn run_one(
@@ -107,6 +132,10 @@ async fn run_one(
     if done != Done::Nothing {
         give_back();
     }
+    if done == Done::Further {
+        // The offset map may have been too small for all dirty records.
+        compaction.taken.lock().queue.push_back(log.partition().clone());
+    }
     // The receiver ends with the group.
     let _ = ended.send(());
     if done == Done::Nothing {
@@ -119,7 +148,8 @@ async fn run_one(
 /// Compacts the dirtiest log that is due, on this thread; false where none is.
 #[cfg(feature = "simulation")]
 pub fn compact_one(compaction: &Compaction) -> bool {
-    let Some(choice) = choose::dirtiest(compaction) else { return false };
+    scan(compaction);
+    let Some(choice) = choose::next(compaction) else { return false };
     // This thread cannot wait for other replicas.
     let is_alone = compaction.logs.registration(&choice.partition).is_some_and(|it| it.replicas.len() == 1);
     let replicated = Replicated { offset: (!is_alone).then_some(0), behind: Vec::new() };
@@ -165,7 +195,14 @@ fn clean(
         Ok(Some(cleaned)) => {
             let awaited = if cleaned.awaits_replicas { replicated.behind } else { Vec::new() };
             choice.partition.set_awaited(awaited);
-            if let Err(error) = choice.directory.set_cleaned_to(&choice.log, cleaned.end) {
+            // A truncation into the compacted records must see their end, also after a crash. No election causes one
+            // while every replica has them, so the write can wait.
+            let stored = if replicated.offset.is_none_or(|offset| offset >= cleaned.end) {
+                choice.directory.raise_cleaned_to(&choice.log, cleaned.end)
+            } else {
+                choice.directory.set_cleaned_to(&choice.log, cleaned.end)
+            };
+            if let Err(error) = stored {
                 tracing::error!(%partition, %error, "cannot write cleaner-offset-checkpoint");
             }
             let done = if cleaned.end > choice.cleanable.first_dirty { Done::Further } else { Done::Nothing };

@@ -27,7 +27,7 @@ pub fn decode(tags: &UnknownTags) -> Option<GapLimits> {
 pub fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<GapLimits, StorageError> {
     let mut limits = log.gap_limits()?;
     if let Some(directory) = directory.filter(|_| limits.known < limits.inherited)
-        && directory.cleaned_to()?.get(log.partition()).is_some_and(|offset| *offset > 0)
+        && directory.cleaned_offset(log.partition())?.is_some_and(|offset| offset > 0)
     {
         limits.known = limits.inherited;
     }

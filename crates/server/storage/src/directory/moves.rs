@@ -62,7 +62,7 @@ impl LogDirectory {
         let path = self.path.join(name);
         let future = Home::new(self.disk.clone(), log.partition().clone(), path, self.health.clone());
         let prepare = || {
-            let cleaned_to = from.cleaned_to()?.remove(log.partition());
+            let cleaned_to = from.cleaned_offset(log.partition())?;
             self.prepare_for(log, cleaned_to)
         };
         log.relocate(&Relocation { future: &future, how, prepare: &prepare })

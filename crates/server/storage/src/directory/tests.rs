@@ -35,6 +35,29 @@ fn append(log: &Log, count: usize) {
 }
 
 #[test]
+fn compactions_of_many_logs_share_writes_and_the_file_is_never_ahead() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    let stored = || directory.read_offsets(crate::names::CLEANED_TO).unwrap();
+    let create =
+        |number| directory.create_log(TopicPartition::new("t", number), Uuid::from_bytes([1; 16]), Arc::default());
+    let logs: Vec<Arc<Log>> = (0..100).map(create).collect();
+    for log in &logs {
+        directory.raise_cleaned_to(log, 5).unwrap();
+    }
+    directory.write_cleaned_offsets().unwrap();
+    assert_eq!(stored(), directory.cleaned_to().unwrap());
+
+    let name = logs[0].partition();
+    directory.raise_cleaned_to(&logs[0], 9).unwrap();
+    assert_eq!((directory.cleaned_offset(name).unwrap(), stored()[name]), (Some(9), 5));
+
+    // The log is empty, as after a truncation.
+    directory.lower_recovery_points(&logs[..1]).unwrap();
+    assert_eq!((directory.cleaned_offset(name).unwrap(), stored()[name]), (Some(0), 0));
+}
+
+#[test]
 fn each_obstacle_is_named_with_its_remedy() {
     let disk = formatted();
     let path = Path::new("/d");

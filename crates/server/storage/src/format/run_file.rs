@@ -3,14 +3,16 @@
 //!
 //! ```text
 //! <version: 1, or 2 if synced>
-//! <broker epoch> <boot id or -> <synced: true or false> <ctime of meta.properties> [<broker id>:<broker epoch> …]
+//! <broker epoch> <boot id[/mount] or -> <synced: true or false> <ctime of meta.properties> [<broker id>:<broker epoch> …]
 //! <topic> <partition> [<end offset> <base offset>:<bytes> …]
 //! <topic> <partition> first=<base offset>
+//! <topic> <partition> more=<end offset> <base offset>:<bytes> …
 //! ```
 //!
-//! Lines of the last two kinds are appended. The last one of a partition counts, and 0 means that its log is gone. A line
+//! Lines of the last three kinds are appended. The last one of a partition counts, and 0 means that its log is gone. A line
 //! without offsets precedes the removal of a segment: the end offset stays, and the segments are unknown.
 //! The `first=` line after it has the highest base offset that the first segment can have then.
+//! A `more=` line continues a long list, from a segment that is listed already. Earlier versions skip it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -26,6 +28,7 @@ const VERSION: &str = "1";
 const SYNCED_VERSION: &str = "2";
 const NO_BOOT_ID: &str = "-";
 const FIRST: &str = "first=";
+const MORE: &str = "more=";
 
 /// The second line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +65,18 @@ pub(crate) fn encode_log(
     end: Offset,
     segments: impl IntoIterator<Item = (Offset, u64)>,
 ) -> String {
-    let mut line = format!("{} {} {end}", partition.topic, partition.partition);
+    with_segments(format!("{} {} {end}", partition.topic, partition.partition), segments)
+}
+
+pub(crate) fn encode_more_segments(
+    partition: &TopicPartition,
+    end: Offset,
+    segments: impl IntoIterator<Item = (Offset, u64)>,
+) -> String {
+    with_segments(format!("{} {} {MORE}{end}", partition.topic, partition.partition), segments)
+}
+
+fn with_segments(mut line: String, segments: impl IntoIterator<Item = (Offset, u64)>) -> String {
     for (base_offset, bytes) in segments {
         let _ = write!(line, " {base_offset}:{bytes}");
     }
@@ -103,6 +117,16 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
         logs.max_first_segments.insert(partition, first.parse().ok()?);
         return Some(());
     }
+    if let Some(end) = third.and_then(|word| word.strip_prefix(MORE)) {
+        let more: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
+        logs.ends.insert(partition.clone(), end.parse().ok()?);
+        // After a torn line, the list stays as it was: incomplete, but true.
+        let segments = logs.segments.get_mut(&partition)?;
+        let first = more.first()?.0;
+        segments.truncate(segments.binary_search_by_key(&first, |it| it.0).ok()?);
+        segments.extend(more);
+        return Some(());
+    }
     let end: Option<Offset> = third.map(str::parse).transpose().ok()?;
     let segments: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
     let first = segments.first().map(|it| it.0).or(end);
@@ -120,6 +144,20 @@ fn pair<A: FromStr, B: FromStr>(word: &str) -> Option<(A, B)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn more_segments_continue_only_a_list_that_has_their_first() {
+        let partition = TopicPartition::new("t", 0);
+        let read = |lines: &str| {
+            let (_, logs) = decode(format!("1\n1 - false 0\nt 0 9 0:50 5:40\n{lines}").as_bytes()).unwrap();
+            (logs.ends[&partition], logs.segments[&partition].clone())
+        };
+
+        let next = encode_more_segments(&partition, 12, [(5, 60), (11, 10)]);
+        assert_eq!(read(&next), (12, vec![(0, 50), (5, 60), (11, 10)]));
+        assert_eq!(read("t 0 more=20 11:70 19:10\n"), (20, vec![(0, 50), (5, 40)]));
+        assert_eq!(read(&(encode_changing_segments(&partition, 5) + &next)), (12, vec![]));
+    }
 
     #[test]
     fn a_file_that_is_cut_anywhere_keeps_its_complete_lines() {

@@ -187,7 +187,7 @@ pub struct Log {
     /// The address of the list of segments that it has. Every change of the segments replaces the list.
     recorded_segments: AtomicUsize,
     /// The segments that `vltava-run` lists.
-    listed: parking_lot::Mutex<recorded_end::Listed>,
+    listed: Mutex<recorded_end::Listed>,
     state: Published,
     refusals: admission::Refusals,
     topic_id: Uuid,

@@ -332,8 +332,10 @@ impl LogState {
     fn aborted(&self, first: usize, from: Offset, to: Offset) -> Result<Vec<(i64, Offset)>, StorageError> {
         let mut aborted = Vec::new();
         'segments: for segment in &self.segments[first..] {
-            for transaction in segment.aborted()?.iter() {
-                if transaction.last_offset >= from && transaction.first_offset < to {
+            let all = segment.aborted()?;
+            // They are in the order of their markers.
+            for transaction in &all[all.partition_point(|it| it.last_offset < from)..] {
+                if transaction.first_offset < to {
                     aborted.push((transaction.producer_id, transaction.first_offset));
                 }
                 if transaction.last_stable_offset >= to {

@@ -2,12 +2,16 @@
 //! notices if a segment or the whole partition was removed. This costs two small writes for each segment.
 //! The log's next fsync includes them.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
 
-use types::CLUSTER_METADATA;
+use types::{CLUSTER_METADATA, Offset};
 
 use super::Log;
 use crate::format::run_file;
+
+/// A list of up to this many segments is always written in full.
+const MAX_REPEATED_SEGMENTS: usize = 16;
 
 impl Log {
     /// Updates the line if the log was truncated, if its segments have changed, or if a new segment has its first
@@ -25,7 +29,7 @@ impl Log {
             // A directory without the file does not call `end_line`.
             self.recorded_end.store(end, Ordering::Relaxed);
             self.recorded_segments.store(segments, Ordering::Relaxed);
-            self.home.health().run.append(|| self.end_line());
+            self.home.health().run.append(|| self.line(true));
             if self.state.peek(|state| state.segments.len() > 1) {
                 self.home.has_unsynced_line.store(true, Ordering::Release);
             }
@@ -44,13 +48,51 @@ impl Log {
 
     /// The line for the current state, which the caller must write.
     pub(crate) fn end_line(&self) -> String {
+        self.line(false)
+    }
+
+    /// With `may_continue`, a long list that has only grown is not repeated.
+    fn line(&self, may_continue: bool) -> String {
         let state = self.state.load();
+        let is_withdrawn = self.home.first_recorded.load(Ordering::Relaxed) == i64::MAX;
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
         self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
         self.home.first_recorded.store(state.segments.first().map_or(i64::MAX, |it| it.base_offset), Ordering::Relaxed);
         let first = state.segments.first().map_or(state.end.offset, |it| it.base_offset);
         self.home.max_first_segment.fetch_max(first, Ordering::Relaxed);
-        let segments = state.segments.iter().enumerate().map(|(index, it)| (it.base_offset, state.size_of(index)));
-        run_file::encode_log(self.partition(), state.end.offset, segments)
+
+        let segments = || state.segments.iter().enumerate().map(|(index, it)| (it.base_offset, state.size_of(index)));
+        let listed = Listed::of(segments());
+        let before = std::mem::replace(&mut *self.listed.lock(), listed);
+        let continues = may_continue && !is_withdrawn && before.count > MAX_REPEATED_SEGMENTS;
+        if continues && Listed::of(segments().take(before.count)) == before {
+            return run_file::encode_more_segments(
+                self.partition(),
+                state.end.offset,
+                segments().skip(before.count - 1),
+            );
+        }
+        run_file::encode_log(self.partition(), state.end.offset, segments())
+    }
+}
+
+/// Identifies a list of segments, without the length of the last one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Listed {
+    count: usize,
+    hash: u64,
+}
+
+impl Listed {
+    fn of(segments: impl Iterator<Item = (Offset, u64)>) -> Listed {
+        let mut hasher = DefaultHasher::new();
+        let mut count = 0;
+        let mut previous_bytes = 0;
+        for (base_offset, bytes) in segments {
+            (previous_bytes, base_offset).hash(&mut hasher);
+            previous_bytes = bytes;
+            count += 1;
+        }
+        Listed { count, hash: hasher.finish() }
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Trusted {
 pub(super) struct Files {
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
-    aborted: Arc<[AbortedTransaction]>,
+    aborted: Arc<Vec<AbortedTransaction>>,
 }
 
 impl Files {
@@ -91,7 +91,7 @@ fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     let files = index.intact.then(|| Files {
         offsets: index.offsets.clone(),
         times: index.times.clone(),
-        aborted: Arc::new([]),
+        aborted: Arc::default(),
     });
     index.offsets.retain(is_before);
     let start = index.offsets.pop();

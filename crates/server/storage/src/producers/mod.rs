@@ -94,6 +94,8 @@ pub(crate) struct Undo {
 #[derive(Debug)]
 pub(crate) struct Producers {
     entries: HashMap<i64, ProducerEntry>,
+    /// The first offset and the producer of each open transaction in `entries`.
+    open: BTreeSet<(Offset, i64)>,
     verifications: HashMap<i64, Verification>,
     next_guard: u64,
     /// Offset after the last batch that is in here.
@@ -107,6 +109,7 @@ impl Producers {
     pub(crate) fn new(end: Offset, limit: usize) -> Producers {
         Producers {
             entries: HashMap::new(),
+            open: BTreeSet::new(),
             verifications: HashMap::new(),
             next_guard: 1,
             end,
@@ -120,6 +123,7 @@ impl Producers {
         let mut producers = Producers::new(end, limit);
         let entries = producer_snapshot::decode(content)?.into_iter();
         producers.entries.extend(entries.map(|entry| (entry.producer_id, ProducerEntry::from_snapshot(&entry))));
+        producers.open = producers.entries.iter().filter_map(|(&id, it)| Some((it.transaction_start?, id))).collect();
         Ok(producers)
     }
 
@@ -182,14 +186,25 @@ impl Producers {
         self.entries.get(&batch.producer_id())?.duplicate(batch)
     }
 
-    /// First offsets of the open transactions, with their producers.
+    /// First offsets of the open transactions, with their producers, in ascending order.
     pub(crate) fn open_transactions(&self) -> impl Iterator<Item = (Offset, i64)> {
-        self.entries.iter().filter_map(|(&id, entry)| Some((entry.transaction_start?, id)))
+        self.open.iter().copied()
+    }
+
+    /// Keeps `open` current when a producer's `transaction_start` changes.
+    fn move_transaction_start(&mut self, producer_id: i64, from: Option<Offset>, to: Option<Offset>) {
+        if from == to {
+            return;
+        }
+        if let Some(from) = from {
+            self.open.remove(&(from, producer_id));
+        }
+        self.open.extend(to.map(|to| (to, producer_id)));
     }
 
     /// The last stable offset once this transaction has ended, as far as producers are concerned.
     pub(crate) fn last_stable_after(&self, completed: &CompletedTransaction) -> Offset {
-        self.open_transactions().map(|(offset, _)| offset).min().unwrap_or(completed.last_offset + 1)
+        self.open.first().map_or(completed.last_offset + 1, |(offset, _)| *offset)
     }
 
     /// Has this incarnation of the producer an open transaction?
@@ -285,6 +300,7 @@ impl Producers {
                 entry.append(producer_id, batch, origin)?
             }
         };
+        let transaction_start = entry.transaction_start;
         let before = match slot {
             Some(slot) => Some(std::mem::replace(slot, entry)),
             None => {
@@ -294,6 +310,11 @@ impl Producers {
                 self.entries.insert(producer_id, entry)
             }
         };
+        self.move_transaction_start(
+            producer_id,
+            before.as_ref().and_then(|it| it.transaction_start),
+            transaction_start,
+        );
         if batch.is_transactional() {
             self.verifications.remove(&producer_id);
         }
@@ -312,10 +333,12 @@ impl Producers {
 
     /// Takes back what [`Producers::apply`] did; the latest first.
     pub(crate) fn undo(&mut self, undo: Undo) {
-        match undo.before {
+        let transaction_start = undo.before.as_ref().and_then(|it| it.transaction_start);
+        let undone = match undo.before {
             Some(entry) => self.entries.insert(undo.producer_id, entry),
             None => self.entries.remove(&undo.producer_id),
         };
+        self.move_transaction_start(undo.producer_id, undone.and_then(|it| it.transaction_start), transaction_start);
     }
 
     /// Forgets the producers that were idle since before a moment and have no open transaction. How long they are idle is seen from

@@ -82,6 +82,28 @@ fn last_five_batches_are_recognized() {
 }
 
 #[test]
+fn open_transactions_follow_batches_markers_undoing_and_snapshots() {
+    let random = runtime::Random::seeded(1);
+    let mut producers = Producers::new(0, 100);
+    for offset in 0..500 {
+        let id = (random.next_u64() % 5) as i64;
+        let applied = match random.next_u64() % 3 {
+            0 => producers.apply(&marker(id, 0, offset), end(true, 1), Origin::Replication),
+            _ => producers.apply(&data(id, 0, 0, 1, offset, true), None, Origin::Replication),
+        };
+        match random.next_u64() % 8 {
+            0 | 1 => producers.undo(applied.unwrap().1),
+            2 => producers = Producers::from_snapshot(&producers.to_snapshot(), offset + 1, 100).unwrap(),
+            _ => {}
+        }
+
+        let open = producers.active().into_iter().filter_map(|it| Some((it.transaction_start?, it.producer_id)));
+        let expected = Vec::from_iter(open.collect::<std::collections::BTreeSet<_>>());
+        assert_eq!(producers.open_transactions().collect::<Vec<_>>(), expected, "at {offset}");
+    }
+}
+
+#[test]
 fn transaction_lives_from_its_first_batch_to_its_marker() {
     let mut producers = Producers::new(0, 100);
     assert_eq!(send(&mut producers, &data(1, 0, 0, 1, 5, true)), Ok(Applied::Started));

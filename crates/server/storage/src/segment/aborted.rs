@@ -12,14 +12,14 @@ use crate::names;
 
 impl Segment {
     /// The aborted transactions that end in this segment.
-    pub(crate) fn aborted(&self) -> Result<Arc<[AbortedTransaction]>, StorageError> {
+    pub(crate) fn aborted(&self) -> Result<Arc<Vec<AbortedTransaction>>, StorageError> {
         if let Some(aborted) = &self.parts.read().aborted {
             return Ok(aborted.clone());
         }
         let mut parts = self.parts.write();
         let name = parts.name(self.base_offset, names::TXN_INDEX);
         let content = self.home.read_if_there(&name)?.unwrap_or_default();
-        let aborted: Arc<[_]> = txn_index::decode(&content, self.base_offset)
+        let aborted: Arc<Vec<_>> = txn_index::decode(&content, self.base_offset)
             .map_err(|reason| StorageError::Damaged { path: self.home.file(&name), position: 0, reason })?
             .into();
         parts.aborted = Some(aborted.clone());
@@ -27,7 +27,7 @@ impl Segment {
     }
 
     /// The same as far as the file can be read, and whether that is all of it.
-    pub(crate) fn readable_aborted(&self) -> Result<(Arc<[AbortedTransaction]>, bool), StorageError> {
+    pub(crate) fn readable_aborted(&self) -> Result<(Arc<Vec<AbortedTransaction>>, bool), StorageError> {
         match self.aborted() {
             Ok(aborted) => Ok((aborted, true)),
             Err(StorageError::Damaged { .. }) => {
@@ -58,8 +58,11 @@ impl Segment {
     pub(crate) fn add_aborted(&self, transaction: AbortedTransaction) -> Result<(), StorageError> {
         let known = self.aborted()?;
         let unwritten = self.parts.read().aborted_unwritten || self.append_aborted(known.len(), transaction)?;
+
         let mut parts = self.parts.write();
-        parts.aborted = Some(known.iter().copied().chain([transaction]).collect());
+        // With the old reference gone, the list is copied only while a reader holds it.
+        parts.aborted = None;
+        Arc::make_mut(parts.aborted.insert(known)).push(transaction);
         (parts.aborted_unsynced, parts.aborted_unwritten) = (true, unwritten);
         Ok(())
     }

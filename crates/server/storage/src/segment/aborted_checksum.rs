@@ -42,9 +42,9 @@ impl Segment {
 
     /// The entries that the next fsync covers. Empty if they were read from a file that may be corrupt, so that the
     /// checksum keeps showing it.
-    pub(super) fn unsynced_aborted(&self) -> Result<Arc<[AbortedTransaction]>, StorageError> {
+    pub(super) fn unsynced_aborted(&self) -> Result<Arc<Vec<AbortedTransaction>>, StorageError> {
         let (aborted, is_whole) = self.readable_aborted()?;
-        Ok(if is_whole && !aborted.is_empty() && self.aborted_match_checksum()? { aborted } else { Arc::new([]) })
+        Ok(if is_whole && !aborted.is_empty() && self.aborted_match_checksum()? { aborted } else { Arc::default() })
     }
 
     /// Stores the checksum of these flushed entries, unless the index has changed otherwise than by appends.

@@ -58,7 +58,7 @@ struct Parts {
     file: Option<File>,
     index: Option<Box<MemoryIndex>>,
     largest: Option<TimeEntry>,
-    aborted: Option<Arc<[AbortedTransaction]>>,
+    aborted: Option<Arc<Vec<AbortedTransaction>>>,
     /// The index files were written and not synced.
     indexes_unsynced: bool,
     /// So was the file of aborted transactions.
@@ -71,7 +71,8 @@ struct Parts {
 
 impl Parts {
     fn memory(&self) -> usize {
-        self.index.as_ref().map_or(0, |index| index.bytes()) + self.aborted.as_deref().map_or(0, size_of_val)
+        self.index.as_ref().map_or(0, |index| index.bytes())
+            + self.aborted.as_ref().map_or(0, |it| it.capacity() * size_of::<AbortedTransaction>())
     }
 
     /// What a file is called now. Whoever opens it by that name holds the lock, so that it has it still.
@@ -109,7 +110,7 @@ impl Segment {
             segment.home.remove(&segment.name(kind))?;
         }
         *segment.parts.write() =
-            Parts { file: Some(file), index: Some(Box::default()), aborted: Some(Arc::new([])), ..Parts::default() };
+            Parts { file: Some(file), index: Some(Box::default()), aborted: Some(Arc::default()), ..Parts::default() };
         Ok(segment)
     }
 
@@ -435,7 +436,7 @@ impl Segment {
             cut().map_err(|error| self.home.failed("truncate", &path, error))?;
         }
         let mut parts = self.parts.write();
-        (parts.aborted, parts.aborted_unsynced) = (Some(aborted[..kept].into()), true);
+        (parts.aborted, parts.aborted_unsynced) = (Some(aborted[..kept].to_vec().into()), true);
         Ok(())
     }
 

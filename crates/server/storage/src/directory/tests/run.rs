@@ -60,3 +60,32 @@ fn logs_are_intact_after_a_kill_unless_files_were_removed_cut_or_restored() {
         file.set_len(file.len().unwrap() - 1).unwrap();
     }));
 }
+
+#[test]
+fn roll_of_a_long_log_appends_a_short_line_and_the_list_stays_complete() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.record_run(&Run::new(7, false, Vec::new()), &Vec::new).unwrap();
+    let log = directory.create_log(TopicPartition::new("t", 0), Uuid::from_bytes([1; 16]), Arc::default());
+    let read = || disk.read(Path::new("/d/vltava-run")).unwrap();
+
+    for round in 1..=80 {
+        let before = read().len();
+        log.roll().unwrap();
+        log.record_end();
+        append(&log, 1);
+        log.record_end();
+        assert!(round < 20 || read().len() - before < 100, "round {round}");
+        if round == 50 {
+            log.truncate_to(40).unwrap();
+            log.record_end();
+        }
+
+        let (_, logs) = crate::format::run_file::decode(&read()).unwrap();
+        let files = disk.list(&log.path()).unwrap().into_iter().filter(|it| it.name.ends_with(".log"));
+        let mut on_disk: Vec<i64> = files.map(|it| it.name[..20].parse().unwrap()).collect();
+        on_disk.sort_unstable();
+        assert_eq!(logs.segments[log.partition()].iter().map(|it| it.0).collect::<Vec<_>>(), on_disk, "round {round}");
+        assert_eq!(logs.ends[log.partition()], log.log_end_offset());
+    }
+}

@@ -1,0 +1,100 @@
+//! `cleaner-offset-checkpoint`: how far each log of a directory is compacted.
+//!
+//! The file has a line for each log and is replaced as a whole. So the offsets are kept in memory, and several
+//! compactions can share one write. The file is never ahead of the memory: after a crash, some work is repeated.
+
+use std::collections::BTreeMap;
+
+use types::{Offset, TopicPartition};
+
+use super::LogDirectory;
+use crate::error::StorageError;
+use crate::format::offset_checkpoint::{self, Offsets};
+use crate::log::Log;
+use crate::names;
+
+/// On average, a compaction whose write can wait costs at most this many lines.
+const LINES_PER_COMPACTION: usize = 32;
+
+#[derive(Debug)]
+pub(super) struct CleanedOffsets {
+    offsets: Offsets,
+    /// The number of compactions that the file lacks.
+    unwritten: usize,
+}
+
+impl LogDirectory {
+    /// Per partition, how far compaction has come.
+    pub fn cleaned_to(&self) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
+        self.with_cleaned(|cleaned| Ok(cleaned.offsets.clone()))
+    }
+
+    /// The same for one partition.
+    pub fn cleaned_offset(&self, partition: &TopicPartition) -> Result<Option<Offset>, StorageError> {
+        self.with_cleaned(|cleaned| Ok(cleaned.offsets.get(partition).copied()))
+    }
+
+    /// Stores durably how far a log is compacted. A log that was moved or deleted meanwhile gets no line, because
+    /// another log of the same name would take it for its own.
+    pub fn set_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
+        self.edit_cleaned(|offsets| self.has(log) && offsets.insert(log.partition().clone(), offset) != Some(offset))
+    }
+
+    /// The same for an offset that has risen. It may reach the disk only with [`LogDirectory::write_cleaned_offsets`].
+    pub fn raise_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
+        self.with_cleaned(|cleaned| {
+            if !self.has(log) || cleaned.offsets.get(log.partition()).is_some_and(|known| *known >= offset) {
+                return Ok(());
+            }
+
+            cleaned.offsets.insert(log.partition().clone(), offset);
+            cleaned.unwritten += 1;
+            if cleaned.unwritten * LINES_PER_COMPACTION >= cleaned.offsets.len() {
+                self.write_cleaned(&cleaned.offsets)?;
+                cleaned.unwritten = 0;
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes the file if it lacks compactions.
+    pub fn write_cleaned_offsets(&self) -> Result<(), StorageError> {
+        if let Some(cleaned) = self.cleaned.lock().as_mut().filter(|it| it.unwritten > 0) {
+            self.write_cleaned(&cleaned.offsets)?;
+            cleaned.unwritten = 0;
+        }
+        Ok(())
+    }
+
+    /// Changes offsets, and writes them if `change` returns true. After an error, nothing has changed.
+    pub(super) fn edit_cleaned(&self, change: impl FnOnce(&mut Offsets) -> bool) -> Result<(), StorageError> {
+        self.health.check()?;
+        self.with_cleaned(|cleaned| {
+            let mut offsets = cleaned.offsets.clone();
+            if change(&mut offsets) {
+                self.write_cleaned(&offsets)?;
+                *cleaned = CleanedOffsets { offsets, unwritten: 0 };
+            }
+            Ok(())
+        })
+    }
+
+    fn with_cleaned<T>(
+        &self,
+        act: impl FnOnce(&mut CleanedOffsets) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        match &mut *self.cleaned.lock() {
+            Some(cleaned) => act(cleaned),
+            unread => {
+                let offsets = self.read_offsets(names::CLEANED_TO)?;
+                act(unread.insert(CleanedOffsets { offsets, unwritten: 0 }))
+            }
+        }
+    }
+
+    fn write_cleaned(&self, offsets: &Offsets) -> Result<(), StorageError> {
+        self.health.check()?;
+        let lines = offsets.iter().map(|(partition, &offset)| (partition, offset));
+        self.write_durably(&self.path.join(names::CLEANED_TO), &offset_checkpoint::encode(lines))
+    }
+}
