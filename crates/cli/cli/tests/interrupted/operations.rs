@@ -118,7 +118,9 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     assert_eq!(operator.json("safe-to-stop 3 --dry-run --wait 120", 0).await["safe"], true);
     assert_eq!(errors(&operator.json("safe-to-stop 9", 3).await), ["unknown-node"]);
     assert_eq!(errors(&operator.json("drain 3", 3).await), ["too-few-brokers", "needed-voter"]);
-    assert_eq!(operator.json("check-migration --strict", 0).await["ready"], true);
+    let migration = operator.json("check-migration --strict", 0).await;
+    assert_eq!(migration["ready"], true);
+    assert_eq!(migration["memory_budget"]["bytes"], 256 << 20);
 
     cluster.stop(3).await;
     cluster.await_metadata().await;

@@ -115,11 +115,20 @@ impl CheckFlags {
         verdict: Verdict,
         check: impl AsyncFn() -> Result<Vec<Finding>, Failure>,
     ) -> Result<Outcome, Failure> {
+        self.run_with_figures(verdict, async || Ok((check().await?, Report::new()))).await
+    }
+
+    /// The same for a check that also reports figures, which precede its findings.
+    pub(super) async fn run_with_figures(
+        &self,
+        verdict: Verdict,
+        check: impl AsyncFn() -> Result<(Vec<Finding>, Report), Failure>,
+    ) -> Result<Outcome, Failure> {
         let began = Instant::now();
-        let findings = loop {
+        let (findings, mut report) = loop {
             let result = check().await;
             let reason = match &result {
-                Ok(findings) => self.blocker(findings).map(|it| it.problem.clone()),
+                Ok((findings, _)) => self.blocker(findings).map(|it| it.problem.clone()),
                 Err(failure) => Some(failure.to_string()),
             };
             let (waited, limit) = (began.elapsed().as_secs(), u64::from(self.wait));
@@ -128,7 +137,6 @@ impl CheckFlags {
             tokio::time::sleep(RETRY_INTERVAL.max(began.elapsed() / 20).min(20 * RETRY_INTERVAL)).await;
         };
         let has_passed = self.blocker(&findings).is_none();
-        let mut report = Report::new();
         add(&mut report, &findings);
         report.line(if has_passed { verdict.passed } else { verdict.failed });
         report.set(verdict.field, has_passed);

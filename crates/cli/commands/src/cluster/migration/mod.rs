@@ -1,7 +1,10 @@
 //! `vltava cluster check-migration`: what a running Apache Kafka cluster uses that Vltava does not support.
 
+mod inventory;
 mod kerberos;
 mod settings;
+mod sizes;
+mod stored;
 mod tiering;
 mod tokens;
 
@@ -10,9 +13,11 @@ use health::checks::no_redundancy;
 use metadata::MetadataVersion;
 use metadata::features::{Feature, METADATA_VERSION};
 use terminal::exit::Failure;
+use terminal::output::Report;
 use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, ConfigResource, ConfigResourceKind, DescribeConfigs};
 
+use self::inventory::Inventory;
 use super::findings::{CheckFlags, Finding, Outcome, Verdict, some_of};
 use super::snapshot::{Parts, Snapshot, read_snapshot};
 
@@ -32,24 +37,25 @@ impl CheckMigration {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
         let subject = if admin.is_for_controllers() { "the controllers are" } else { "the cluster is" };
         let (passed, failed) = (format!("{subject} ready for Vltava"), format!("{subject} not ready for Vltava"));
-        self.flags.run(Verdict { field: "ready", passed, failed }, async || examine(admin).await).await
+        self.flags.run_with_figures(Verdict { field: "ready", passed, failed }, async || examine(admin).await).await
     }
 }
 
-async fn examine(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+async fn examine(admin: &Admin) -> Result<(Vec<Finding>, Report), Failure> {
+    let mut report = Report::new();
     let levels = admin.describe_features(None).await?.finalized;
     let mut findings: Vec<Finding> = levels.iter().filter_map(|(name, level)| feature(name, *level)).collect();
     if !levels.contains_key(METADATA_VERSION) {
         let finding = Finding::error("zookeeper", "the cluster has no metadata.version")
             .cause("it uses ZooKeeper, and Vltava supports only KRaft")
             .remedy("migrate it to KRaft with Apache Kafka 3.9 first");
-        return Ok(vec![finding]);
+        return Ok((vec![finding], report));
     }
     match admin.is_for_controllers() {
         true => findings.extend(examine_controllers(admin).await?),
-        false => findings.extend(examine_brokers(admin).await?),
+        false => findings.extend(examine_brokers(admin, &mut report).await?),
     }
-    Ok(findings)
+    Ok((findings, report))
 }
 
 async fn examine_controllers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
@@ -64,7 +70,7 @@ async fn examine_controllers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     Ok(settings::findings(nodes.iter().map(|(id, entries)| (*id, entries.as_slice()))))
 }
 
-async fn examine_brokers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+async fn examine_brokers(admin: &Admin, report: &mut Report) -> Result<Vec<Finding>, Failure> {
     let snapshot = read_snapshot(admin, Parts { broker_configs: true, ..Parts::default() }).await?;
     let voters: Vec<NodeId> = admin.describe_quorum().await?.voters.iter().map(|voter| voter.id).collect();
     let subscriptions = match admin.list_config_resources([ConfigResourceKind::ClientMetrics]).await {
@@ -78,7 +84,34 @@ async fn examine_brokers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     findings.extend(client_metrics(&subscriptions));
     findings.extend(unchecked_nodes(&snapshot, &voters));
     findings.extend(no_redundancy(&snapshot));
+    findings.extend(examine_contents(admin, &snapshot, report).await);
     Ok(findings)
+}
+
+/// Checks what the cluster has stored, and reports its largest group and the memory budget that it needs.
+async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Report) -> Vec<Finding> {
+    let inventory = Inventory::read(admin, snapshot).await;
+    let brokers: Vec<_> =
+        snapshot.brokers.iter().map(|(id, it)| (ConfigResource::broker(*id), &it.configs[..])).collect();
+    let others = inventory.configs.iter().map(|(resource, entries)| (resource, &entries[..]));
+    let mut findings = stored::keys(brokers.iter().map(|(resource, entries)| (resource, *entries)).chain(others));
+    findings.extend(stored::host_quotas(inventory.quotas.iter()));
+    findings.extend(inventory.incompleteness());
+
+    report.set("largest_group", serde_json::Value::Null);
+    if let Some(group) = &inventory.largest_group {
+        group.add_to(report);
+        findings.extend(inventory.group_record_limit.and_then(|limit| group.finding(limit)));
+    }
+
+    let configs = brokers.iter().map(|it| it.1).find(|it| !it.is_empty()).unwrap_or_default();
+    let value = |key: &str| configs.iter().find(|it| it.name == key).and_then(|it| it.value.as_deref());
+    let has_store = value("remote.log.storage.system.enable") == Some("true")
+        || value("vltava.store.url").is_some_and(|url| !url.is_empty());
+    let needs = inventory.usage.needs(brokers.len());
+    needs.add_to(report, has_store);
+    findings.extend(needs.findings(configs));
+    findings
 }
 
 /// A finalized level that Vltava does not support. The controller would reject the registration of its nodes.
