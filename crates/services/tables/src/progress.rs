@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::options::{ADOPTED_ROWS_PROPERTY, Mode};
-use crate::rows::{KafkaColumn, Renames, Report, check_schema, kafka_field};
+use crate::rows::{FormerTypes, KafkaColumn, Renames, Report, check_schema, kafka_field};
 use crate::topics::Topic;
-use crate::writer::KeyNames;
+use crate::writer::{KeyNames, KeyTypes};
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 pub(crate) const KEY: &str = "vltava.progress";
@@ -73,6 +73,13 @@ pub(crate) struct Progress {
     pub(crate) renames: Renames,
     #[serde(default, skip_serializing_if = "KeyNames::is_empty")]
     pub(crate) key_names: KeyNames,
+    #[serde(default, skip_serializing_if = "KeyTypes::is_empty")]
+    pub(crate) key_types: KeyTypes,
+    #[serde(default, skip_serializing_if = "FormerTypes::is_empty")]
+    pub(crate) former_types: FormerTypes,
+    /// The rows without `_kafka` in the files of an upsert table. No record can replace or delete them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) foreign_rows: Option<u64>,
     /// Whether another engine has changed rows since the table was created or reset. It outlives that engine's snapshot.
     /// Earlier releases did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -137,6 +144,9 @@ impl Progress {
             columns_commit: None,
             renames: Renames::default(),
             key_names: KeyNames::default(),
+            key_types: KeyTypes::default(),
+            former_types: FormerTypes::default(),
+            foreign_rows: None,
             is_edited: Some(false),
         }
     }
@@ -206,9 +216,10 @@ impl Progress {
         if self.is_edited == Some(true) {
             return Some("another engine has deleted, updated or inserted rows");
         }
-        let has_old_keys = topic.tombstone_retention_ms.is_some() && !self.key_names.is_empty();
-        has_old_keys
-            .then_some("a key column was renamed, and compaction keeps the old keys' records after their deletes")
+        let has_old_keys = !self.key_names.is_empty() || self.key_types.compares_values;
+        (has_old_keys && topic.tombstone_retention_ms.is_some()).then_some(
+            "a key column was renamed or retyped, and compaction keeps the old keys' records after their deletes",
+        )
     }
 
     /// Whether files may have values in columns that the schema has lost. A merge would drop those for good.
@@ -297,6 +308,9 @@ impl Progress {
             columns_commit: self.columns_commit.clone(),
             renames: self.renames.clone(),
             key_names: self.key_names.clone(),
+            key_types: self.key_types.clone(),
+            former_types: self.former_types.clone(),
+            foreign_rows: self.foreign_rows,
             is_edited: self.is_edited,
             lost_below: self.lost_below.clone(),
             newest_lost_ms: self.newest_lost_ms,

@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::lake::Lake;
 use crate::options::Mode;
 use crate::progress::Progress;
-use crate::rows::{Rows, Strays};
+use crate::rows::{FormerTypes, Rows, Strays};
 use crate::topics::Topic;
 use crate::values::{Decoder, Value, debezium};
 use crate::writer::fetch_schema;
@@ -113,6 +113,9 @@ pub(crate) async fn start_over(
     let mut rows = Rows::starting_over(table)?;
     rows.renames = stored.renames.without_rows();
     rows.declare(&topic.options.columns);
+    let old_schema = table.metadata.schema()?;
+    // A declaration can have the name from before a rename.
+    rows.learn_from(&old_schema, false);
     rows.has_valid_types = mode.has_change_events();
 
     let mut decoder = Decoder::new(lake.registry.clone());
@@ -152,12 +155,17 @@ pub(crate) async fn start_over(
         }
         rows.is_replayed = true;
     }
-    rows.learn_from(&table.metadata.schema()?, is_json);
+    rows.learn_from(&old_schema, is_json);
+
+    // Each value of a change event gets a column anyway.
+    let needs_types = !progress.rebuilt_below.is_empty() && !mode.has_change_events();
+    let former_types = if needs_types { stored.former_types.with(old_schema.root()) } else { FormerTypes::default() };
 
     let commit = lake.new_commit_id();
-    let schema = (rows.schema != table.metadata.schema()?).then_some((&rows.schema, rows.last_id));
+    let schema = (rows.schema != old_schema).then_some((&rows.schema, rows.last_id));
     let columns_commit = if schema.is_some() { Some(commit.clone()) } else { stored.columns_commit };
-    let progress = Progress { commit, was_reset: true, columns_commit, renames: rows.renames.clone(), ..progress };
+    let renames = rows.renames.clone();
+    let progress = Progress { commit, was_reset: true, columns_commit, renames, former_types, ..progress };
     lake.commit(table, Change { schema, removes_all: true, ..Change::default() }, Some(&progress)).await.map(drop)
 }
 

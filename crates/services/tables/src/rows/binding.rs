@@ -128,6 +128,11 @@ impl Binder<'_> {
             return found;
         }
 
+        // The field may have had its column before its schema had a shape. Only a value that needs another gets one.
+        if member.is_inferred_too && first.is_some() {
+            return None;
+        }
+
         // A value that not even a column of its own type can hold, such as an infinite timestamp, becomes text.
         let is_beyond = columns.iter().any(|it| has_types(column(it), member, &|own, kind| own.kind.includes(kind)));
         let wanted = if is_beyond { as_text(member) } else { member.clone() };
@@ -148,8 +153,8 @@ impl Binder<'_> {
 
     fn fits(&self, column: &Field, shape: &Shape, way: Way) -> bool {
         has_types(column, shape, &|leaf, kind| match way {
-            // A promotion makes room for the value that the leaf could not hold.
-            Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => true,
+            // A promotion makes room for the value that the leaf could not hold. A type that a user has chosen stays.
+            Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => !self.layout.is_chosen(leaf.id),
             _ if self.terms.excluded.contains(&(leaf.id, leaf.kind)) => false,
             _ if leaf.kind.includes(kind) => true,
             Way::Contained => contains(leaf.kind, kind),

@@ -21,14 +21,26 @@ pub(super) struct Layout {
     declared_ids: HashSet<i32>,
     /// By id, the structs in which a column's name is not enough to find it.
     routes: HashMap<i32, Routes>,
+    /// The declarations that wait for a field, each with the id of that field's struct and the rest of its path.
+    waiting: Vec<(i32, DeclaredColumn)>,
 }
 
 impl Layout {
     pub(super) fn new(root: &Field, declared: &[DeclaredColumn], last_adopted_id: i32) -> Layout {
         let mut layout = Layout { last_adopted_id, ..Layout::default() };
-        for column in declared.iter().filter_map(|declared| locate(root, declared).ok()) {
-            layout.declared_ids.insert(column.id);
-            layout.declared_ids.extend(column.leaves().iter().map(|leaf| leaf.id));
+        for declared in declared {
+            match locate(root, declared) {
+                Location::Found(column) => {
+                    layout.declared_ids.insert(column.id);
+                    layout.declared_ids.extend(column.leaves().iter().map(|leaf| leaf.id));
+                }
+                Location::Within(parent_id, path) => {
+                    layout
+                        .waiting
+                        .push((parent_id, DeclaredColumn { path: path.to_vec(), kind: declared.kind.clone() }));
+                }
+                Location::After(_) => {}
+            }
         }
         layout.add_routes(root);
         layout
@@ -57,6 +69,15 @@ impl Layout {
         if self.routes.is_empty() { None } else { self.routes.get(&parent.id) }
     }
 
+    /// Gives a new field of the struct with this id its declared members.
+    pub(super) fn declare_members(&self, parent_id: i32, field: &mut Field) {
+        for (_, declared) in self.waiting.iter().filter(|(id, _)| *id == parent_id) {
+            if declared.path[0] == field.name {
+                declare_within(field, &declared.path, &declared.kind);
+            }
+        }
+    }
+
     /// Whether values of other types are converted to this column's.
     pub(super) fn is_chosen(&self, id: i32) -> bool {
         id <= self.last_adopted_id || self.declared_ids.contains(&id)
@@ -76,16 +97,28 @@ impl Layout {
 
 impl Rows {
     /// Gives each declared field a column of its type. There must be no buffered rows.
+    ///
+    /// Only a record shows whether a path leads through a list. So a nested field gets its column with its parent.
     pub(crate) fn declare(&mut self, declared: &[DeclaredColumn]) {
         assert_eq!(self.batch.rows, 0);
         self.declared = declared.to_vec();
         for column in declared {
-            // A declaration is the way out of a full table, so the limit on columns does not apply.
-            let changes = Vec::from_iter(locate(self.schema.root(), column).err());
-            self.evolve_within(changes, usize::MAX).expect("there are no rows to fill");
+            if let Location::After(change) = locate(self.schema.root(), column) {
+                // A declaration is the way out of a full table, so the limit on columns does not apply.
+                self.evolve_within(vec![change], usize::MAX).expect("there are no rows to fill");
+            }
         }
         self.last_written_id = self.last_id;
         self.follow_schema();
+    }
+
+    /// Creates the structs around a declared field that a table is partitioned by. Such a field is in no list.
+    pub(crate) fn declare_parents(&mut self, path: &[String]) {
+        let Some(declared) = self.declared.iter().find(|declared| declared.path == path) else { return };
+        if let Location::Within(parent_id, rest) = locate(self.schema.root(), declared) {
+            let change = SchemaChange::Add(parent_id, field_at(rest, &declared.kind));
+            self.evolve(vec![change]).expect("there are no rows to fill");
+        }
     }
 
     /// The first column of the field with this path.
@@ -95,27 +128,69 @@ impl Rows {
     }
 }
 
-/// The column of a declaration, or the change that creates it.
-fn locate<'a>(root: &'a Field, declared: &DeclaredColumn) -> Result<&'a Field, SchemaChange> {
+/// Where a declared column is.
+enum Location<'a> {
+    Found(&'a Field),
+    /// This change creates it.
+    After(SchemaChange),
+    /// It is within a field that the struct with this id lacks. The path begins with that field.
+    Within(i32, &'a [String]),
+}
+
+fn locate<'a>(root: &'a Field, declared: &'a DeclaredColumn) -> Location<'a> {
     let mut parent = root;
-    for (depth, name) in declared.path.iter().enumerate() {
-        let wanted = field_at(&declared.path[depth..], &declared.kind);
+    let mut path = &declared.path[..];
+    while let Some(name) = path.first() {
+        let wanted = field_at(path, &declared.kind);
         let columns: Vec<&Field> =
             sources::columns_of(parent, name).into_iter().map(|it| &parent.children[it]).collect();
-        let Some(first) = columns.first() else { return Err(SchemaChange::Add(parent.id, wanted)) };
+        let first = match columns.first() {
+            Some(first) => first,
+            None if path.len() > 1 => return Location::Within(parent.id, path),
+            None => return Location::After(SchemaChange::Add(parent.id, wanted)),
+        };
 
         let found = if wanted.kind == Kind::Struct {
-            columns.iter().copied().find_map(struct_in)
+            columns.iter().find_map(|column| Some((struct_in(column)?, path_within(column, path))))
         } else {
-            columns.iter().copied().find(|column| has_same_type(column, &wanted))
+            columns.iter().find(|column| has_same_type(column, &wanted)).map(|column| (*column, &path[1..]))
         };
-        parent = match found {
+        (parent, path) = match found {
             Some(found) => found,
-            None if wanted.kind.is_nested() => return Err(SchemaChange::Split(first.id, wanted)),
-            None => return Err(SchemaChange::Widen(first.id, wanted.kind)),
+            None if wanted.kind.is_nested() => return Location::After(SchemaChange::Split(first.id, wanted)),
+            None => return Location::After(SchemaChange::Widen(first.id, wanted.kind)),
         };
     }
-    Ok(parent)
+    Location::Found(parent)
+}
+
+/// The rest of a path that begins with this column. As in Iceberg, it may name a list's `element`.
+fn path_within<'a>(column: &Field, path: &'a [String]) -> &'a [String] {
+    let is_member = |name: &str| struct_in(column).is_some_and(|it| !sources::columns_of(it, name).is_empty());
+    match path {
+        [_, name, _, ..] if column.kind == Kind::List && name == "element" && !is_member(name) => &path[2..],
+        _ => &path[1..],
+    }
+}
+
+/// Gives the part of a new field at this path the declared type. The path begins with the field.
+fn declare_within(field: &mut Field, path: &[String], kind: &ColumnType) {
+    if path.len() == 1 || struct_in(field).is_none() {
+        *field = Field { doc: field.doc.take(), ..field_at(path, kind) };
+        return;
+    }
+
+    let rest = path_within(field, path);
+    let mut parent = field;
+    while parent.kind != Kind::Struct {
+        parent = parent.children.last_mut().expect("it has a struct");
+    }
+    match parent.children.iter().position(|member| member.name == rest[0]) {
+        Some(index) => declare_within(&mut parent.children[index], rest, kind),
+        // A missing parent may be a list, so its members wait for it.
+        None if rest.len() > 1 => {}
+        None => parent.children.push(field_at(rest, kind)),
+    }
 }
 
 /// A path leads through lists and maps to the members of their items.

@@ -6,6 +6,7 @@ use data::time::{Temporal, TimeUnit};
 use iceberg::{Column, Kind};
 
 use super::scalar::{push_datum, push_number, push_time};
+use super::time_text::time_text;
 use crate::values::{Datum, Encoding, Shape, scanner};
 
 /// How a value has arrived in its column.
@@ -46,7 +47,7 @@ fn push_converted(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<
     Some(Fit::Exact)
 }
 
-fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a, str>> {
+pub(crate) fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a, str>> {
     let source = shape.kind?;
     Some(match datum {
         Datum::Bytes(_) | Datum::Items(_) if shape.encoding != Encoding::Plain => {
@@ -59,20 +60,17 @@ fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a, str>> {
         Datum::Boolean(flag) => flag.to_string().into(),
         Datum::Float(number) if source == Kind::Float => format!("{:?}", *number as f32).into(),
         Datum::Float(number) => format!("{number:?}").into(),
-        // A time beyond the calendar stays its number.
-        Datum::Integer(number) => time_text(shape, datum).unwrap_or_else(|| number.to_string()).into(),
-        Datum::Number(text) => time_text(shape, datum).map_or(Cow::Borrowed(*text), Cow::Owned),
+        Datum::Integer(number) => {
+            as_time(shape, (*number).try_into().ok()).unwrap_or_else(|| number.to_string()).into()
+        }
+        Datum::Number(text) => as_time(shape, text.parse().ok()).map_or(Cow::Borrowed(*text), Cow::Owned),
         _ => return None,
     })
 }
 
-fn time_text(shape: &Shape, datum: &Datum<'_>) -> Option<String> {
-    let source = shape.kind.filter(|kind| is_temporal(*kind))?;
-    let mut count = Column::default();
-    push_datum(&mut count, source, shape.encoding, datum)?;
-    let mut text = Vec::new();
-    data::time::write(temporal(source), count.words()[0], &mut text)?;
-    String::from_utf8(text).ok()
+fn as_time(shape: &Shape, count: Option<i64>) -> Option<String> {
+    let unit_micros = if shape.encoding == Encoding::Millis { 1000 } else { 1 };
+    time_text(shape.kind.filter(|kind| is_temporal(*kind))?, count?, unit_micros)
 }
 
 fn temporal(kind: Kind) -> Temporal {
@@ -94,7 +92,11 @@ pub(super) fn push_text(column: &mut Column, kind: Kind, text: &str) -> Option<F
             let number = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| has_form)?;
             column.push_bytes(&number.to_be_bytes());
         }
-        Kind::Date => push_time(column, kind, data::time::parse(Temporal::Date, text)?)?,
+        Kind::Date => {
+            let instant = temporal(Kind::TimestampTz);
+            let midnight_in_utc = || instant.convert(data::time::parse(instant, text)?, Temporal::Date);
+            push_time(column, kind, data::time::parse(Temporal::Date, text).or_else(midnight_in_utc)?)?;
+        }
         Kind::Time | Kind::Timestamp | Kind::TimestampTz => {
             // Between the two kinds of timestamp, the zone is UTC.
             let other = if kind == Kind::Timestamp { Kind::TimestampTz } else { Kind::Timestamp };

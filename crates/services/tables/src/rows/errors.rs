@@ -22,29 +22,41 @@ const MAX_CAUSE_BYTES: usize = 400;
 pub(crate) enum Problem {
     /// The path of a field in JSON. A string column can hold any of its values.
     Column(Vec<String>),
-    /// The path of the field with the most columns, and the type of its members as a map's values.
-    Full(Vec<String>, String),
+    /// The same with a wider type for its numbers.
+    Number(Vec<String>, String),
+    /// The path of the field with the most columns, the type of its members as a map's values, and the number of lists
+    /// around that map.
+    Full(Vec<String>, String, #[serde(default)] usize),
     Record,
 }
 
 impl Problem {
-    /// `path` leads to a column whose value does not fit. A declaration replaces a list or a map as a whole.
-    pub(super) fn in_column(path: &[&Field]) -> Problem {
-        let length = path.iter().position(|field| field.kind != Kind::Struct).map_or(path.len(), |index| index + 1);
-        Problem::Column(source_names(&path[..length]))
+    /// `path` leads to a column whose value does not fit. `number` is the type that would hold it, if it is a number.
+    pub(super) fn in_column(path: &[&Field], number: Option<Kind>) -> Problem {
+        // A declaration names the members of structs. It replaces a list or a map of other values as a whole.
+        let is_member = |index: &usize| *index == 0 || path[index - 1].kind == Kind::Struct;
+        let members: Vec<&Field> = (0..path.len()).filter(is_member).map(|index| path[index]).collect();
+        let wider = match (members.last().map(|column| column.kind), number) {
+            (Some(Kind::Int), Some(Kind::Long)) => Kind::Long,
+            (Some(Kind::Int | Kind::Long | Kind::Float), Some(Kind::Double)) => Kind::Double,
+            _ => return Problem::Column(source_names(&members)),
+        };
+        Problem::Number(source_names(&members), wider.name())
     }
 
     pub(super) fn full(root: &Field) -> Problem {
         let mut path = Vec::new();
+        let mut lists = 0;
         let mut parent = root;
         while let Some(child) = parent.children.iter().find(|child| 2 * child.columns.len() > parent.columns.len()) {
             path.extend((parent.kind == Kind::Struct).then_some(child));
+            lists = if parent.kind == Kind::List { lists + 1 } else { 0 };
             parent = child;
         }
         // Members with one type keep it. The others become JSON text.
         let first = parent.children.first().map(|child| child.kind).filter(|kind| !kind.is_nested());
         let common = first.filter(|kind| parent.children.iter().all(|child| child.kind == *kind));
-        Problem::Full(source_names(&path), common.unwrap_or(Kind::String).name())
+        Problem::Full(source_names(&path), common.unwrap_or(Kind::String).name(), lists)
     }
 }
 
@@ -75,11 +87,16 @@ impl Report {
                 let setting = setting(path, ColumnType::Primitive(Kind::String.name()));
                 TABLE_COLUMN_ERRORS.because(&self.cause).key(path.join(".")).with("setting", setting)
             }
-            Problem::Full(path, _) if path.is_empty() => {
+            Problem::Number(path, kind) => {
+                let setting = setting(path, ColumnType::Primitive(kind.clone()));
+                TABLE_COLUMN_ERRORS.because(&self.cause).key(path.join(".")).with("setting", setting)
+            }
+            Problem::Full(path, ..) if path.is_empty() => {
                 TABLE_FULL.because(&self.cause).key("the top level").with("setting", "vltava.table.format=bytes")
             }
-            Problem::Full(path, value) => {
-                let setting = setting(path, ColumnType::Map(Box::new(ColumnType::Primitive(value.clone()))));
+            Problem::Full(path, value, lists) => {
+                let map = ColumnType::Map(Box::new(ColumnType::Primitive(value.clone())));
+                let setting = setting(path, (0..*lists).fold(map, |element, _| ColumnType::List(Box::new(element))));
                 TABLE_FULL.because(&self.cause).key(path.join(".")).with("setting", setting)
             }
         };

@@ -106,6 +106,7 @@ impl Draft<'_> {
         if is_known && field.doc.is_none() {
             return Ok(());
         }
+        self.rows.layout.declare_members(parent_id, &mut field);
         if is_known {
             field.name += "_2";
         }

@@ -255,9 +255,21 @@ impl Rows {
             return;
         }
 
-        if self.is_blank {
-            // Columns without rows were declared, or created in advance, and so have the source's present names.
-            moves.retain(|(old, new)| !header.ids.contains_key(old) && !has_columns(self, new));
+        let is_clear = |(old, new): &(String, String)| !header.ids.contains_key(old) && !has_columns(self, new);
+        let unclear = moves.iter().find(|it| has_columns(self, &it.0) && !is_clear(it)).map(|(name, _)| name.clone());
+        // Columns without rows were declared, or created in advance, and so have the source's present names. The same
+        // holds for the newest values that an earlier release has written.
+        if self.is_blank || self.has_ignored_ids {
+            moves.retain(is_clear);
+        }
+        if std::mem::take(&mut self.has_ignored_ids)
+            && let Some(name) = unclear
+        {
+            self.difference = Some(format!(
+                "an earlier release has written events from after a change of the source's column {name}, so values may \
+                 be in the wrong column; `vltava tables rebuild {}` writes them again",
+                record.partition.topic
+            ));
         }
         // A new lineage knows nothing of earlier renames, so it may use their former names without listing them.
         if before.version == 0 {

@@ -10,6 +10,7 @@ use super::evolve::{MAX_COLUMNS, SchemaChange};
 use super::renames::present_name;
 use super::scalar::{kind_of_number, push_number};
 use super::sources::source_name;
+use super::strays::JsonType;
 use crate::values::{VALUE_COLUMN, scanner};
 
 pub(super) const OTHER_TYPE: &str = "the value has another type, or the column cannot hold it exactly";
@@ -44,7 +45,7 @@ impl Row<'_> {
             (Some(b'f'), Kind::Boolean) => scanner.word("false").map(|()| column.push_word(0))?,
             (Some(b'n'), _) => return scanner.word("null").map(|()| self.null(field, repetition)),
             (Some(b'{'), Kind::Struct) => return self.object(field, scanner, repetition),
-            (Some(b'['), Kind::List) => return self.items(field, scanner, b']', repetition),
+            (Some(b'['), Kind::List) => return self.list(field, scanner, repetition),
             (Some(b'{'), Kind::Map) if field.children[0].kind == Kind::String => {
                 return self.items(field, scanner, b'}', repetition);
             }
@@ -58,16 +59,19 @@ impl Row<'_> {
         if !is_numeric(field.kind) {
             return self.other_type(field, text, repetition);
         }
-        // JSON has one type of number, so this is no stray value. Only a user's choice makes it one.
-        let may_split = self.has_valid_types || !self.layout.is_chosen(field.id);
-        let needed = kind_of_number(text, is_integer).filter(|kind| may_split || kind.includes(field.kind));
-        self.ask_for(needed.map(|kind| SchemaChange::Widen(field.id, kind)));
-        self.reject(field, repetition, OTHER_TYPE)
+        let needed = kind_of_number(text, is_integer);
+        if self.layout.is_chosen(field.id) {
+            self.suggest(field, needed.map(|kind| Field::new("", kind)));
+        } else {
+            // JSON has one type of number, so this is no stray value. Only a user's choice makes it one.
+            self.ask_for(needed.map(|kind| SchemaChange::Widen(field.id, kind)));
+        }
+        self.reject_json(field, (JsonType::Number, needed), repetition)
     }
 
     /// A value whose JSON type is not that of its column.
     fn other_type(&mut self, field: &Field, text: &str, repetition: i16) -> Result<()> {
-        let converts = self.converts_to(field);
+        let converts = self.converts_to(field, text);
         let column = &mut self.columns[field.columns.start];
         if let Some(fit) = push_json(column, field.kind, text, converts) {
             column.push_levels(field.definition, repetition);
@@ -80,14 +84,51 @@ impl Row<'_> {
             self.null(field, repetition);
             return Ok(());
         }
-        if self.has_valid_types {
-            self.ask_for(infer("", &mut scanner(text))?.map(|new| SchemaChange::Split(field.id, new)));
+
+        if self.may_be_valid() || self.has_former_types {
+            let new = self.infer_field("", text)?;
+            self.suggest(field, new);
+        }
+        let found = JsonType::of_next(&mut scanner(text)).expect("a null fits each column");
+        self.reject_json(field, (found, None), repetition)
+    }
+
+    fn reject_json(&mut self, field: &Field, found: (JsonType, Option<Kind>), repetition: i16) -> Result<()> {
+        if self.misfit.is_none() {
+            self.found = Some(found);
         }
         self.reject(field, repetition, OTHER_TYPE)
     }
 
-    fn converts_to(&self, field: &Field) -> bool {
-        self.layout.is_chosen(field.id) || (self.has_valid_types && self.is_replayed)
+    /// Whether the source has checked the types of the values.
+    fn may_be_valid(&self) -> bool {
+        self.has_valid_types || self.has_schema
+    }
+
+    fn converts_to(&self, field: &Field, text: &str) -> bool {
+        self.layout.is_chosen(field.id)
+            || (self.is_replayed && !self.has_schema)
+            || (field.kind == Kind::String && self.is_valid_mixed_list(text))
+    }
+
+    /// No list can hold the elements of a tuple such as `["a", 1]`, so it becomes JSON text.
+    fn is_valid_mixed_list(&self, text: &str) -> bool {
+        self.may_be_valid()
+            && text.starts_with('[')
+            && is_mixed(&mut scanner(text), 0, &mut Vec::new()).unwrap_or(false)
+    }
+
+    fn infer_field(&self, name: &str, text: &str) -> Result<Option<Field>> {
+        if self.is_valid_mixed_list(text) {
+            Ok(Some(Field::new(name, Kind::String)))
+        } else {
+            infer(name, &mut scanner(text))
+        }
+    }
+
+    /// Asks for a further column, unless the value is a stray one.
+    fn suggest(&mut self, field: &Field, new: Option<Field>) {
+        self.further.extend(new.filter(|_| self.further.len() < MAX_COLUMNS).map(|new| (field.id, new)));
     }
 
     fn ask_for(&mut self, change: Option<SchemaChange>) {
@@ -101,9 +142,8 @@ impl Row<'_> {
             (Some(b'['), Kind::List) => b']',
             (Some(b'{'), Kind::Map) => b'}',
             _ => {
-                return Ok(
-                    push_json(&mut Column::default(), field.kind, scanner.skip()?, self.converts_to(field)).is_some()
-                );
+                let text = scanner.skip()?;
+                return Ok(push_json(&mut Column::default(), field.kind, text, self.converts_to(field, text)).is_some());
             }
         };
         let mut has_more = scanner.open(close)?;
@@ -117,6 +157,19 @@ impl Row<'_> {
             has_more = scanner.more(close)?;
         }
         Ok(true)
+    }
+
+    #[inline]
+    fn list(&mut self, field: &Field, scanner: &mut Scanner<'_>, repetition: i16) -> Result<()> {
+        let mut start = scanner.clone();
+        let suggested = self.further.len();
+        self.items(field, scanner, b']', repetition)?;
+
+        if self.further.len() > suggested && self.is_valid_mixed_list(start.skip()?) {
+            self.further.truncate(suggested);
+            self.suggest(field, Some(Field::new("", Kind::String)));
+        }
+        Ok(())
     }
 
     /// The elements of a list, or the entries of a map.
@@ -212,7 +265,6 @@ impl Row<'_> {
         if scanner.peek() == Some(b'n') {
             return scanner.word("null");
         }
-        let mut start = scanner.clone();
         let text = scanner.skip()?;
         let mut has_items = false;
         if is_empty(&mut crate::values::scanner(text), &mut has_items)? {
@@ -223,7 +275,7 @@ impl Row<'_> {
 
         self.note(parent, Some(name), NO_COLUMN);
         if self.changes.len() < MAX_COLUMNS && self.columns.len() < MAX_COLUMNS {
-            self.ask_for(infer(name, &mut start)?.map(|field| SchemaChange::Add(parent.id, field)));
+            self.ask_for(self.infer_field(name, text)?.map(|field| SchemaChange::Add(parent.id, field)));
         }
         Ok(())
     }
@@ -280,6 +332,49 @@ fn is_empty(scanner: &mut Scanner<'_>, has_items: &mut bool) -> Result<bool> {
         has_more = scanner.more(close)?;
     }
     Ok(true)
+}
+
+/// Whether the values at one depth of nested lists have several types. `types` has the first one at each depth.
+fn is_mixed(scanner: &mut Scanner<'_>, depth: usize, types: &mut Vec<JsonType>) -> Result<bool> {
+    let Some(found) = JsonType::of_next(scanner) else { return scanner.skip().map(|_| false) };
+    if depth == types.len() {
+        types.push(found);
+    }
+    if types[depth] != found {
+        return Ok(true);
+    }
+    if found != JsonType::List {
+        return scanner.skip().map(|_| false);
+    }
+
+    let mut has_more = scanner.open(b']')?;
+    while has_more {
+        if is_mixed(scanner, depth + 1, types)? {
+            return Ok(true);
+        }
+        has_more = scanner.more(b']')?;
+    }
+    Ok(false)
+}
+
+/// The text with nulls in place of `NaN` and `Infinity` outside of strings. `None` if it has neither.
+pub(super) fn without_nan(text: &str) -> Option<String> {
+    let mut finite = String::new();
+    let mut rest = text;
+    while let Some(start) = rest.find(['"', 'N', 'I', '-']) {
+        finite += &rest[..start];
+        rest = &rest[start..];
+        if let Some(after) = ["NaN", "Infinity", "-Infinity"].into_iter().find_map(|word| rest.strip_prefix(word)) {
+            finite += "null";
+            rest = after;
+        } else {
+            let length = if rest.starts_with('"') { scanner(rest).skip().ok()?.len() } else { 1 };
+            finite += &rest[..length];
+            rest = &rest[length..];
+        }
+    }
+    finite += rest;
+    (finite != text).then_some(finite)
 }
 
 /// The field for a value. `None` if it has only nulls and empty containers. Of a list, the first element with a type

@@ -9,6 +9,7 @@ mod chosen;
 mod convert;
 mod errors;
 mod evolve;
+mod further;
 mod identity;
 mod json;
 mod names;
@@ -17,6 +18,7 @@ mod renames;
 mod scalar;
 mod sources;
 mod strays;
+mod time_text;
 mod typed;
 
 use std::borrow::Cow;
@@ -32,16 +34,19 @@ use vltava_client::ConsumerRecord;
 
 use self::binding::{Binder, Binding, Terms};
 use self::chosen::Layout;
+pub(crate) use self::convert::text_of;
 pub(crate) use self::errors::{Errors, Problem, Report};
 pub(crate) use self::evolve::Full;
 use self::evolve::{MAX_COLUMNS, SchemaChange};
+pub(crate) use self::further::FormerTypes;
 use self::identity::Translation;
 use self::json::{NO_COLUMN, OTHER_TYPE};
 use self::renames::PresentNames;
 pub(crate) use self::renames::Renames;
 pub(crate) use self::sources::first_of_field;
+use self::strays::JsonType;
 pub(crate) use self::strays::Strays;
-use crate::options::{ADOPTED_PROPERTY, has_rows};
+use crate::options::{ADOPTED_PROPERTY, has_rows, topic_of};
 use crate::values::{MAX_CACHED_SHAPES, Shape, Value};
 
 /// The struct with what Kafka knows about a record.
@@ -56,6 +61,8 @@ const ENTRY_BYTES: usize = 12;
 const MAX_SCHEMA_ROUNDS: usize = 6;
 /// A rename comes first, and a union adds its first column before the others.
 const MAX_BINDING_ROUNDS: usize = 3;
+
+const NOT_FINITE: &str = "NaN and Infinity are no JSON numbers, so they are null";
 
 /// The columns of `_kafka`, in their order.
 #[derive(Clone, Copy)]
@@ -118,7 +125,8 @@ pub(crate) fn all_optional(parent: &Field) -> Vec<Field> {
 
 fn writable_schema(table: &Table) -> crate::error::Result<Schema> {
     let schema = table.metadata.schema()?;
-    check_schema(&schema).map_err(iceberg::Error::Invalid)?;
+    let with_remedy = |cause| format!("{cause}; `vltava tables rebuild {}` restores it", topic_of(table));
+    check_schema(&schema).map_err(with_remedy).map_err(iceberg::Error::Invalid)?;
     Ok(Schema::new(all_optional(schema.root())))
 }
 
@@ -160,7 +168,10 @@ pub(crate) struct Rows {
     pub(crate) is_replayed: bool,
     /// The values are rows of a database, so one of another type is no stray value, even without a schema.
     pub(crate) has_valid_types: bool,
+    pub(crate) former_types: FormerTypes,
     pub(crate) renames: Renames,
+    /// An earlier release has written events with column ids to the columns with their fields' names.
+    pub(crate) has_ignored_ids: bool,
     /// The last header with renames that has been applied.
     applied_header: Option<Bytes>,
     /// That of the last change event.
@@ -199,13 +210,19 @@ struct Row<'a> {
     kafka_id: i32,
     is_replayed: bool,
     has_valid_types: bool,
+    has_schema: bool,
+    has_former_types: bool,
     /// The nulls and list items so far.
     entries: usize,
     misfit: Option<Misfit>,
+    /// The JSON type of that field's value, and for a number, the type that holds it.
+    found: Option<(JsonType, Option<Kind>)>,
     /// The columns lack a detail that is no error, such as nanoseconds.
     keeps_raw: bool,
     /// What would make more of the record fit.
     changes: Vec<SchemaChange>,
+    /// The columns that could not hold a JSON value, each with a type that can. The values may be stray ones.
+    further: Vec<(i32, Field)>,
     /// The leaves that could not hold a value of a declared type.
     excluded: Vec<(i32, Kind)>,
 }
@@ -289,7 +306,9 @@ impl Rows {
             errors: Errors::default(),
             is_replayed: false,
             has_valid_types: false,
+            former_types: FormerTypes::default(),
             renames: Renames::default(),
+            has_ignored_ids: false,
             applied_header: None,
             translation: None,
             source_ms: None,
@@ -389,10 +408,14 @@ impl Rows {
                 present_names: &terms.present_names,
                 is_replayed: self.is_replayed,
                 has_valid_types: self.has_valid_types && shape.is_none(),
+                has_schema: shape.is_some(),
+                has_former_types: !self.former_types.is_empty(),
                 entries: 0,
                 misfit: None,
+                found: None,
                 keeps_raw: false,
                 changes: Vec::new(),
+                further: Vec::new(),
                 excluded: Vec::new(),
             };
             let written = match (value, binding) {
@@ -401,12 +424,18 @@ impl Rows {
                 _ => Ok(()),
             };
             if let Err(error) = written {
-                return Ok(Outcome::NoColumns(Some(error.to_string())));
+                return self.append_without_nan(value, terms.present_names, error.to_string());
             }
-            let Row { entries, misfit, keeps_raw, changes, excluded, .. } = row;
+            let Row { entries, misfit, found, keeps_raw, mut changes, further, excluded, .. } = row;
+            for (id, new) in further {
+                if self.deserves_column(id, &new, shape.map(|shape| &**shape)) {
+                    changes.push(SchemaChange::Split(id, new));
+                }
+            }
             if (changes.is_empty() && excluded.is_empty()) || rounds_left == 0 {
                 self.bytes += ENTRY_BYTES * (entries + self.batch.columns.len());
-                return Ok(Outcome::Columns(misfit.map(|misfit| self.describe_misfit(misfit, is_json)), keeps_raw));
+                let misfit = misfit.map(|misfit| self.describe_misfit(misfit, found, is_json));
+                return Ok(Outcome::Columns(misfit, keeps_raw));
             }
             self.batch.discard_incomplete_row();
             rounds_left = if self.evolve(changes)? || !excluded.is_empty() { rounds_left - 1 } else { 0 };
@@ -414,24 +443,45 @@ impl Rows {
         }
     }
 
+    /// Python and others write `NaN` and `Infinity` into JSON. The other values of such a record keep their columns.
     #[cold]
-    fn describe_misfit(&self, (id, member, cause): Misfit, is_json: bool) -> (Problem, String) {
+    fn append_without_nan(&mut self, value: &Value<'_>, names: PresentNames, error: String) -> Result<Outcome, Full> {
+        let Value::Json(text, shape) = value else { return Ok(Outcome::NoColumns(Some(error))) };
+        let Some(text) = json::without_nan(text) else { return Ok(Outcome::NoColumns(Some(error))) };
+
+        self.batch.discard_incomplete_row();
+        Ok(match self.append_value(&Value::Json(&text, shape.clone()), names)? {
+            Outcome::Columns(misfit, _) => {
+                Outcome::Columns(misfit.or_else(|| Some((Problem::Record, NOT_FINITE.to_owned()))), true)
+            }
+            Outcome::NoColumns(_) => Outcome::NoColumns(Some(error)),
+        })
+    }
+
+    #[cold]
+    fn describe_misfit(
+        &self,
+        (id, member, cause): Misfit,
+        found: Option<(JsonType, Option<Kind>)>,
+        is_json: bool,
+    ) -> (Problem, String) {
         let root = self.schema.root();
         let path = sources::path_to(root, id);
         let member = member.as_deref().map(|name| &name[..name.floor_char_boundary(names::MAX_NAME_BYTES)]);
         let names: Vec<&str> = path.iter().map(|field| field.name.as_str()).chain(member).collect();
-        let text = match path.last().filter(|_| member.is_none()) {
+        let mut text = match path.last().filter(|_| member.is_none()) {
             Some(field) => format!("{} ({}): {cause}", names.join("."), field.kind.name()),
             None if names.is_empty() => format!("the value: {cause}"),
             None => format!("{}: {cause}", names.join(".")),
         };
+        text.extend(found.map(|(found, _)| format!("; it is {}", found.description())));
 
         let is_full = root.columns.len() >= MAX_COLUMNS;
         let problem = match (cause, member) {
             (NO_COLUMN, _) if is_full => Problem::full(root),
             (NO_COLUMN, Some(name)) if is_json && path.is_empty() => Problem::Column(vec![name.to_owned()]),
-            (NO_COLUMN, _) if is_json => Problem::in_column(&path[..1]),
-            (OTHER_TYPE, _) if is_json => Problem::in_column(&path),
+            (NO_COLUMN, _) if is_json => Problem::in_column(&path[..1], None),
+            (OTHER_TYPE, _) if is_json => Problem::in_column(&path, found.and_then(|(_, number)| number)),
             _ => Problem::Record,
         };
         (problem, text)

@@ -3,23 +3,25 @@
 use iceberg::{Field, Kind, Schema, Table};
 
 use super::evolve::SchemaChange;
-use super::{KAFKA, Rows, last_adopted_id, sources};
+use super::{KAFKA, Rows, all_optional, check_schema, kafka_struct, last_adopted_id, sources};
 use crate::error::Result;
 
 impl Rows {
     /// Rows with only those of a table's columns that records cannot bring back: the ones that it was created with in
     /// advance, and those by which it is partitioned or sorted.
     pub(crate) fn starting_over(table: &Table) -> Result<Rows> {
-        let schema = super::writable_schema(table)?;
+        let schema = with_kafka(table)?;
         let source_ids = table.metadata.source_ids();
         let kafka = &schema.root().child(KAFKA).expect("the schema was checked").columns;
         let is_kept = |leaf: &Field| {
             kafka.contains(&leaf.columns.start) || leaf.id <= last_adopted_id(table) || source_ids.contains(&leaf.id)
         };
-        Rows::with_schema(table, schema.project(is_kept))
+        let mut rows = Rows::with_schema(table, schema.project(is_kept))?;
+        rows.last_id = rows.last_id.max(schema.root().last_id());
+        Ok(rows)
     }
 
-    /// Takes over what the newest records may not show: the former names of fields, and that JSON's numbers can have
+    /// Takes over what the newest records may not show: the former and present names of fields, and that JSON's numbers can have
     /// fractions.
     pub(crate) fn learn_from(&mut self, old: &Schema, is_json: bool) {
         let mut changes = Vec::new();
@@ -33,6 +35,26 @@ impl Rows {
     }
 }
 
+/// The table's schema. If another engine has dropped or changed `_kafka`, that is restored. It gets its earlier ids, because
+/// the partitioning may refer to them.
+fn with_kafka(table: &Table) -> Result<Schema> {
+    let schema = table.metadata.schema()?;
+    let mut columns = all_optional(schema.root());
+    if check_schema(&schema).is_ok() {
+        return Ok(Schema::new(columns));
+    }
+
+    let earlier = table.metadata.schemas.iter().rev().filter_map(|json| Schema::from_json(json).ok());
+    let intact = earlier.filter(|it| check_schema(it).is_ok()).find_map(|it| it.root().child(KAFKA).cloned());
+    let mut kafka = intact.unwrap_or_else(kafka_struct);
+    let mut last_id = table.metadata.last_column_id;
+    kafka.assign_ids(&mut last_id);
+
+    columns.retain(|column| !column.name.eq_ignore_ascii_case(KAFKA) && column.id != kafka.id);
+    columns.push(kafka);
+    Ok(Schema::new(all_optional(Schema::new(columns).root())))
+}
+
 fn compare(old: &Field, new: &Field, changes: &mut Vec<SchemaChange>) {
     match (old.kind, new.kind) {
         (Kind::Double, Kind::Long) => changes.push(SchemaChange::Widen(new.id, Kind::Double)),
@@ -40,9 +62,16 @@ fn compare(old: &Field, new: &Field, changes: &mut Vec<SchemaChange>) {
         (Kind::Struct, Kind::Struct) => {
             for column in &old.children {
                 let name = sources::source_name(column);
-                let Some(position) = sources::named(new, &name).first().copied() else { continue };
+                // A declaration, or the last record's schema, can have a former name that no other field has taken.
+                let former =
+                    Vec::from_iter(sources::former_names(column).filter(|it| sources::named(old, it).is_empty()));
+                let located = |name: String| Some((*sources::named(new, &name).first()?, name));
+                let Some((position, found)) = [name.to_string()].into_iter().chain(former).find_map(located) else {
+                    continue;
+                };
+
                 let rename = |from| SchemaChange::Rename { parent: new.id, from, to: name.to_string() };
-                changes.extend(sources::former_names(column).map(rename));
+                changes.extend([found].into_iter().chain(sources::former_names(column)).map(rename));
                 compare(column, &new.children[position], changes);
             }
         }

@@ -6,7 +6,9 @@ use std::ops::Range;
 
 use data::Result;
 use data::json::Scanner;
+use iceberg::Kind;
 
+use super::convert::is_numeric;
 use super::evolve::MAX_COLUMNS;
 use crate::values::scanner;
 
@@ -14,13 +16,49 @@ use crate::values::scanner;
 const MAX_VALUES: usize = 19;
 const MAX_FIELDS: usize = 10 * MAX_COLUMNS;
 
+/// The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum JsonType {
-    Boolean,
-    Number,
-    String,
-    List,
-    Object,
+pub(super) enum JsonType {
+    Boolean = 0,
+    Number = 1,
+    String = 2,
+    List = 3,
+    Object = 4,
+}
+
+impl JsonType {
+    /// That of the values in a column.
+    pub(super) fn of(kind: Kind) -> JsonType {
+        match kind {
+            Kind::Boolean => JsonType::Boolean,
+            Kind::List => JsonType::List,
+            Kind::Struct | Kind::Map => JsonType::Object,
+            _ if is_numeric(kind) => JsonType::Number,
+            _ => JsonType::String,
+        }
+    }
+
+    /// That of the next value. `None` for a null.
+    pub(super) fn of_next(scanner: &mut Scanner<'_>) -> Option<JsonType> {
+        match scanner.peek() {
+            Some(b'n') => None,
+            Some(b't' | b'f') => Some(JsonType::Boolean),
+            Some(b'"') => Some(JsonType::String),
+            Some(b'[') => Some(JsonType::List),
+            Some(b'{') => Some(JsonType::Object),
+            _ => Some(JsonType::Number),
+        }
+    }
+
+    pub(super) fn description(self) -> &'static str {
+        match self {
+            JsonType::Boolean => "a boolean",
+            JsonType::Number => "a number",
+            JsonType::String => "a string",
+            JsonType::List => "a list",
+            JsonType::Object => "an object",
+        }
+    }
 }
 
 /// The types of each field's values, the newest first, by the hash of its path.
@@ -71,13 +109,11 @@ fn walk(
     accept: &mut dyn FnMut(u64, JsonType) -> bool,
     rejected: &mut Vec<Range<usize>>,
 ) -> Result<()> {
-    let (found, close) = match scanner.peek() {
-        Some(b'n') => return scanner.skip().map(drop),
-        Some(b't' | b'f') => (JsonType::Boolean, None),
-        Some(b'"') => (JsonType::String, None),
-        Some(b'[') => (JsonType::List, Some(b']')),
-        Some(b'{') => (JsonType::Object, Some(b'}')),
-        _ => (JsonType::Number, None),
+    let Some(found) = JsonType::of_next(scanner) else { return scanner.skip().map(drop) };
+    let close = match found {
+        JsonType::List => Some(b']'),
+        JsonType::Object => Some(b'}'),
+        _ => None,
     };
     let is_empty = close.is_some_and(|close| scanner.clone().open(close).is_ok_and(|has_more| !has_more));
     // The record itself has no column.

@@ -127,7 +127,13 @@ async fn declaration_in_a_remedy_ends_the_errors() {
     let strays = (0..12).map(|n| json!({"a": {"n": if n == 0 { json!(1) } else { json!("n/a") }}}));
     let members = |n: i32| serde_json::Map::from_iter((0..100).map(|it| (format!("user{n}-{it}"), json!(1))));
     let map_keys = (0..11).map(|n| json!({"id": n, "scores": members(n)}));
+    let in_list = |wrap: fn(Value) -> Value| Vec::from_iter((0..11).map(|n| json!({"l": [wrap(members(n).into())]})));
+    let prices = (0..12).map(|n| json!({"l": [{"n": if n == 0 { json!(1) } else { json!("n/a") }}]}));
     for (log, name, declared) in [
+        (in_list(|map| json!({"a": 1, "m": map})), "table-full", "id int, l.m map<string, long>"),
+        (in_list(|map| map), "table-full", "id int, l list<map<string, long>>"),
+        (Vec::from_iter(prices), "table-column-errors", "id int, l.n string"),
+        (vec![json!({"id": 1_i64 << 40}); 10], "table-column-errors", "id long"),
         (Vec::from_iter(strays), "table-column-errors", "id int, a.n string"),
         (Vec::from_iter(map_keys), "table-full", "id int, scores map<string, long>"),
     ] {

@@ -37,7 +37,7 @@ pub(super) async fn world(kind: SchemaType, schemas: &[String]) -> World {
     World::new(1, &[], Some(Decoder::new(Client::new(options).unwrap())))
 }
 
-fn framed(id: i32, payload: &[u8]) -> Vec<u8> {
+pub(super) fn framed(id: i32, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     SchemaId::Id(id).write(&mut out);
     out.extend(payload);

@@ -33,14 +33,14 @@ fn typed_values() -> Vec<(Value, Value, Value)> {
         (named("int64", "io.debezium.time.MicroTimestamp"), json!(5), json!(5)),
         (named("string", "io.debezium.time.ZonedTimestamp"), json!("1970-01-01T00:00:01Z"), json!(1_000_000)),
         // MySQL's TIME can exceed a day.
-        (named("int64", "io.debezium.time.MicroTime"), json!(90_000_000_000_i64), json!("90000000000")),
+        (named("int64", "io.debezium.time.MicroTime"), json!(90_000_000_000_i64), json!("25:00:00")),
         (list("int32"), json!([1, 2]), json!([1, 2])),
         (list("string"), json!(["a"]), json!(["a"])),
         (json!({"type": "struct", "fields": [{"field": "a", "type": "int32"}]}), json!({"a": 1}), json!({"a": 1})),
     ]
 }
 
-fn envelope(kind: &Value, value: &Value) -> Vec<u8> {
+pub(super) fn envelope(kind: &Value, value: &Value) -> Vec<u8> {
     let mut field = kind.clone();
     field["field"] = "v".into();
     format!(r#"{{"schema":{},"payload":{}}}"#, json!({"type": "struct", "fields": [field]}), json!({"v": value})).into()
@@ -90,14 +90,14 @@ async fn rebuild_has_the_newest_type_and_converts_only_what_stays_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn declared_column_is_promoted_or_gets_a_further_one_for_a_value_that_it_cannot_hold() {
+async fn declared_column_keeps_its_type_and_gets_a_further_one_for_a_value_that_it_cannot_hold() {
     let world = World::new(1, &[("columns", "v int")], None);
     let (long, text) = (json!({"type": "int64"}), json!({"type": "string"}));
     world.commit_values([envelope(&long, &json!(1)), envelope(&text, &json!("2"))]).await;
     assert_eq!(world.columns().await, "v: int");
     world.commit_values([envelope(&long, &json!(i64::MAX)), envelope(&text, &json!("x"))]).await;
 
-    let expected = [json!({"v": 1}), json!({"v": 2}), json!({"v": i64::MAX}), json!({"v_string": "x"})];
+    let expected = [json!({"v": 1}), json!({"v": 2}), json!({"v_long": i64::MAX}), json!({"v_string": "x"})];
     assert_eq!(world.rows().await, expected.map(|row| (row, None)));
 }
 

@@ -12,6 +12,7 @@ mod limits;
 mod migrations;
 mod neighbors;
 mod renames;
+mod repairs;
 mod resets;
 mod service;
 mod signing;

@@ -16,7 +16,7 @@ use super::{Datum, Value, payload_of, scanner, split_envelope};
 use crate::options::Mode;
 
 /// Vltava's connectors add this header once a column has been renamed, or has taken the name of another.
-const IDS_HEADER: &str = "__vltava.column.ids";
+pub(crate) const IDS_HEADER: &str = "__vltava.column.ids";
 /// Earlier builds added this one instead. It has the former names of each renamed column.
 const RENAMES_HEADER: &str = "__vltava.former.names";
 

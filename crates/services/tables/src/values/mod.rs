@@ -6,6 +6,7 @@
 mod avro;
 mod connect;
 pub(crate) mod debezium;
+mod json_schema;
 mod protobuf;
 
 use std::borrow::Cow;
@@ -46,6 +47,8 @@ pub(crate) struct Shape {
     pub(crate) alternatives: Vec<Arc<Shape>>,
     /// It repeats another member in the form of an earlier version, and fills only columns that exist.
     pub(crate) is_copy: bool,
+    /// It is from a JSON Schema with open types. Its field keeps a column whose type was inferred from the values.
+    pub(crate) is_inferred_too: bool,
 }
 
 /// How a datum differs from the column's values.
@@ -213,8 +216,11 @@ impl Decoder {
                     (_, Some(message)) => (protobuf::shape(message), false),
                     _ => {
                         let mapped = formats::values::schema_of(&payload.codec, Default::default());
-                        let is_connect = mapped.is_some() && schema.stored_text(false).contains("\"connect.index\"");
-                        (mapped.as_ref().map(connect::shape).unwrap_or_default(), is_connect)
+                        let text = schema.stored_text(false);
+                        match mapped {
+                            Some(mapped) => (connect::shape(&mapped), text.contains("\"connect.index\"")),
+                            None => (json_schema::shape(&text), false),
+                        }
                     }
                 };
                 self.remember(ShapeKey::Registered(payload.id, name.to_owned()), shape, is_connect)
@@ -232,7 +238,7 @@ impl Decoder {
     }
 
     /// Unwraps `{"schema": …, "payload": …}`, which Connect's `JsonConverter` writes. `None` for other JSON.
-    fn envelope<'a>(&mut self, text: &'a str) -> Option<Value<'a>> {
+    pub(crate) fn envelope<'a>(&mut self, text: &'a str) -> Option<Value<'a>> {
         if !text.strip_prefix('{')?.trim_ascii_start().starts_with("\"schema\"") {
             return None;
         }
@@ -268,7 +274,7 @@ pub(crate) fn scanner(text: &str) -> Scanner<'_> {
 }
 
 /// The schema of an envelope, and all text from its payload on.
-fn split_envelope(text: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_envelope(text: &str) -> Option<(&str, &str)> {
     let mut scanner = scanner(text);
     let has_schema = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()? && scanner.name().ok()? == "schema";
     let schema = has_schema.then(|| scanner.skip().ok())??;

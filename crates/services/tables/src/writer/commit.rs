@@ -23,6 +23,9 @@ const REORDERED: &str = "keys have moved between partitions and their events wer
 const UNDECIDED: &str = "it was behind for longer than delete.retention.ms, so it may have missed tombstones of keys whose \
     records the topic has deleted";
 
+const FOREIGN_ROWS: &str = "another engine has written rows without `_kafka`, so the records of their keys neither replace \
+    nor delete them";
+
 impl Writer {
     /// Without changes, it only checks that the table is as this writer knows it.
     pub(crate) async fn commit(&mut self) -> Result<()> {
@@ -42,6 +45,10 @@ impl Writer {
         self.progress
             .rebuilt_below
             .retain(|partition, below| positions.get(*partition as usize).is_some_and(|it| it.0 < *below));
+        if let Some(target) = self.target.as_mut().filter(|_| self.progress.rebuilt_below.is_empty()) {
+            target.rows.former_types.keep_lost(target.rows.schema.root());
+            self.progress.former_types = target.rows.former_types.clone();
+        }
         let reconciles = self.due_log_keys().is_some();
         if reconciles {
             self.progress.doubts = self.new_doubts.clone();
@@ -129,7 +136,16 @@ impl Writer {
             change.schema = Some((&target.rows.schema, target.rows.last_id));
         }
         let mut progress = self.progress.clone();
+        progress.foreign_rows = stored.as_ref().and_then(|stored| stored.foreign_rows);
         progress.is_edited = stored.map_or(Some(false), |stored| stored.is_edited);
+        if has_deletes {
+            // The rows with which a table was adopted, and those that `resume` has accepted, are no news.
+            let foreign_rows = Some(index.foreign_rows()).filter(|rows| *rows > 0);
+            if foreign_rows > progress.foreign_rows && progress.is_edited == Some(true) {
+                progress.difference.get_or_insert_with(|| FOREIGN_ROWS.to_owned());
+            }
+            progress.foreign_rows = foreign_rows;
+        }
         if findings.late_ms.is_some() && findings.late_ms <= progress.newest_placeholder_ms {
             progress.difference.get_or_insert_with(|| REORDERED.to_owned());
         }

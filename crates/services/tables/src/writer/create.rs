@@ -93,6 +93,9 @@ impl Writer {
         let timestamp_id = kafka_field(&initial, KafkaColumn::Timestamp).id;
         let mut rows = Rows::new(initial, kafka_ids, PartitionSpec::default())?;
         rows.declare(&options.columns);
+        for item in options.partition_by(mode) {
+            rows.declare_parents(&item.path);
+        }
         if let Some(record) = &self.first_record
             && let Ok(value) = self.decoder.decode(record, options.format)
             && let Some(value) = debezium::row_of(value, mode)

@@ -19,9 +19,11 @@ use iceberg::data_file::DataReader;
 use iceberg::{DataFile, Files, LiveFiles, Schema};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
+use super::key_types::identity_by_value;
 use super::{KeyNames, Target};
 use crate::error::Result;
 use crate::options::Mode;
+use crate::progress::Progress;
 use crate::rows::{KafkaColumn, kafka_field};
 use crate::values::debezium::key_payload;
 
@@ -60,17 +62,25 @@ pub(crate) struct KeyHasher {
     keyed: SipHasher13,
     /// Hashes can be compared only if they were made with the same ones.
     pub(super) names: Arc<KeyNames>,
+    /// The same holds for this.
+    pub(super) compares_values: bool,
 }
 
 impl KeyHasher {
-    pub(super) fn with_names(self, names: &KeyNames) -> KeyHasher {
-        KeyHasher { names: Arc::new(names.clone()), ..self }
+    pub(super) fn for_table(self, progress: &Progress) -> KeyHasher {
+        let compares_values = progress.key_types.compares_values;
+        KeyHasher { names: Arc::new(progress.key_names.clone()), compares_values, ..self }
     }
 
     #[inline]
     pub(super) fn hash(&self, mode: Mode, partition: i32, key: &[u8]) -> Entry {
         let mut hasher = self.keyed;
         match mode {
+            _ if self.compares_values
+                && let Some(identity) = identity_by_value(mode, &self.names, key) =>
+            {
+                hasher.write(&identity);
+            }
             Mode::ChangesByNumber if key.len() == size_of::<i64>() => hasher.write(key),
             Mode::Changes | Mode::ChangesByNumber => hasher.write(&self.names.identity(key_payload(key))),
             Mode::Upsert => hasher.write(key),
@@ -169,27 +179,37 @@ pub(crate) struct KeyIndex {
     local: RunFile,
     /// By the URL of the data file.
     runs: HashMap<String, Vec<Run>>,
+    /// The same for the number of rows without `_kafka`, if there are any.
+    foreign_rows: HashMap<String, u64>,
 }
 
 impl KeyIndex {
     pub(crate) fn new(directory: PathBuf, secret: [u8; 16]) -> KeyIndex {
-        let hasher = KeyHasher { keyed: SipHasher13::new_with_key(&secret), names: Arc::default() };
-        KeyIndex { hasher, local: RunFile::new(directory), runs: HashMap::new() }
+        let hasher =
+            KeyHasher { keyed: SipHasher13::new_with_key(&secret), names: Arc::default(), compares_values: false };
+        KeyIndex { hasher, local: RunFile::new(directory), runs: HashMap::new(), foreign_rows: HashMap::new() }
     }
 
     pub(super) fn hasher(&self) -> KeyHasher {
         self.hasher.clone()
     }
 
+    /// The rows of the indexed files that another engine has written without `_kafka`.
+    pub(super) fn foreign_rows(&self) -> u64 {
+        self.foreign_rows.values().sum()
+    }
+
     /// Indexes the data files that are new, and forgets those that are gone.
     pub(super) async fn follow(&mut self, live: &LiveFiles, target: &Target) -> Result<()> {
-        if self.hasher.names != target.upserts.hasher.names {
-            self.hasher = target.upserts.hasher.clone();
+        let hasher = &target.upserts.hasher;
+        if self.hasher.names != hasher.names || self.hasher.compares_values != hasher.compares_values {
+            self.hasher = hasher.clone();
             self.runs.clear();
         }
         let schema = &target.rows.schema;
         let paths: HashSet<&str> = live.data.iter().map(|data| data.file.path.as_str()).collect();
         self.runs.retain(|path, _| paths.contains(path.as_str()));
+        self.foreign_rows.retain(|path, _| paths.contains(path.as_str()));
         self.compact()?;
         let ids = [KafkaColumn::Partition, KafkaColumn::Key].map(|column| kafka_field(schema, column).id);
         let keys = schema.project(|leaf| ids.contains(&leaf.id));
@@ -205,8 +225,10 @@ impl KeyIndex {
     async fn index(&mut self, file: &DataFile, files: &Files, keys: &Schema, mode: Mode) -> Result<Vec<Run>> {
         let mut reader = DataReader::open(files, file, keys).await?;
         let (mut runs, mut entries, mut position) = (Vec::new(), Vec::new(), 0_u32);
+        let mut foreign_rows = 0;
         while let Some(batch) = reader.next().await? {
             let (partitions, keys) = (&batch.columns[0], &batch.columns[1]);
+            foreign_rows += (batch.rows - partitions.words().len()) as u64;
             for (partition, key) in partitions.spans().zip(keys.spans()) {
                 if let ([partition], Some(key)) = (&partitions.words()[partition.values], key.values.last()) {
                     entries.push(with_number(self.hasher.hash(mode, *partition as i32, keys.bytes_at(key)), position));
@@ -218,6 +240,7 @@ impl KeyIndex {
             }
         }
         runs.push(self.local.write_run(&mut entries)?);
+        self.foreign_rows.extend((foreign_rows > 0).then(|| (file.path.clone(), foreign_rows)));
         Ok(runs)
     }
 

@@ -24,7 +24,7 @@ impl KeyNames {
         self.0.is_empty()
     }
 
-    fn first<'a>(&'a self, names: &'a [String]) -> &'a [String] {
+    pub(super) fn first<'a>(&'a self, names: &'a [String]) -> &'a [String] {
         self.0.iter().find(|(renamed, _)| renamed == names).map_or(names, |(_, first)| first)
     }
 
@@ -64,7 +64,7 @@ impl KeyNames {
 }
 
 /// The names and the values' text of a JSON object.
-fn members(payload: &[u8]) -> Option<(Vec<String>, Vec<&str>)> {
+pub(super) fn members(payload: &[u8]) -> Option<(Vec<String>, Vec<&str>)> {
     let mut scanner = scanner(std::str::from_utf8(payload).ok()?);
     let mut names = Vec::new();
     let mut values = Vec::new();

@@ -9,8 +9,10 @@
 
 mod commit;
 mod create;
+mod ignored_ids;
 mod key_index;
 mod key_names;
+mod key_types;
 mod new_files;
 mod order;
 mod reconcile;
@@ -30,6 +32,8 @@ pub(crate) use self::key_index::KeyIndex;
 #[cfg(test)]
 pub(crate) use self::key_index::MAX_RUN_ENTRIES;
 pub(crate) use self::key_names::KeyNames;
+use self::key_types::KeyForm;
+pub(crate) use self::key_types::KeyTypes;
 use self::new_files::NewFiles;
 pub(crate) use self::reconcile::{LogKeys, LogScan};
 use self::upserts::Upserts;
@@ -52,8 +56,7 @@ const MAX_PENDING_FILES: usize = 256;
 /// The memory of a pending file's statistics, for each column.
 const PENDING_COLUMN_BYTES: usize = 200;
 const MAX_UNDECIDED_BYTES: usize = 64 << 10;
-const KEYLESS_DELETE: &str = "a delete has no key, so its row stays; give the source table a primary key, or set the \
-    connector's `message.key.columns`";
+const KEYLESS_REMEDY: &str = "give the source table a primary key, or set the connector's `message.key.columns`";
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
 const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
 
@@ -64,6 +67,8 @@ pub(crate) enum Need {
     Schema(SchemaId),
     Flush,
     Commit,
+    /// A search for column ids in the rows of an earlier release.
+    IdSearch,
     /// The topic belongs to a service, and must get no table or no further rows.
     Exclusion,
 }
@@ -112,6 +117,10 @@ struct Target {
     upserts: Upserts,
     /// The last header with column ids whose key has been checked for a rename.
     key_header: Option<Bytes>,
+    /// Those of the keys whose types have been checked, the newest first.
+    key_forms: Vec<KeyForm>,
+    /// An earlier release has written its last change events, and may have ignored their column ids.
+    needs_id_search: bool,
 }
 
 impl Writer {
@@ -225,7 +234,11 @@ impl Writer {
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
+        if self.target.as_ref().is_some_and(|it| it.needs_id_search) && debezium::ids_header(record).is_some() {
+            return Err(Need::IdSearch);
+        }
         self.follow_key_names(record)?;
+        self.follow_key_types(record)?;
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         let mut has_placeholder = false;
         match &mut self.target {
@@ -241,7 +254,7 @@ impl Writer {
                 has_placeholder = target.upserts.unchanged.len() > placeholders_before;
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
-                let is_keyless_delete = target.upserts.take_keyless_delete_mark();
+                let keyless_change = target.upserts.take_keyless_change();
                 let difference = target.rows.difference.take();
                 if target.upserts.take_truncate_mark() && is_local() {
                     let (partition, offset) = (record.partition.partition, record.offset);
@@ -249,8 +262,8 @@ impl Writer {
                         "the truncate at offset {offset} has removed only the rows of partition {partition}"
                     ));
                 }
-                if is_keyless_delete {
-                    self.differ(KEYLESS_DELETE.to_owned());
+                if let Some(cause) = keyless_change {
+                    self.differ(format!("{cause}; {KEYLESS_REMEDY}"));
                 }
                 if let Some(cause) = difference {
                     self.differ(cause);
@@ -332,6 +345,7 @@ impl Writer {
             Need::Table(mode) => self.create(mode).await,
             Need::Flush => self.flush().await,
             Need::Commit => self.commit().await,
+            Need::IdSearch => self.search_ignored_ids().await,
             Need::Schema(id) => fetch_schema(&self.lake, id).await,
             Need::Exclusion if self.has_table() => Err(Error::Unavailable(format!(
                 "the topic has a record of Connect or a Schema Registry, which may have secrets; remove the table with \
@@ -381,6 +395,8 @@ impl Target {
         // The rows of a table that was created in advance are from no event.
         rows.is_blank |= committed.commit.is_empty();
         rows.has_valid_types = mode.has_change_events();
+        rows.former_types = committed.former_types.clone();
+        let needs_id_search = rows.has_valid_types && !rows.is_blank && rows.renames.is_empty();
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),
             schema_id: table.metadata.current_schema_id,
@@ -391,8 +407,10 @@ impl Target {
             rows,
             pending: Vec::new(),
             pending_since_ms: None,
-            upserts: Upserts::new(hasher.with_names(&committed.key_names)),
+            upserts: Upserts::new(hasher.for_table(committed)),
             key_header: None,
+            key_forms: Vec::new(),
+            needs_id_search,
         })
     }
 

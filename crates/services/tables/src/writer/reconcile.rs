@@ -58,6 +58,7 @@ pub(crate) struct LogScan {
 pub(crate) struct LogKeys {
     /// Those with which the keys were hashed.
     key_names: KeyNames,
+    compares_values: bool,
     doubts: Doubts,
     /// Where the scan has ended.
     positions: Vec<Position>,
@@ -107,7 +108,7 @@ impl Writer {
         let Some(retention_ms) = self.topic.tombstone_retention_ms else { return };
         let log = self.topic.logs.get(partition as usize).copied().flatten();
         let delay_ms = self.lake.clock.now_ms() - self.progress.caught_up_ms;
-        if mode.has_change_events() && delay_ms > MIN_COMPACTION_DELAY_MS {
+        if delay_ms > MIN_COMPACTION_DELAY_MS {
             self.progress.compacted_below.extend(log.map(|log| (partition, log.end)));
         }
         // Without the whole log, a doubt can end in a condition, so a mere possibility is not enough.
@@ -167,6 +168,7 @@ impl Writer {
         doubts.gaps.retain(|partition| (*partition as usize) < positions.len());
         let keys = LogKeys {
             key_names: self.progress.key_names.clone(),
+            compares_values: self.progress.key_types.compares_values,
             doubts,
             starts: BTreeMap::new(),
             lost_below: self.progress.lost_below.clone(),
@@ -191,7 +193,9 @@ impl Writer {
 
     pub(crate) fn end_scan(&mut self, keys: LogKeys) {
         // Otherwise the doubts stay, and another scan begins.
-        self.log_keys = Some(keys).filter(|keys| keys.key_names == self.progress.key_names);
+        let is_comparable = keys.key_names == self.progress.key_names
+            && keys.compares_values == self.progress.key_types.compares_values;
+        self.log_keys = is_comparable.then_some(keys);
     }
 
     /// The scan that the next commit applies.

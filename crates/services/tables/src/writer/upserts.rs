@@ -27,6 +27,8 @@ const MAX_TOUCHED_KEYS: usize = 1 << 19;
 const MAX_UNCHANGED_ROWS: usize = 4096;
 
 const NO_KEY: &str = "the record has no key, so it replaces or deletes no row";
+const KEYLESS_DELETE: &str = "a delete has no key, so its row stays";
+const KEYLESS_UPDATE: &str = "an update has no key, so the earlier row stays beside the new one";
 
 /// The entry of a row. A delete before that row has the number below it, so sorting puts a key's events in their order.
 fn row_entry(key: Entry, row: usize) -> Entry {
@@ -68,7 +70,7 @@ pub(super) struct Upserts {
     /// The same with the number of pending files.
     flushed_truncates: BTreeMap<i32, usize>,
     has_truncate_mark: bool,
-    has_keyless_delete_mark: bool,
+    keyless_change: Option<&'static str>,
     /// See [`Findings::late_ms`].
     late_ms: Option<i64>,
 }
@@ -83,7 +85,7 @@ impl Upserts {
             buffered_truncates: BTreeMap::new(),
             flushed_truncates: BTreeMap::new(),
             has_truncate_mark: false,
-            has_keyless_delete_mark: false,
+            keyless_change: None,
             late_ms: None,
         }
     }
@@ -116,9 +118,9 @@ impl Upserts {
         take(&mut self.has_truncate_mark)
     }
 
-    /// Whether the last event was a delete without a key.
-    pub(super) fn take_keyless_delete_mark(&mut self) -> bool {
-        take(&mut self.has_keyless_delete_mark)
+    /// What has gone wrong, if the last event was an update or a delete without a key.
+    pub(super) fn take_keyless_change(&mut self) -> Option<&'static str> {
+        self.keyless_change.take()
     }
 
     /// Returns false if the record's row has an error.
@@ -143,12 +145,8 @@ impl Upserts {
                 self.buffered.push(KeyEvent { entry: delete_entry(key, row), time_ms });
                 Ok(true)
             }
-            (Event::Plain(value), Some(key)) => {
-                let is_exact = rows.append(record, &value)?;
-                self.buffered.push(KeyEvent { entry: row_entry(key, row), time_ms });
-                Ok(is_exact)
-            }
-            (Event::Insert(value) | Event::Row(value), Some(key)) => {
+            // A transform such as `ExtractNewRecordState` removes the envelope, but not the placeholders.
+            (Event::Plain(value) | Event::Insert(value) | Event::Row(value), Some(key)) => {
                 let is_exact = rows.append(record, &value)?;
                 self.buffered.push(KeyEvent { entry: row_entry(key, row), time_ms });
                 let fields = rows.data_fields().filter(|field| placeholder.is_last_of(field, &rows.batch.columns));
@@ -163,11 +161,16 @@ impl Upserts {
             // The source table has no primary key. Its inserts need none.
             (Event::Insert(value), None) => rows.append(record, &value),
             (Event::Delete, None) => {
-                self.has_keyless_delete_mark = true;
+                self.keyless_change = Some(KEYLESS_DELETE);
                 Ok(true)
             }
             // It follows such a delete.
             (Event::Plain(Value::Tombstone), None) if mode.has_change_events() => Ok(true),
+            (Event::Row(value @ (Value::Json(..) | Value::Typed(..))), None) => {
+                let is_exact = rows.append_with(record, &value, Some(NO_KEY))?;
+                self.keyless_change = Some(KEYLESS_UPDATE);
+                Ok(is_exact)
+            }
             (Event::Plain(value) | Event::Row(value), None) => rows.append_with(record, &value, Some(NO_KEY)),
         }
     }

@@ -1,0 +1,122 @@
+//! Decides whether a JSON value that does not fit its column is a stray value, or gets a further column.
+//!
+//! It gets one if its JSON Schema allows it, or if its field had a column of its type before a rebuild.
+
+use std::collections::BTreeSet;
+use std::hash::Hasher;
+
+use iceberg::{Field, Kind};
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+
+use super::evolve::MAX_COLUMNS;
+use super::strays::JsonType;
+use super::{Rows, sources};
+use crate::values::Shape;
+
+/// Each snapshot has all of them.
+const MAX_FORMER_TYPES: usize = 3 * MAX_COLUMNS;
+const TYPE_BITS: u32 = 0b111;
+
+/// The types of the columns before a rebuild. Each entry is the hash of a field's path, with the type in its lowest bits.
+/// A collision only gives a stray value a column.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FormerTypes(BTreeSet<u32>);
+
+impl FormerTypes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds the types of a schema's columns.
+    pub(crate) fn with(mut self, root: &Field) -> FormerTypes {
+        self.add_within(root, 0);
+        self
+    }
+
+    fn add_within(&mut self, parent: &Field, path: u32) {
+        for column in &parent.children {
+            let path = step(path, parent, column);
+            if self.0.len() < MAX_FORMER_TYPES {
+                self.0.insert(path | JsonType::of(column.kind) as u32);
+            }
+            self.add_within(column, path);
+        }
+    }
+
+    /// Once the log has been read again, only the types that a field of the table has lost are of use.
+    pub(crate) fn keep_lost(&mut self, root: &Field) {
+        if self.is_empty() {
+            return;
+        }
+        let present = FormerTypes::default().with(root).0;
+        let has_field = |entry: u32| present.range(entry & !TYPE_BITS..=entry | TYPE_BITS).next().is_some();
+        self.0.retain(|entry| has_field(*entry) && !present.contains(entry));
+    }
+
+    /// `path` begins with the root.
+    fn had(&self, path: &[&Field], found: JsonType) -> bool {
+        let mut hash = 0;
+        for pair in path.windows(2) {
+            hash = step(hash, pair[0], pair[1]);
+            // A string column may have had the text of any value.
+            if self.0.contains(&(hash | JsonType::String as u32)) {
+                return true;
+            }
+        }
+        self.0.contains(&(hash | found as u32))
+    }
+}
+
+/// The hash of a column's path, from that of its parent. It is stored, so it must not change.
+fn step(path: u32, parent: &Field, column: &Field) -> u32 {
+    let mut hasher = SipHasher13::new();
+    hasher.write(&path.to_le_bytes());
+    hasher.write(&[u8::from(parent.kind == Kind::Struct)]);
+    hasher.write(sources::source_name(column).as_bytes());
+    hasher.finish() as u32 & !TYPE_BITS
+}
+
+impl Rows {
+    /// Whether a value of the type `new`, which does not fit the column with this id, gets a further one.
+    #[cold]
+    pub(super) fn deserves_column(&self, id: i32, new: &Field, shape: Option<&Shape>) -> bool {
+        if self.has_valid_types && shape.is_none() {
+            return true;
+        }
+        let root = self.schema.root();
+        let path = [vec![root], sources::path_to(root, id)].concat();
+        let found = JsonType::of(new.kind);
+
+        // A declaration makes later values errors, but takes no column from those that had one.
+        if self.layout.is_chosen(id) {
+            return self.is_replayed && self.former_types.had(&path, found);
+        }
+        self.former_types.had(&path, found) || shape.is_some_and(|shape| allows(shape, &path, found))
+    }
+}
+
+/// Whether a JSON Schema leaves a field's type open, or declares this one. `path` begins with the root.
+fn allows(mut shape: &Shape, path: &[&Field], found: JsonType) -> bool {
+    for pair in path.windows(2) {
+        let inner = match (shape.kind, pair[0].kind) {
+            (Some(Kind::Struct), Kind::Struct) => {
+                let name = sources::source_name(pair[1]);
+                shape.children.iter().find(|member| member.name == name)
+            }
+            (Some(Kind::List), Kind::List) | (Some(Kind::Map), Kind::Map | Kind::Struct) => shape.children.last(),
+            _ => None,
+        };
+        let Some(inner) = inner else { return true };
+        shape = inner;
+    }
+
+    // A list of mixed values arrives as text.
+    while let (Some(Kind::List), [element], JsonType::String) = (shape.kind, &shape.children[..], found) {
+        shape = element;
+        if shape.kind.is_some_and(|kind| kind != Kind::List) {
+            return false;
+        }
+    }
+    shape.kind.is_none_or(|kind| JsonType::of(kind) == found)
+}

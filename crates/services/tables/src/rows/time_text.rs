@@ -1,0 +1,56 @@
+//! The text of dates and times, also of those that no column of their type can hold.
+
+use std::fmt::Write;
+
+use iceberg::Kind;
+
+const DAY_MICROS: i128 = 86_400_000_000;
+/// Debezium's days for PostgreSQL's `infinity` and `-infinity`.
+const INFINITE_DAYS: [i64; 2] = [2_146_033_979, -2_147_472_691];
+/// Its timestamps for them are at least this far from 0, in any unit.
+const MIN_INFINITE_COUNT: u64 = 9_223_372_036_825_200_000;
+/// The calendar repeats after 400 years.
+const CYCLE_DAYS: i128 = 146_097;
+
+/// ISO 8601, in which a year beyond 0 to 9999 has a sign, and the year 0 is 1 BC. A time beyond the day is a duration,
+/// such as `25:00:00`. `count` has days for a date, and otherwise units of `unit_micros`.
+pub(super) fn time_text(kind: Kind, count: i64, unit_micros: i64) -> Option<String> {
+    let is_infinite =
+        if kind == Kind::Date { INFINITE_DAYS.contains(&count) } else { count.unsigned_abs() >= MIN_INFINITE_COUNT };
+    let mut text = String::from(if count < 0 && (is_infinite || kind == Kind::Time) { "-" } else { "" });
+    if is_infinite {
+        return Some(text + "infinity");
+    }
+
+    let micros = i128::from(count) * i128::from(unit_micros);
+    match kind {
+        Kind::Date => write_date(count.into(), &mut text)?,
+        Kind::Time => write_clock(micros.abs(), &mut text)?,
+        _ => {
+            write_date(micros.div_euclid(DAY_MICROS), &mut text)?;
+            text.push('T');
+            write_clock(micros.rem_euclid(DAY_MICROS), &mut text)?;
+            text.extend((kind == Kind::TimestampTz).then_some('Z'));
+        }
+    }
+    Some(text)
+}
+
+fn write_date(days: i128, text: &mut String) -> Option<()> {
+    let [year, month, day] = data::time::date_of(days.rem_euclid(CYCLE_DAYS) as i64)?;
+    let year = i128::from(year) + 400 * days.div_euclid(CYCLE_DAYS);
+    let sign = match year {
+        ..0 => "-",
+        0..=9999 => "",
+        _ => "+",
+    };
+    write!(text, "{sign}{:04}-{month:02}-{day:02}", year.abs()).ok()
+}
+
+fn write_clock(micros: i128, text: &mut String) -> Option<()> {
+    let seconds = micros / 1_000_000;
+    let mut fraction = Vec::new();
+    data::time::write_fraction((micros % 1_000_000) as i64 * 1000, &mut fraction);
+    let fraction = String::from_utf8_lossy(&fraction);
+    write!(text, "{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60).ok()
+}

@@ -1,0 +1,97 @@
+//! The shape of a JSON Schema that Connect cannot express. Each type that it leaves open is inferred from the values.
+
+use iceberg::Kind;
+use serde_json::Value as Json;
+
+use super::{Budget, Shape};
+
+pub(super) fn shape(text: &str) -> Shape {
+    let Ok(root) = serde_json::from_str::<Json>(text) else { return Shape::default() };
+    let shape = Mapper { root: &root, references: Vec::new(), budget: Budget::default() }.shape_of(&root, 0);
+    // The members of the top-level object are columns, also where it is a map.
+    if shape.kind == Some(Kind::Map) { Shape::default() } else { shape }
+}
+
+struct Mapper<'a> {
+    root: &'a Json,
+    /// Those that enclose the next node.
+    references: Vec<&'a str>,
+    budget: Budget,
+}
+
+impl<'a> Mapper<'a> {
+    fn shape_of(&mut self, node: &'a Json, depth: usize) -> Shape {
+        if !self.budget.allows(depth) {
+            return Shape::default();
+        }
+        if let Some(reference) = node["$ref"].as_str() {
+            let root = self.root;
+            let target = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));
+            let Some(target) = target.filter(|_| !self.references.contains(&reference)) else {
+                return Shape::default();
+            };
+            self.references.push(reference);
+            let shape = self.shape_of(target, depth + 1);
+            self.references.pop();
+            return shape;
+        }
+
+        // A value fits all of these parts. Of a choice, only one with a single branch besides null says its type.
+        let choices = ["oneOf", "anyOf"].into_iter().filter_map(|keyword| node[keyword].as_array());
+        let choices = choices.filter_map(|branches| only(branches.iter().filter(|branch| branch["type"] != "null")));
+        let mut shape = self.own_shape(node, depth);
+        for part in node["allOf"].as_array().into_iter().flatten().chain(choices) {
+            shape = both(shape, self.shape_of(part, depth + 1));
+        }
+        Shape { is_inferred_too: true, ..shape }
+    }
+
+    fn own_shape(&mut self, node: &'a Json, depth: usize) -> Shape {
+        let name = match &node["type"] {
+            Json::Array(names) => only(names.iter().filter(|name| *name != "null")).and_then(Json::as_str),
+            Json::Null => node.get("properties").map(|_| "object"),
+            name => name.as_str(),
+        };
+        match (name, node["properties"].as_object()) {
+            (Some("string"), _) => Shape::of(Kind::String),
+            (Some("boolean"), _) => Shape::of(Kind::Boolean),
+            (Some("integer"), _) => Shape::of(Kind::Long),
+            (Some("number"), _) => Shape::of(Kind::Double),
+            // With `prefixItems`, `items` has the type of the further elements only.
+            (Some("array"), _) if node.get("prefixItems").is_some() => Shape::nested(Kind::List, [Shape::default()]),
+            (Some("array"), _) => Shape::nested(Kind::List, [self.shape_of(&node["items"], depth + 1)]),
+            (Some("object"), Some(properties)) => Shape::nested(
+                Kind::Struct,
+                properties.iter().map(|(name, it)| self.shape_of(it, depth + 1).named(name)),
+            ),
+            (Some("object"), None) if node.get("patternProperties").is_none() => {
+                match self.shape_of(&node["additionalProperties"], depth + 1) {
+                    Shape { kind: None, .. } => Shape::default(),
+                    value => Shape::nested(Kind::Map, [Shape::of(Kind::String), value]),
+                }
+            }
+            _ => Shape::default(),
+        }
+    }
+}
+
+fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|_| items.next().is_none())
+}
+
+/// The shape of a value that has both shapes.
+fn both(mut first: Shape, second: Shape) -> Shape {
+    match (first.kind, second.kind) {
+        (None, _) => return second,
+        (Some(Kind::Struct), Some(Kind::Struct)) => {}
+        _ => return first,
+    }
+    for member in second.children {
+        match first.position(&member.name) {
+            Some(index) if first.children[index].kind.is_none() => first.children[index] = member,
+            Some(_) => {}
+            None => first.children.push(member),
+        }
+    }
+    first
+}

@@ -1,0 +1,275 @@
+//! Keeps a row's identity when its key's schema changes, or reports that it cannot.
+//!
+//! Keys are compared by their bytes until a table has seen a second schema. From then on, keys in JSON are compared by
+//! their values, so `1`, `"1"` and the decimal 1.00 are one key.
+
+use std::hash::Hasher;
+
+use bytes::Bytes;
+use iceberg::Kind;
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+use vltava_client::ConsumerRecord;
+
+use super::key_names::members;
+use super::{KeyNames, Need, Writer};
+use crate::options::{Format, Mode};
+use crate::rows::text_of;
+use crate::values::debezium::key_payload;
+use crate::values::{Datum, Decoder, Encoding, Shape, Value, split_envelope};
+
+const MAX_SCHEMAS: usize = 16;
+const MAX_FIELDS: usize = 32;
+const ENVELOPE_START: &[u8] = b"{\"schema\"";
+/// The magic byte and the schema id.
+const FRAME_BYTES: usize = 5;
+
+/// The schemas of the keys that a table has seen. They are committed with the offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyTypes {
+    schemas: Vec<KeySchema>,
+    pub(crate) compares_values: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct KeySchema {
+    family: Family,
+    /// The hash of what else decides the bytes of a key.
+    details: u32,
+    /// The hash of each field's name, and its type.
+    fields: Vec<(u32, KeyType)>,
+}
+
+/// Only the keys of one family can be those of one source table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Family {
+    /// Connect's JSON, with the hash of the schema's name.
+    Envelope(u32),
+    Registry,
+    Schemaless,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum KeyType {
+    Integer,
+    Decimal,
+    Text,
+    Other(u32),
+}
+
+/// What the keys with one schema have in common. It is quick to compare.
+pub(super) enum KeyForm {
+    Start(Bytes),
+    /// JSON without a schema has this many quotes.
+    Quotes(usize),
+}
+
+impl KeyForm {
+    #[inline]
+    fn matches(&self, key: &[u8]) -> bool {
+        match self {
+            KeyForm::Start(start) => key.starts_with(start),
+            KeyForm::Quotes(count) => key[0] == b'{' && !key.starts_with(ENVELOPE_START) && quotes(key) == *count,
+        }
+    }
+}
+
+fn quotes(key: &[u8]) -> usize {
+    key.iter().map(|byte| usize::from(*byte == b'"')).sum()
+}
+
+/// It is stored, so it must not change.
+fn hash(bytes: impl AsRef<[u8]>) -> u32 {
+    let mut hasher = SipHasher13::new();
+    hasher.write(bytes.as_ref());
+    hasher.finish() as u32
+}
+
+fn is_decimal(shape: &Shape) -> bool {
+    matches!(shape.encoding, Encoding::Unscaled(_) | Encoding::VariableScale)
+}
+
+/// The fields of a key, or its only value.
+fn fields_of(shape: &Shape) -> Vec<&Shape> {
+    if shape.kind == Some(Kind::Struct) { shape.children.iter().map(|it| &**it).collect() } else { vec![shape] }
+}
+
+/// Tells apart the keys of several kinds of records in one topic.
+fn struct_name(envelope: &str) -> Option<String> {
+    let schema: serde_json::Value = serde_json::from_str(split_envelope(envelope)?.0).ok()?;
+    schema["name"].as_str().filter(|_| schema["type"] == "struct").map(str::to_owned)
+}
+
+impl KeyTypes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.schemas.is_empty()
+    }
+}
+
+impl KeySchema {
+    /// `start` is the key's text before its payload, or its schema id.
+    fn declared(mode: Mode, key: &[u8], start: &[u8], shape: &Shape) -> KeySchema {
+        let key_type = |field: &Shape| match field.kind {
+            _ if is_decimal(field) => KeyType::Decimal,
+            Some(Kind::Int | Kind::Long) => KeyType::Integer,
+            Some(Kind::String) => KeyType::Text,
+            kind => {
+                let name = kind.map(Kind::name).unwrap_or_default();
+                KeyType::Other(hash(if field.encoding == Encoding::Millis { name + " ms" } else { name }))
+            }
+        };
+        let scale = |field: &&Shape| if let Encoding::Unscaled(scale) = field.encoding { scale } else { -1 };
+        let fields = fields_of(shape);
+
+        // The keys of change events are compared without their schemas, and their renames are followed.
+        let is_plain = !mode.has_change_events();
+        let name = std::str::from_utf8(key).ok().filter(|_| is_plain).and_then(struct_name).unwrap_or_default();
+        let scales: Vec<u8> = fields.iter().map(scale).flat_map(i32::to_le_bytes).collect();
+        let field = |it: &&Shape| (if is_plain { hash(&it.name) } else { 0 }, key_type(it));
+        KeySchema {
+            family: if key[0] == b'{' { Family::Envelope(hash(name)) } else { Family::Registry },
+            details: if is_plain { hash(start) } else { hash(scales) },
+            fields: fields.iter().take(MAX_FIELDS).map(field).collect(),
+        }
+    }
+
+    fn inferred(key: &[u8]) -> Option<KeySchema> {
+        let field = |text: &&str| match text.as_bytes()[0] {
+            b'"' => (0, KeyType::Text),
+            b'{' => (0, KeyType::Decimal),
+            _ => (0, KeyType::Integer),
+        };
+        let fields = members(key)?.1.iter().take(MAX_FIELDS).map(field).collect();
+        Some(KeySchema { family: Family::Schemaless, details: 0, fields })
+    }
+
+    /// Whether each row's key has the same value in both schemas. A string without a schema may be a decimal's base64.
+    fn continues(&self, earlier: &KeySchema) -> bool {
+        let keeps_value = |(old, new): (&(u32, KeyType), &(u32, KeyType))| {
+            old == new
+                || (old.0 == new.0 && matches!((old.1, new.1), (KeyType::Integer, KeyType::Decimal | KeyType::Text)))
+        };
+        matches!(self.family, Family::Envelope(_))
+            && earlier.fields.len() == self.fields.len()
+            && earlier.fields.iter().zip(&self.fields).all(keeps_value)
+    }
+}
+
+/// The bytes that identify a key's row, whatever its types were at the time. `None` unless the key is JSON with fields or
+/// with a schema.
+pub(super) fn identity_by_value(mode: Mode, key_names: &KeyNames, key: &[u8]) -> Option<Vec<u8>> {
+    let envelope = std::str::from_utf8(key).ok().filter(|_| key.starts_with(ENVELOPE_START));
+    if envelope.is_none() && !mode.has_change_events() {
+        return None;
+    }
+    let payload = key_payload(key);
+    let only_value = || Some((Vec::new(), vec![std::str::from_utf8(payload).ok().filter(|_| envelope.is_some())?]));
+    let (names, texts) = members(payload).or_else(only_value)?;
+
+    let decoded = envelope.and_then(|text| Decoder::new(None).envelope(text));
+    let decimal = |index: usize| {
+        let Some(Value::Typed(datum, shape)) = &decoded else { return None };
+        let (field, datum) = match (names.get(index), datum) {
+            (Some(name), Datum::Items(items)) if shape.kind == Some(Kind::Struct) => {
+                let position = shape.children.iter().position(|field| field.name == *name)?;
+                (&*shape.children[position], items.get(position)?)
+            }
+            _ => (&**shape, datum),
+        };
+        let text = text_of(field, datum).filter(|_| is_decimal(field))?;
+        Some(if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &*text }.to_owned())
+    };
+    let value = |(index, text): (usize, &&str)| {
+        let digits = text.trim_matches('"');
+        decimal(index).unwrap_or_else(|| if digits.parse::<i128>().is_ok() { digits } else { *text }.to_owned())
+    };
+    let values: Vec<String> = texts.iter().enumerate().map(value).collect();
+
+    let schema_name = envelope.filter(|_| !mode.has_change_events()).and_then(struct_name);
+    Some(serde_json::to_vec(&(schema_name, key_names.first(&names), values)).expect("they are strings"))
+}
+
+impl Writer {
+    /// Notes the schema of the record's key.
+    #[inline]
+    pub(super) fn follow_key_types(&mut self, record: &ConsumerRecord) -> Result<(), Need> {
+        let (Some(target), Some(key)) = (&self.target, record.key.as_ref()) else { return Ok(()) };
+        let may_have_types = match (target.mode, &key[..]) {
+            (Mode::Append | Mode::UpsertByPartition, _) => false,
+            (mode, [b'{', ..]) => mode.has_change_events() || key.starts_with(ENVELOPE_START),
+            (Mode::ChangesByNumber, _) if key.len() == size_of::<i64>() => false,
+            (_, [0, 0, 0, 0, 0, ..]) => false,
+            // Other binary keys can start like a schema id.
+            (Mode::Upsert, [0, 0, _, _, _, _, ..]) => {
+                let has_registry = matches!(self.topic.options.format, Format::Auto | Format::Registry);
+                has_registry && key.len() != size_of::<i64>() && matches!(record.value.as_deref(), Some([0, 0, ..]))
+            }
+            (_, key) => matches!(key, [0, 0, _, _, _, _, ..]),
+        };
+        if !may_have_types || target.key_forms.iter().any(|form| form.matches(key)) {
+            return Ok(());
+        }
+        self.follow_new_key_form(record, key, target.mode)
+    }
+
+    #[cold]
+    fn follow_new_key_form(&mut self, record: &ConsumerRecord, key: &Bytes, mode: Mode) -> Result<(), Need> {
+        let start = match key[0] {
+            b'{' => {
+                std::str::from_utf8(key).ok().and_then(split_envelope).map(|(_, rest)| &key[..key.len() - rest.len()])
+            }
+            _ => Some(&key[..FRAME_BYTES]),
+        };
+        let schema = match start {
+            Some(start) => {
+                let as_value = ConsumerRecord { value: Some(key.clone()), headers: Vec::new(), ..record.clone() };
+                match self.decoder.decode(&as_value, Format::Auto).map_err(Need::Schema)? {
+                    Value::Typed(_, shape) | Value::Json(_, Some(shape)) => {
+                        Some(KeySchema::declared(mode, key, start, &shape))
+                    }
+                    _ => None,
+                }
+            }
+            None => KeySchema::inferred(key).filter(|_| mode.has_change_events()),
+        };
+        if let Some(schema) = schema.filter(|it| !self.progress.key_types.schemas.contains(it)) {
+            self.add_key_schema(schema)?;
+        }
+
+        let forms = &mut self.target.as_mut().expect("the caller has its mode").key_forms;
+        forms.truncate(MAX_SCHEMAS - 1);
+        forms.insert(0, start.map_or_else(|| KeyForm::Quotes(quotes(key)), |it| KeyForm::Start(it.to_vec().into())));
+        Ok(())
+    }
+
+    fn add_key_schema(&mut self, schema: KeySchema) -> Result<(), Need> {
+        let target = self.target.as_mut().expect("the caller has its mode");
+        let types = &mut self.progress.key_types;
+        let relatives = || types.schemas.iter().filter(|earlier| earlier.family == schema.family);
+        let is_change = relatives().next().is_some();
+        let keeps_rows = !is_change || relatives().any(|earlier| schema.continues(earlier));
+
+        if is_change && schema.family != Family::Registry && !types.compares_values {
+            // The keys' hashes change, so the pending ones are committed first.
+            if target.has_rows() {
+                return Err(Need::Commit);
+            }
+            types.compares_values = true;
+            target.upserts.hasher.compares_values = true;
+            self.log_keys = None;
+        }
+        types.schemas.truncate(MAX_SCHEMAS - 1);
+        types.schemas.insert(0, schema);
+
+        if !keeps_rows {
+            self.differ(format!(
+                "the schema of the keys has changed, so later records may not replace or delete the earlier rows; run \
+                 `vltava tables empty {}`, and take a new snapshot of the source",
+                self.topic.name
+            ));
+        }
+        Ok(())
+    }
+}
