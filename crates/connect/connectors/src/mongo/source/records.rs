@@ -131,7 +131,8 @@ impl Records {
             skip("it has no `ns.db`, from which its topic is made");
             return Ok(None);
         };
-        if self.is_document_only && matches!(parts.operation, Some("drop" | "dropDatabase" | "rename")) {
+        let is_removed = matches!(parts.operation, Some("drop" | "dropDatabase" | "rename"));
+        if self.is_document_only && is_removed && !parts.ns.is_some_and(replacements::is_temporary) {
             let message = "a collection was dropped or renamed, and its documents get no records; copy it again";
             self.config.warnings().copy_differs(&format!("{topic} (dropped)"), None, message);
         }

@@ -107,6 +107,6 @@ impl Watcher {
 }
 
 /// Whether it is the collection that `$out` fills and then renames.
-fn is_temporary(namespace: &RawDocument) -> bool {
+pub(super) fn is_temporary(namespace: &RawDocument) -> bool {
     namespace.get_str("coll").is_ok_and(|name| name.starts_with("tmp.agg_out."))
 }
