@@ -116,7 +116,7 @@ async fn service_that_would_not_start_fails_the_check_of_its_node() {
     let node = ["listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", "vltava.metrics.listener="];
     for key in ["vltava.registry.csrf.prevention.enable=true", &listener] {
         let (has_passed, text) = check("serve --offline", &[node[0], node[1], key], "");
-        assert!(!has_passed && text.contains("would run without its registry service"), "{text}");
+        assert!(!has_passed && text.contains("the registry service: it would not start"), "{text}");
     }
 }
 

@@ -166,7 +166,11 @@ fn reported_principal(tags: &UnknownTags) -> Result<Option<Principal>, Failure> 
     principal.map(Some).ok_or_else(|| Failure::Unavailable("the response has an invalid principal".to_owned()))
 }
 
-pub(crate) async fn call<R: Request>(stream: &mut dyn Stream, version: i16, request: &R) -> Result<R::Response, Failure> {
+pub(crate) async fn call<R: Request>(
+    stream: &mut dyn Stream,
+    version: i16,
+    request: &R,
+) -> Result<R::Response, Failure> {
     fn failed(error: impl std::fmt::Display) -> Failure {
         Failure::Unavailable(error.to_string())
     }

@@ -216,7 +216,9 @@ mod tests {
     fn every_restriction_stops_the_start_under_every_prefix() {
         for (name, restricts, _) in UNSUPPORTED {
             for prefix in ["", "kafka.rest.", "schema.registry.", "listener.name.https."] {
-                let error = checked(&format!("authentication.method=BASIC access.control.allow.origin=* {prefix}{name}=x")).unwrap_err();
+                let error =
+                    checked(&format!("authentication.method=BASIC access.control.allow.origin=* {prefix}{name}=x"))
+                        .unwrap_err();
                 assert!(error.0.starts_with(&format!("`{prefix}{name}`")), "{error}");
             }
             let inert = if let UnlessItIs(inert) = restricts { inert } else { "" };

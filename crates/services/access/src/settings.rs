@@ -238,7 +238,8 @@ fn authentication(
 }
 
 fn check_of(login: &Login, properties: &Properties, server: &ServerConfig) -> Option<LoginCheck> {
-    let has_own_keys = [LOGIN_SERVERS, LOGIN_PROTOCOL, LOGIN_MECHANISM].iter().any(|key| get(properties, key).is_some());
+    let has_own_keys =
+        [LOGIN_SERVERS, LOGIN_PROTOCOL, LOGIN_MECHANISM].iter().any(|key| get(properties, key).is_some());
     let takes_certificates = server.tls.as_ref().is_some_and(|tls| tls.requests_certificates());
     if !has_own_keys && (login.password_mechanism.is_some() || takes_certificates) {
         return None;

@@ -95,7 +95,9 @@ impl<'a> Keys<'a> {
         let name = self.name(key);
         // Earlier versions ignored this prefix, so a file that has worked may have a stale key.
         let remedy = match name.starts_with(OVERRIDE_PREFIX) {
-            true => format!("; it overrides `{}{key}`, so correct it, or remove the `{OVERRIDE_PREFIX}*` keys", self.prefix),
+            true => {
+                format!("; it overrides `{}{key}`, so correct it, or remove the `{OVERRIDE_PREFIX}*` keys", self.prefix)
+            }
             false => String::new(),
         };
         ConfigError(format!("`{name}`: {cause}{remedy}"))

@@ -62,7 +62,7 @@ async fn check(
         failures.extend(services::port_failures(&checked.services, file.is_some()));
     }
     for (name, cause) in failures {
-        findings.add_error(format!("the node would run without its {name} service"), cause);
+        findings.add_error(format!("the {name} service"), format!("it would not start: {cause}"));
     }
     for service in &checked.services {
         if let Some(problem) = exposure::in_node(&service.http, settings) {

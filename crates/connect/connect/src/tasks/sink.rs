@@ -303,7 +303,12 @@ impl Sink {
 
     async fn poll_failed(&mut self, error: &ConsumerError) -> Result<()> {
         // A failed connection, such as a rejected login, has no error code of its own.
-        if let ConsumerError::Group { code: vltava_client::ErrorCode::UnknownServerError, message: Some(cause), group } = error {
+        if let ConsumerError::Group {
+            code: vltava_client::ErrorCode::UnknownServerError,
+            message: Some(cause),
+            group,
+        } = error
+        {
             return Err(Error::failed(format!("cannot join the group {group}: {cause}")));
         }
         let is_corrupt = matches!(error, ConsumerError::Corrupt { .. });

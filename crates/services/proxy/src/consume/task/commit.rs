@@ -32,7 +32,7 @@ pub(super) enum Commit {
 
 fn reassigned() -> Error {
     Code::IllegalState.with(
-        "the group has reassigned the instance's partitions, so their uncommitted records are delivered again. Read on. \
+        "the group has reassigned the instance's partitions, so their uncommitted records are delivered again. \
          To keep the partitions, send the next request before the token expires and within consumer.max.poll.interval.ms",
     )
 }
