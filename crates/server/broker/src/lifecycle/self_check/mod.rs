@@ -230,7 +230,11 @@ impl SelfCheck {
     fn disconnect_clients(&mut self) {
         let (now, misleads) = (self.node.clock.monotonic(), self.node.fitness.misleads_clients());
         if let Some(broker) = &self.node.broker {
-            broker.partitions.activity().is_replaced.store(misleads, Ordering::Relaxed);
+            let was_replaced = broker.partitions.activity().is_replaced.swap(misleads, Ordering::Relaxed);
+            if misleads && !was_replaced {
+                // The leaders have just moved, so the pause after an earlier disconnect must not apply.
+                self.disconnect = None;
+            }
         }
 
         // A fetch that is blocked on the disk does not hold up the metadata, but its client waits too.
