@@ -199,14 +199,15 @@ impl LogDirectory {
         replays: &Replays<'_>,
     ) -> Result<(), DirectoryError> {
         let cleaned_to = self.cleaned_to().map_err(|error| self.unwritten(names::CLEANED_TO, &error))?;
+        let log_starts = self.read_offsets(names::LOG_STARTS).map_err(|it| self.unwritten(names::LOG_STARTS, &it))?;
         let mut unplaced: BTreeMap<u64, (&Target, BTreeMap<Offset, Vec<u8>>)> =
             targets.iter().map(|target| (target.token, (target, BTreeMap::new()))).collect();
         for file in files.iter() {
             file.each_entry(&self.disk, |token, entry| {
                 let Some((target, batches)) = unplaced.get_mut(&token) else { return Ok(()) };
-                // The line says nothing about the records of an earlier topic, or of a removed directory.
-                let cleaned = cleaned_to.get(&target.name.partition).filter(|_| target.has_log);
-                let kept_from = target.first_offset.max(cleaned.copied().unwrap_or(0));
+                // The lines say nothing about the records of an earlier topic, or of a removed directory.
+                let lines = [&cleaned_to, &log_starts].into_iter().filter_map(|it| it.get(&target.name.partition));
+                let kept_from = lines.filter(|_| target.has_log).copied().fold(target.first_offset, Offset::max);
                 let is_obsolete = offsets_of(entry.bytes).is_none_or(|offsets| offsets.end <= kept_from);
                 if !is_obsolete && !replays.get(&token).is_some_and(|(_, replay)| entry.is_in(&replay.file)) {
                     let found = Batches::stored(entry.bytes).flatten();

@@ -9,8 +9,9 @@ use runtime::Entry;
 use types::Offset;
 
 use super::find_segments;
+use super::overlap::{Overlap, check_overlap, keep_segment};
 use crate::error::StorageError;
-use crate::log::discarded::intact_batches;
+use crate::log::discarded::{Keep, intact_batches};
 use crate::log::gaps::GapLimits;
 use crate::names;
 use crate::segment::{Headers, Home, Segment, Step};
@@ -28,13 +29,23 @@ pub(super) fn join_segments(
     files: &[Entry],
     closed: &[(Offset, u64)],
     log_start: Offset,
+    keep: Keep<'_>,
 ) -> Result<Vec<Range<Offset>>, StorageError> {
     let (mut segments, _) = find_segments(home, files);
     let mut holes = Vec::new();
     // A log without limits may have gaps anywhere.
     let gaps_end = GapLimits::in_files(files).map_or(Offset::MAX, GapLimits::end);
+    let was_closed = |segment: &Segment| closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_ok();
+    // The base offset of the last segment whose overlap was checked, and the result.
+    let mut checked: Option<(Offset, Overlap)> = None;
     let mut index = 0;
     while let [segment, next, ..] = &segments[index..] {
+        // The indexes of a leftover segment can be from another moment than its batches, and no scan rebuilds them.
+        if !closed.is_empty() && closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_err() {
+            home.remove(&segment.name(names::OFFSET_INDEX))?;
+            home.remove(&segment.name(names::TIME_INDEX))?;
+        }
+
         let (mut position, mut end) = whole_batches(segment, Offset::MAX)?;
         let is_incomplete = position < segment.size();
         if is_incomplete && intact_batches(home, segment, position)?.is_some() {
@@ -45,7 +56,32 @@ pub(super) fn join_segments(
 
         if end > next.base_offset {
             let is_current = closed.binary_search(&(segment.base_offset, segment.size())).is_ok();
+            if was_closed(next) && !was_closed(segment) {
+                keep_segment(home, segment, keep)?;
+                remove(home, segment)?;
+                segments.remove(index);
+                continue;
+            }
+
+            let overlap = match checked {
+                // A leftover has nothing that the log needs, and two segments of one shutdown never overlap.
+                _ if !closed.is_empty() && !was_closed(next) => Overlap::Merged,
+                _ if is_current => Overlap::Corrupt,
+                Some((base_offset, overlap)) if base_offset == segment.base_offset => overlap,
+                _ => check_overlap(segment, &segments[index + 1..])?,
+            };
+            if overlap == Overlap::Corrupt {
+                index += 1;
+                continue;
+            }
+            if closed.is_empty() {
+                checked = Some((segment.base_offset, overlap));
+            }
+
             if is_current || whole_batches(next, Offset::MAX)?.1 <= end {
+                if overlap == Overlap::Unconfirmed {
+                    keep_segment(home, next, keep)?;
+                }
                 remove(home, next)?;
                 segments.remove(index + 1);
                 continue;
@@ -80,7 +116,7 @@ fn whole_batches(segment: &Segment, limit: Offset) -> Result<(u64, Offset), Stor
 
 fn remove(home: &Home, segment: &Segment) -> Result<(), StorageError> {
     let partition = &home.partition;
-    tracing::warn!(%partition, segment = segment.base_offset, "removing a copied segment that the one before it has replaced");
+    tracing::warn!(%partition, segment = segment.base_offset, "removing a copied segment that another one has replaced");
     for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
         home.remove(&segment.name(kind))?;
     }
