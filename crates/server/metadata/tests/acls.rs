@@ -137,3 +137,21 @@ fn filters_with_a_name_do_not_count_the_other_acls() {
     assert!(delete_by(&mut cluster, filters).iter().all(Result::is_ok));
     assert!(cluster.image().acls().is_empty());
 }
+
+#[test]
+fn lookups_that_find_nothing_count_as_visits() {
+    let mut cluster = Cluster::of(version("4.3"), 1);
+    let raw = RawFilter {
+        resource_type: 2,
+        resource_name: Some("x".repeat(255).into()),
+        pattern_type: 2,
+        principal: None,
+        host: None,
+        operation: 1,
+        permission_type: 1,
+    };
+    let filter = AclFilter::read(raw).unwrap();
+
+    assert_eq!(delete_by(&mut cluster, vec![filter.clone(); 2]), [Ok(0), Ok(0)]);
+    assert_eq!(delete_by(&mut cluster, vec![filter; 1_000])[0], Err(ErrorCode::InvalidRequest));
+}

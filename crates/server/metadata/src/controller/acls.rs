@@ -20,6 +20,8 @@ pub const MAX_ACLS_PER_REQUEST: usize = 10_000;
 const MAX_REPEATED_BYTES: usize = 4 * 1024 * 1024;
 /// The most ACLs that the filters of one deletion may visit, while everything else waits for the controller.
 const MAX_VISITS: usize = 2_000_000;
+/// A look-up of a name searches the index, so it counts as several visits, even if it finds nothing.
+const VISITS_PER_LOOKUP: usize = 8;
 /// About what an entry takes in an answer beside its texts.
 const TOLD_BYTES: usize = 256;
 
@@ -94,11 +96,22 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
     AclHost::parse(&acl.host).map(|_| ()).or_else(|malformed| refuse(ErrorCode::InvalidRequest, malformed.to_string()))
 }
 
+/// Counts the look-ups of the filters and the ACLs that these find, and stops at the limit.
+fn visits_too_many(draft: &Draft<'_>, filters: &[AclFilter]) -> bool {
+    let limit = MAX_VISITS.max(draft.image().acls().len());
+    let after_lookups = filters.iter().try_fold(limit, |left, filter| {
+        let lookups = filter.names().map_or(1, |names| names.len());
+        left.checked_sub(lookups * VISITS_PER_LOOKUP)
+    });
+    let Some(left) = after_lookups else { return true };
+
+    let candidates = filters.iter().flat_map(|filter| draft.image().acl_candidates(filter));
+    candidates.take(left + 1).count() > left
+}
+
 pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {
     // One filter is always allowed, whatever it visits.
-    let limit = MAX_VISITS.max(draft.image().acls().len());
-    let candidates = command.filters.iter().flat_map(|filter| draft.image().acl_candidates(filter));
-    if candidates.take(limit + 1).count() > limit {
+    if command.filters.len() > 1 && visits_too_many(draft, &command.filters) {
         let message = "Too many filters for the current number of ACLs: send fewer filters per request, or give each \
                        a resource name and a principal.";
         return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
