@@ -80,14 +80,15 @@ impl<T> ByPartition<T> {
 
 impl<T: WithText> ByPartition<T> {
     pub(crate) fn insert(&mut self, group: &Str, topic: &Str, partition: i32, value: T) {
-        let topics = child(&mut self.groups, group);
+        let (group, topics) = child(&mut self.groups, group);
         if topics.is_empty() {
             self.bytes += GROUP_BYTES + group.len();
         }
-        let partitions = child(topics, topic);
+        let (topic, partitions) = child(topics, topic);
         if partitions.is_empty() {
             self.bytes += TOPIC_BYTES + topic.len();
-            self.readers.insert((topic.detached(), group.detached()));
+            // The index shares the buffers of the keys, so each name is charged once.
+            self.readers.insert((topic, group));
         }
         self.bytes += PARTITION_BYTES + value.text_bytes();
         match partitions.insert(partition, value) {
@@ -115,13 +116,13 @@ impl<T: WithText> ByPartition<T> {
     }
 }
 
-/// What stands under a name, made under a copy of the name if need be.
-fn child<'m, V: Default>(map: &'m mut BTreeMap<Str, V>, name: &Str) -> &'m mut V {
+/// The map's own key for a name, and its value. A missing one is created under a copy of the name.
+fn child<'m, V: Default>(map: &'m mut BTreeMap<Str, V>, name: &Str) -> (Str, &'m mut V) {
     let key = match map.get_key_value(name.as_str()) {
         Some((key, _)) => key.clone(),
         None => name.detached(),
     };
-    map.entry(key).or_default()
+    (key.clone(), map.entry(key).or_default())
 }
 
 #[cfg(test)]
@@ -147,6 +148,18 @@ mod tests {
         assert_eq!(values.bytes(), MOST_BYTES + 7);
         values.remove("g", "topic", 1);
         assert_eq!(values.bytes(), 0);
+    }
+
+    #[test]
+    fn index_shares_the_names_of_the_maps() {
+        let mut values = ByPartition::default();
+        for topic in ["a", "b"] {
+            values.insert(&Str::from("group"), &Str::from(topic), 0, 'a');
+        }
+
+        let kept: Vec<_> = values.iter().map(|(group, topic, ..)| (topic.as_ptr(), group.as_ptr())).collect();
+        let indexed: Vec<_> = values.readers.iter().map(|(topic, group)| (topic.as_ptr(), group.as_ptr())).collect();
+        assert_eq!(indexed, kept);
     }
 
     #[test]
