@@ -45,9 +45,26 @@ fn are_whole_frames(mut bytes: &[u8]) -> bool {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("the frame declares a size of {announced} bytes; between 1 and {limit} are allowed")]
-    Length { announced: i64, limit: usize },
+    Length {
+        announced: i64,
+        limit: usize,
+        /// No frame came before this one.
+        is_first: bool,
+        /// The two bytes after the length, if they have arrived.
+        api_key: Option<i16>,
+    },
     #[error("the client probably uses TLS, but this listener does not: check its security.protocol and the port")]
     Tls,
+}
+
+impl FrameError {
+    /// The size of a Kafka request that exceeds the limit. `None` for the first bytes of another protocol, which also
+    /// read as a large length. A connection that gets to its second frame has sent a valid request.
+    pub(crate) fn request_size(&self, is_api_key: impl FnOnce(i16) -> bool) -> Option<usize> {
+        let FrameError::Length { announced, limit, is_first, api_key } = *self else { return None };
+        let is_kafka = !is_first || api_key.is_some_and(is_api_key);
+        usize::try_from(announced).ok().filter(|&size| is_kafka && size > limit)
+    }
 }
 
 /// What the cutter can say now.
@@ -90,6 +107,8 @@ pub(crate) struct Frames {
     burst: usize,
     /// The right to the second half of a wide buffer.
     wide: Option<Permit>,
+    /// No frame has been cut yet.
+    is_first: bool,
 }
 
 impl Frames {
@@ -106,6 +125,7 @@ impl Frames {
             hint: 0,
             burst: 0,
             wide: None,
+            is_first: true,
         }
     }
 
@@ -228,7 +248,11 @@ impl Frames {
             Ok(length) if length >= self.min_length && length <= self.limit => length,
             // The header of a TLS record: a handshake, in protocol version 3.x.
             _ if matches!(prefix, [0x16, 0x03, 0..=4, _]) => return Err(FrameError::Tls),
-            _ => return Err(FrameError::Length { announced: announced.into(), limit: self.limit }),
+            _ => {
+                let api_key = self.buffer[PREFIX..].first_chunk::<2>().map(|key| i16::from_be_bytes(*key));
+                let is_first = self.is_first;
+                return Err(FrameError::Length { announced: announced.into(), limit: self.limit, is_first, api_key });
+            }
         };
         Ok(if self.buffer.len() >= PREFIX + length { self.take(length) } else { self.make_room_for(PREFIX + length) })
     }
@@ -239,6 +263,7 @@ impl Frames {
         if is_counted && !self.covers(length) {
             return Cut::WantsBudget(length);
         }
+        self.is_first = false;
         let whole = PREFIX + length;
         self.hint = if length > FIRST_BUFFER { (whole + FIRST_BUFFER).min(MODEST_FRAME) } else { 0 };
         let mut frame = self.buffer.split_to(whole).freeze();
@@ -326,6 +351,23 @@ mod tests {
             }
             assert_eq!(received, ["one", "three"]);
         }
+    }
+
+    #[test]
+    fn only_a_kafka_request_exceeds_the_size_limit() {
+        let size = |bytes: &[u8]| {
+            let mut frames = Frames::new(100, Budget::new(1_000));
+            feed(&mut frames, bytes);
+            while let Ok(Cut::Frame(_)) = frames.cut() {}
+            frames.cut().unwrap_err().request_size(|key| key == 18)
+        };
+        assert_eq!(size(&[3, 0, 0, 0x2a]), None);
+        assert_eq!(size(&[3, 0, 0, 0x2a, 0x25, 0xe0]), None);
+        assert_eq!(size(b"GET / HTTP/1.1"), None);
+        assert_eq!(size(&[0xff, 0, 0, 0, 0, 18]), None);
+
+        assert_eq!(size(&[0, 0, 1, 0, 0, 18]), Some(256));
+        assert_eq!(size(&[0, 0, 0, 2, 0, 18, 0, 0, 1, 0]), Some(256));
     }
 
     #[test]

@@ -19,7 +19,6 @@ use tracing::{debug, info, warn};
 
 use crate::connection::{Bounds, Connection};
 use crate::end::End;
-use crate::frames::FrameError;
 use crate::holdings::{Holding, Holdings, Scarce};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{ConnectionInfo, Entrance, Service};
@@ -211,7 +210,7 @@ impl Listener {
                 Ok(encrypted) => {
                     // Shaking hands is a part of logging in.
                     limits.admission.patience = limits.admission.patience.saturating_sub(accepted.elapsed());
-                    serve(encrypted, info, limits, service, stops, &holding).await
+                    serve(encrypted, info, limits, service.clone(), stops, &holding).await
                 }
                 Err(end) => end,
             };
@@ -220,7 +219,7 @@ impl Listener {
                 Some(Scarce::Places) => End::Displaced,
                 None => end,
             };
-            note_limit(&end, &holding);
+            note_limit(&end, &holding, &*service);
             drop(holding);
             drop(place);
             report(id, peer, end);
@@ -293,23 +292,20 @@ async fn serve<S: Service>(
 }
 
 /// Notes the limit that has ended a connection, if one has.
-fn note_limit(end: &End, holding: &Holding) {
+fn note_limit(end: &End, holding: &Holding, service: &impl Service) {
     let rejections = holding.rejections();
-    match *end {
+    match end {
         End::Stalled if holding.is_admitted() => rejections.note(&limits::REQUEST_MEMORY),
         End::Stalled => rejections.note(&limits::LOGIN_MEMORY),
         End::Deaf => rejections.note(&limits::RESPONSE_MEMORY),
-        End::Frame(FrameError::Length { announced, limit }) if announced > limit as i64 && !is_text(announced) => {
-            let limit = if holding.is_admitted() { &limits::REQUEST_SIZE } else { &limits::LOGIN_SIZE };
-            rejections.note_for(limit, "", announced as usize);
-        }
+        End::Frame(error) => match error.request_size(|key| service.is_api_key(key)) {
+            Some(size) if holding.is_admitted() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
+            // An unauthenticated client must not choose the value in the remedy.
+            Some(_) => rejections.note(&limits::LOGIN_SIZE),
+            None => {}
+        },
         _ => {}
     }
-}
-
-/// The first bytes of another protocol, such as `GET `, read as a large length. No limit is too low for those.
-fn is_text(length: i64) -> bool {
-    (length as u32).to_be_bytes().iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
 }
 
 fn report(id: u64, peer: SocketAddr, end: End) {

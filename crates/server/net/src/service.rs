@@ -143,6 +143,9 @@ pub trait Service: Send + Sync + 'static {
     /// What kind of request this is: by it the program knows the answer again in [`Service::sent_late`].
     fn kind(&self, frame: &[u8]) -> i16;
 
+    /// Whether this number is the key of a known API.
+    fn is_api_key(&self, key: i16) -> bool;
+
     /// A frame has arrived. The reply is polled once before the next frame of the connection is looked at, so whatever
     /// it does before its first wait happens in the order of the requests.
     fn call(&self, session: &Arc<Self::Session>, frame: Bytes) -> Reply;

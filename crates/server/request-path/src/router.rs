@@ -89,6 +89,10 @@ impl Service for Router {
         frame.first_chunk().map_or(-1, |number| i16::from_be_bytes(*number))
     }
 
+    fn is_api_key(&self, key: i16) -> bool {
+        Api::from_code(key).is_some()
+    }
+
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
         let is_first = session.note_arrival();

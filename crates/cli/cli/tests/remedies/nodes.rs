@@ -9,7 +9,7 @@ use testkit::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use wire::{ApiVersionsRequest, FindCoordinatorRequest};
+use wire::{ApiVersionsRequest, FetchRequest, FindCoordinatorRequest, fetch_request};
 
 use super::{Operator, VLTAVA, start_node};
 
@@ -92,6 +92,19 @@ async fn rejected_work_names_its_key_and_passes_after_the_command() {
     let _restarted = operator.spawn(condition["command"].as_str().unwrap());
     operator.wait_until_cleared("limit-reached").await;
     operator.run("vltava topics create wide --partitions 150");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejection_at_a_fixed_limit_is_reported_with_its_name() {
+    // With a small budget, the memory for decoding would reject the request first.
+    let node = start_node(&[("vltava.memory.bytes", "2147483648")]).await;
+    let partitions = vec![fetch_request::Partition::default(); 101_000];
+    let topic = fetch_request::Topic { topic: "t".into(), partitions, ..Default::default() };
+    let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
+    assert!(Client::connect(node.address()).await.try_ask(4, &request).await.is_err());
+
+    let condition = Operator::of(node.address()).wait_for("fixed-limit-reached").await;
+    assert_eq!(condition["subject"]["key"], "fetch-partitions");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
