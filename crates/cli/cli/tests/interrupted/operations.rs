@@ -121,6 +121,7 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     let migration = operator.json("check-migration --strict", 0).await;
     assert_eq!(migration["ready"], true);
     assert_eq!(migration["memory_budget"]["bytes"], 256 << 20);
+    assert_eq!(migration["memory_budget"]["not_counted"], json!(["connections", "producers", "segments"]));
 
     cluster.stop(3).await;
     cluster.await_metadata().await;

@@ -20,6 +20,8 @@ const MEMBER_PARTITION_BYTES: usize = 72;
 const TRANSACTIONAL_ID_BYTES: usize = 1_024;
 /// The lengths, timeouts and versions of a member in a classic group's record.
 const MEMBER_RECORD_BYTES: usize = 32;
+/// What also takes memory, but is not part of the estimate.
+const NOT_COUNTED: [&str; 3] = ["connections", "producers", "segments"];
 
 /// The size of a group. The greatest is the one with the largest record, and then the one with the most members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,9 +144,13 @@ impl Needs {
             size::format(bytes as u64),
             size::format(2 * bytes as u64),
         ));
+        report.line(format!("not counted    {}: add memory for them", NOT_COUNTED.join(", ")));
         let limits: serde_json::Map<_, _> =
             self.0.iter().map(|(key, amount)| (key.to_string(), json!(amount))).collect();
-        report.set("memory_budget", json!({ "bytes": bytes, "set_by": key, "limits": limits }));
+        report.set(
+            "memory_budget",
+            json!({ "bytes": bytes, "set_by": key, "limits": limits, "not_counted": NOT_COUNTED }),
+        );
     }
 
     /// The limits whose own default is too low, whatever the budget. `configs` are those of one broker.
