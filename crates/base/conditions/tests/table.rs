@@ -55,6 +55,7 @@ fn alert_waits_unless_only_an_operator_ends_its_condition() {
     };
     assert_eq!(wait("hung-disk"), Some("2m"));
     assert_eq!(wait("truncated-committed"), Some("0s"));
+    assert_eq!(wait("records-lost"), Some("0s"));
 
     for kind in table::all().filter(|it| it.source != Source::Cluster(None)) {
         assert_eq!(wait(kind.name) == Some("0s"), kind.needs_operator, "{}", kind.name);

@@ -14,6 +14,7 @@ kinds! {
 
     /// A partition came back [shorter than its high watermark was](../explanation/durability.md#lost-records). This is stored until a dismissal.
     RECORDS_LOST = Kind::error("records-lost")
+        .never_clears_by_itself()
         .problem("committed records are lost")
         .remedy(
             "produce them again if they are needed, and check the offsets of their consumers; then dismiss this with \
