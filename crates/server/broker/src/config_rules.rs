@@ -110,11 +110,16 @@ fn check_name_rules(name: &str, value: &str) -> Result<(), Refusal> {
     kerberos::NameRules::parse(&rules).map(drop).map_err(refused)
 }
 
+/// The time of a dismissal. One near the largest number is ignored, because no later loss could follow it.
+pub(crate) fn dismissal_time(time_ms: i64) -> Option<i64> {
+    (time_ms < 1 << 60).then_some(time_ms)
+}
+
 /// The stored dismissal, if the new one is earlier. Each broker prints a command with its own time, and an
 /// operator may run these in any order.
 fn later_dismissal(key: &str, present: &Configs, configs: &Configs) -> Option<(Str, Str)> {
     let time = |configs: &Configs| configs.get(key)?.trim().parse::<i64>().ok();
-    let stored = time(present)?;
+    let stored = time(present).and_then(dismissal_time)?;
     (time(configs)? < stored).then(|| (key.into(), stored.to_string().into()))
 }
 
@@ -288,6 +293,14 @@ mod tests {
 
     fn configs(text: &str) -> Configs {
         text.split_whitespace().filter_map(|it| it.split_once('=')).map(|(a, b)| (a.into(), b.into())).collect()
+    }
+
+    #[test]
+    fn dismissal_that_no_loss_could_follow_is_ignored_and_can_be_replaced() {
+        assert_eq!(dismissal_time(i64::MAX), None);
+        assert_eq!(dismissal_time(1_780_000_000_000), Some(1_780_000_000_000));
+        assert!(later_dismissal("key", &configs("key=9223372036854775807"), &configs("key=5")).is_none());
+        assert!(later_dismissal("key", &configs("key=6"), &configs("key=5")).is_some());
     }
 
     #[test]

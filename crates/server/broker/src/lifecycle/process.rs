@@ -91,6 +91,10 @@ impl Process {
         if node.settings.is_controller() {
             membership::register_controller(node).await?;
         }
+        if node.broker.is_none() {
+            let worker = node.clone();
+            let _ = self.background.blocking(move || run_record::record_boot(&worker)).await;
+        }
         if node.broker.is_some() {
             let registration = membership::registration(node, addresses, self.clean_broker_epoch);
             membership::register_broker(node, &registration).await?;

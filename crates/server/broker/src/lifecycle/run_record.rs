@@ -81,8 +81,9 @@ pub(crate) async fn keep_recorded(node: Arc<Node>, group: Group) {
     }
 }
 
-fn record_boot(node: &Node) {
-    for directory in log_directories(node).filter(|it| it.failure().is_none()) {
+/// Includes `metadata.log.dir`: without the file, a start cannot recognize a copy of it.
+pub(super) fn record_boot(node: &Node) {
+    for directory in node.directories.with_metadata().filter(|it| it.failure().is_none()) {
         if let Err(error) = directory.record_boot() {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot write vltava-boot");
         }

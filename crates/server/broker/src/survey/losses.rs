@@ -9,6 +9,8 @@ use metadata::{ClusterImage, ConfigResource};
 use storage::{Loss, LossState};
 use types::{NO_NODE, TimestampMs, TopicPartition};
 
+use crate::config_rules::dismissal_time;
+
 pub(crate) const DISMISSED_KEY: &str = "vltava.lost.records.dismissed.ms";
 
 /// One condition for each partition. Waits for the disk if a loss is decided or dismissed.
@@ -88,6 +90,6 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
 /// The latest dismissal for the cluster, for this broker, or in its file.
 fn dismissed_ms(node: &Node, image: &ClusterImage) -> TimestampMs {
     let dynamic = [ConfigResource::cluster(), ConfigResource::broker(node.id)];
-    let times = dynamic.iter().filter_map(|resource| image.config(resource, DISMISSED_KEY)?.trim().parse().ok());
-    times.fold(node.settings.get_long(DISMISSED_KEY), TimestampMs::max)
+    let times = dynamic.iter().filter_map(|resource| image.config(resource, DISMISSED_KEY)?.trim().parse::<i64>().ok());
+    times.chain([node.settings.get_long(DISMISSED_KEY)]).filter_map(dismissal_time).max().unwrap_or(0)
 }

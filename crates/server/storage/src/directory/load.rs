@@ -159,6 +159,11 @@ impl LogDirectory {
         });
         let missing: Offsets = missing.collect();
         self.add_missing_segments(missing.clone()).map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
+        // Only the marker keeps the next start from replaying a leftover journal.
+        let is_closed = last.segments == Segments::Closed;
+        if is_closed {
+            self.retire_journal(&journals, last.segments)?;
+        }
         // From here on the directory is not clean, whatever happens.
         self.remove(names::CLEAN_SHUTDOWN)?;
         self.remove(names::LOGS)?;
@@ -167,9 +172,19 @@ impl LogDirectory {
             self.remove(name)?;
         }
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
-        self.retire_journal(&journals, last.segments)?;
+        if !is_closed {
+            self.retire_journal(&journals, last.segments)?;
+        }
         let mut high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
+        // A restore over the original files leaves no sign that `chown -R` or a slow fsync could not leave too.
+        if !is_closed && !is_copy && loaded.failed.iter().any(|it| matches!(it.error, StorageError::Damaged { .. })) {
+            tracing::warn!(
+                directory = %self.path.display(),
+                "if a backup of a running node was restored over this directory, stop the node, restore it again, and \
+                 run `cp -p meta.properties meta.tmp && mv meta.tmp meta.properties` there, so that it is read as a copy"
+            );
+        }
         // A later start must not take the corruption for an incomplete end either.
         for FailedLog { partition, error } in &loaded.failed {
             let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);

@@ -191,8 +191,8 @@ impl Log {
         health.journal.withdraw(&health, self.partition(), offset)
     }
 
-    /// Follows the log's departure from a directory, with all its records fsynced. If the entries stay, a start finds
-    /// no segment for them and keeps a needless copy.
+    /// Follows the log's departure from a directory, with all its records fsynced or deleted. If the entries stay, a
+    /// start finds no segment for them and keeps a needless copy.
     pub(super) fn withdraw_if_possible(&self, health: &Health) {
         if self.has_used_journal() {
             let _ = health.journal.withdraw(health, self.partition(), Offset::MAX);

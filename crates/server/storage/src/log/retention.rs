@@ -198,6 +198,8 @@ impl Log {
         let path = self.home.move_away(&names::deleted_directory(&self.home.partition, id))?;
         let delay = self.options.load().file_delete_delay_ms;
         let health = self.home.health();
+        // A replica that is added again has the same topic id and segment names, and must not inherit the entries.
+        self.withdraw_if_possible(&health);
         let journal_drains = self.has_used_journal().then(|| health.journal.drains());
         Ok(Some(Removal { journal_drains, ..Removal::new(self.home.disk.clone(), health, vec![path], delay) }))
     }

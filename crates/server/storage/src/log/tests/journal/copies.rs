@@ -246,4 +246,9 @@ fn incomplete_batch_below_the_recovery_point_is_corrupt_only_in_the_original() {
     }
     assert_eq!(open(&disk, &original).1.failed.len(), 1);
     assert_eq!(open(&disk, &copy).1.logs[0].log_end_offset(), 2);
+
+    // After a restore over the original files, the operator replaces `meta.properties` with a copy of it.
+    let meta = original.join(names::META);
+    disk.write_replacing(&meta, &disk.read(&meta).unwrap()).unwrap();
+    assert_eq!(open(&disk, &original).1.logs[0].log_end_offset(), 2);
 }
