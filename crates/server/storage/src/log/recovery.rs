@@ -19,6 +19,7 @@
 
 mod copied;
 mod header_fields;
+mod overlap;
 mod torn_writes;
 
 use std::collections::BTreeSet;
@@ -94,7 +95,7 @@ pub(crate) fn load(
     let is_topic = *home.partition.topic != *CLUSTER_METADATA;
     let is_copied_topic = is_topic && hints.is_copy;
     if is_copied_topic || is_topic && copied::has_added_segment(home, &files, closed) {
-        let holes = copied::join_segments(home, &files, closed, hints.log_start)?;
+        let holes = copied::join_segments(home, &files, closed, hints.log_start, keep)?;
         // After a clean shutdown, the summary tells which segments are missing.
         for hole in holes.into_iter().filter(|_| hints.is_copy) {
             home.health().run.note_hole(&home.partition, hole);

@@ -1,6 +1,7 @@
 //! The journal: what a round costs, what it survives, and what takes a log out of it.
 
 mod copies;
+mod leftovers;
 mod losses;
 
 use super::*;

@@ -1,0 +1,80 @@
+//! Tells a segment that compaction has merged with later ones from a segment with a corrupt header. The CRC does not
+//! cover a batch's base offset, so one batch alone does not prove an overlap.
+
+use std::sync::Arc;
+
+use types::{NO_EPOCH, Offset};
+
+use super::read_topic_id;
+use crate::error::StorageError;
+use crate::log::discarded::{CopySource, Keep, intact_batches};
+use crate::segment::{Home, Segment, Step, WholeBatches};
+
+/// Compaction often leaves a gap that a lower bit of the base offset would explain too.
+const FIRST_HIGH_BIT: u32 = 10;
+
+/// Why a segment has offsets of the next one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overlap {
+    /// Compaction has merged them.
+    Merged,
+    /// Only one header says so. The segments that it replaces need a copy.
+    Unconfirmed,
+    /// A batch is corrupt, which the scan must handle.
+    Corrupt,
+}
+
+/// Reads the batches of `segment` that reach into the `later` segments.
+pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result<Overlap, StorageError> {
+    let Some(limit) = later.first().map(|next| next.base_offset) else { return Ok(Overlap::Merged) };
+    let mut batches = WholeBatches::new(segment.file()?, 0, segment.size());
+    let mut previous_end = segment.base_offset;
+    let mut first = None;
+    let mut count = 0;
+    while let Step::Batch(_, batch) = batches.next().map_err(|error| segment.failed("read", error))? {
+        if batch.next_offset() > limit {
+            if !batch.crc_is_valid() || batch.base_offset() < previous_end {
+                return Ok(Overlap::Corrupt);
+            }
+            first.get_or_insert((previous_end, batch.base_offset()..batch.next_offset(), batch.crc()));
+            count += 1;
+        }
+        previous_end = batch.next_offset();
+    }
+
+    let Some((previous_end, offsets, crc)) = first else { return Ok(Overlap::Corrupt) };
+    if count > 1 {
+        return Ok(Overlap::Merged);
+    }
+    if let Some(original) = later.iter().rfind(|it| it.base_offset <= offsets.start) {
+        let mut batches = WholeBatches::new(original.file()?, 0, original.size());
+        while let Step::Batch(_, batch) = batches.next().map_err(|error| original.failed("read", error))? {
+            if batch.base_offset() == offsets.start && batch.crc() == crc {
+                return Ok(Overlap::Merged);
+            }
+        }
+    }
+
+    // Would the batch fit between its neighbours without this bit of its base offset?
+    let is_flipped = |bit: u32| {
+        let value: Offset = offsets.start & (1_i64 << bit);
+        let start = offsets.start - value;
+        let end = offsets.end - value;
+        start == previous_end && end == limit || bit >= FIRST_HIGH_BIT && start >= previous_end && end <= limit
+    };
+    Ok(if (0..63).any(is_flipped) { Overlap::Corrupt } else { Overlap::Unconfirmed })
+}
+
+/// Copies the intact batches of a segment that is about to be removed.
+pub(super) fn keep_segment(home: &Home, segment: &Arc<Segment>, keep: Keep<'_>) -> Result<(), StorageError> {
+    let Some((offsets, slice)) = intact_batches(home, segment, 0)? else { return Ok(()) };
+    let first_offset = offsets.start;
+    keep(CopySource {
+        partition: &home.partition,
+        topic_id: read_topic_id(home)?,
+        epoch: NO_EPOCH,
+        offsets,
+        high_watermark: -1,
+        each_slice: &|visit| visit(first_offset, slice.clone()),
+    })
+}
