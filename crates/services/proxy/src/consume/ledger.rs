@@ -42,9 +42,10 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// The group's offset, unless another client has moved it.
-    pub(super) fn expected_offset(&self) -> i64 {
-        self.committed.unwrap_or(self.first.0)
+    /// Whether the group has this offset without another client's commit. Before the instance's own first commit, it
+    /// can be below the first record: at a transaction marker, or at a record that compaction has removed.
+    pub(super) fn is_unmoved(&self, offset: i64) -> bool {
+        self.committed.map_or(offset <= self.first.0, |committed| offset == committed)
     }
 }
 
@@ -89,10 +90,21 @@ impl Ledger {
         !self.is_rejoining && self.progress.values().any(|progress| progress.is_lost)
     }
 
-    /// Whether the caller has confirmed records that the instance has not committed.
-    pub(super) fn has_uncommitted(&self) -> bool {
-        let confirmed = |partition, progress: &Progress| *self.unconfirmed.get(partition).unwrap_or(&progress.next);
-        self.progress.iter().any(|(partition, progress)| confirmed(partition, progress) > progress.expected_offset())
+    /// Whether the instance has lost its membership, and has not continued yet.
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.is_rejoining || self.can_resume()
+    }
+
+    /// The offset after the confirmed records, for each partition in which the instance has not committed them.
+    pub(super) fn uncommitted(&self) -> BTreeMap<TopicPartition, i64> {
+        let mut offsets = BTreeMap::new();
+        for (partition, progress) in &self.progress {
+            let confirmed = *self.unconfirmed.get(partition).unwrap_or(&progress.next);
+            if confirmed > progress.committed.unwrap_or(progress.first.0) {
+                offsets.insert(partition.clone(), confirmed);
+            }
+        }
+        offsets
     }
 
     pub(super) fn note_commit(&mut self, offsets: &Offsets) {
@@ -191,6 +203,15 @@ mod tests {
         ledger.hand_out(3);
         let points = ledger.commit_points(Offsets::from([(partition.clone(), CommittedOffset::new(2))]));
         assert_eq!(points[&partition].offset, 0);
+    }
+
+    #[test]
+    fn group_offset_in_a_gap_before_the_first_record_is_unmoved() {
+        let progress = Progress { first: (6, 0), next: 10, committed: None, is_lost: true };
+        assert_eq!([5, 6, 7].map(|offset| progress.is_unmoved(offset)), [true, true, false]);
+
+        let progress = Progress { committed: Some(8), ..progress };
+        assert_eq!([5, 8, 9].map(|offset| progress.is_unmoved(offset)), [false, true, false]);
     }
 
     #[test]

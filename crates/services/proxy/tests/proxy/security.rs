@@ -266,8 +266,8 @@ async fn instance_that_the_group_has_dropped_continues_unless_the_offsets_have_m
         until_allowed(&carol, "GET /topics/t/partitions", "").await;
         carol
     };
-    let set_offset = async |group: &str| {
-        let offsets = [(TopicPartition::new("t", 0), CommittedOffset::new(1))];
+    let set_offset = async |group: &str, offset: i64| {
+        let offsets = [(TopicPartition::new("t", 0), CommittedOffset::new(offset))];
         admin.alter_group_offsets(group, offsets).await.is_ok_and(|it| it.values().all(Result::is_ok))
     };
     let offset = async |group: &str| {
@@ -278,13 +278,26 @@ async fn instance_that_the_group_has_dropped_continues_unless_the_offsets_have_m
 
     let carol = with_password("old").await;
     carol.produce(10..20, 1).await;
-    for (group, commits) in [("reads", true), ("deletes", true), ("confirms", false), ("names", false), ("moved", true)]
-    {
+    for (group, commits) in [
+        ("rebalances", true),
+        ("reads", true),
+        ("deletes", true),
+        ("confirms", false),
+        ("names", false),
+        ("overtaken", false),
+        ("moved", true),
+    ] {
         assert_eq!(carol.read(&carol.subscriber(group, "a", commits).await, 4).await, [10, 11]);
     }
+    carol.subscriber("rebalances", "b", false).await;
     // Like an expired token, this stops the heartbeats. Only an empty group accepts offsets from outside.
     let carol = with_password("new").await;
-    eventually("the last group is empty", async || set_offset("moved").await).await;
+    eventually("the last group is empty", async || set_offset("moved", 1).await).await;
+    eventually("the group before it is empty", async || set_offset("overtaken", 9).await).await;
+
+    // An eager rebalance gives up the partition before the instance learns that the group has dropped it.
+    let deleted = carol.open(&format!("DELETE {}", path("rebalances")), "").await;
+    assert_eq!(deleted.status().is_success(), offset("rebalances").await == Some(2));
 
     assert!(carol.fails(&format!("DELETE {}", path("moved")), "", 40903).await.contains("without committing"));
     assert_eq!(offset("moved").await, Some(1));
@@ -293,6 +306,9 @@ async fn instance_that_the_group_has_dropped_continues_unless_the_offsets_have_m
     assert_eq!(offset("deletes").await, Some(2));
 
     let given = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
+    carol.ok(&format!("POST {}/offsets", path("overtaken")), given.clone()).await;
+    assert_eq!(offset("overtaken").await, Some(9));
+
     for (group, body) in [("confirms", Null), ("names", given)] {
         carol.ok(&format!("POST {}/offsets", path(group)), body).await;
         assert_eq!(offset(group).await, Some(2));

@@ -4,6 +4,7 @@
 //! request's token. Where it gets a partition back and nobody has moved the group's offset, it continues as if it had
 //! never left.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -54,7 +55,7 @@ impl Task {
 
     /// The automatic commit before partitions are given up. It fails if confirmed records stay uncommitted.
     pub(super) async fn last_commit(&mut self) -> Result<()> {
-        if !self.ledger.lock().has_uncommitted() {
+        if self.ledger.lock().uncommitted().is_empty() {
             self.auto_commit(LAST_COMMIT_TIMEOUT).await;
             return Ok(());
         }
@@ -72,37 +73,73 @@ impl Task {
 
     /// Commits for a request. If the group has moved on, it waits for the new assignment and commits what it has kept.
     pub(super) async fn commit(&mut self, commit: Commit) -> Result<()> {
+        // A rebalance can make the ledger forget these records without committing them.
+        let confirmed = self.ledger.lock().uncommitted();
+        let mut has_rejoined = self.ledger.lock().is_interrupted();
         let mut is_complete = true;
-        for attempt in 0..MAX_ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.until_assigned().await?;
             is_complete &= self.resume_lost().await?;
 
             let offsets = match &commit {
                 Commit::Confirmed => self.ledger.lock().commit_points(self.consumer.positions()),
-                Commit::Given(offsets) => {
-                    // The partitions may have been another member's since the caller read them.
-                    let is_kept = |partition| self.ledger.lock().progress.contains_key(partition);
-                    if (attempt > 0 || !is_complete) && !offsets.keys().all(is_kept) {
-                        break;
-                    }
-                    is_complete = true;
-                    offsets.clone()
-                }
+                Commit::Given(offsets) if has_rejoined => self.kept_offsets(offsets).await?,
+                Commit::Given(offsets) => offsets.clone(),
             };
             match self.consumer.commit_offsets(offsets.clone()).await {
                 Ok(()) => {
                     self.ledger.lock().note_commit(&offsets);
+                    if matches!(commit, Commit::Given(_)) || !has_rejoined {
+                        return Ok(());
+                    }
+                    is_complete &= self.has_group_reached(&confirmed).await?;
                     return if is_complete { Ok(()) } else { Err(reassigned()) };
                 }
                 Err(CommitError::Fenced(_) | CommitError::Rebalancing)
                     if matches!(self.mode, Mode::Topics(_) | Mode::Pattern(_)) =>
                 {
                     self.ledger.lock().is_rejoining = true;
+                    has_rejoined = true;
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         Err(reassigned())
+    }
+
+    /// The caller's offsets for the partitions that the instance has kept through a rejoin. The others may have been
+    /// another member's, so a commit could move them back. It fails unless the group has already reached their offsets.
+    async fn kept_offsets(&mut self, given: &Offsets) -> Result<Offsets> {
+        let mut kept = given.clone();
+        kept.retain(|partition, _| self.ledger.lock().progress.contains_key(partition));
+
+        let others = given.iter().filter(|(partition, _)| !kept.contains_key(*partition));
+        let others = BTreeMap::from_iter(others.map(|(partition, it)| (partition.clone(), it.offset)));
+        if self.has_group_reached(&others).await? { Ok(kept) } else { Err(reassigned()) }
+    }
+
+    /// Whether the group's committed offsets are at or past all of these.
+    async fn has_group_reached(&mut self, wanted: &BTreeMap<TopicPartition, i64>) -> Result<bool> {
+        if wanted.is_empty() {
+            return Ok(true);
+        }
+        let offsets = self.group_offsets(Vec::from_iter(wanted.keys().cloned())).await?;
+        Ok(wanted.iter().all(|(partition, wanted)| offsets.get(partition).is_some_and(|offset| offset >= wanted)))
+    }
+
+    /// It leaves out the partitions without a committed offset.
+    async fn group_offsets(&mut self, partitions: Vec<TopicPartition>) -> Result<BTreeMap<TopicPartition, i64>> {
+        let admin = self.consumer.admin().within(LOOKUP_TIMEOUT);
+        let group = self.consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
+        let listed = admin.list_group_offsets(&group, Some(&partitions)).await?;
+
+        let mut offsets = BTreeMap::new();
+        for (partition, committed) in listed {
+            if let Some(committed) = committed? {
+                offsets.insert(partition, committed.offset);
+            }
+        }
+        Ok(offsets)
     }
 
     async fn until_assigned(&mut self) -> Result<()> {
@@ -133,18 +170,16 @@ impl Task {
 
         let mut lost = self.ledger.lock().progress.clone();
         lost.retain(|_, progress| progress.is_lost);
+        let offsets = self.group_offsets(Vec::from_iter(lost.keys().cloned())).await?;
         let admin = self.consumer.admin().within(LOOKUP_TIMEOUT);
-        let group = self.consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
-        let partitions = Vec::from_iter(lost.keys().cloned());
-        let mut offsets = admin.list_group_offsets(&group, Some(&partitions)).await?;
         let assignment = self.consumer.assignment();
 
         let mut is_complete = true;
         for (partition, progress) in lost {
-            let offset = offsets.remove(&partition).transpose()?.flatten().map(|committed| committed.offset);
+            let offset = offsets.get(&partition).copied();
             let is_unmoved = assignment.contains(&partition)
                 && match offset {
-                    Some(offset) => offset == progress.expected_offset(),
+                    Some(offset) => progress.is_unmoved(offset),
                     None => progress.committed.is_none() && has_first_record(&admin, &partition, progress).await,
                 };
 
