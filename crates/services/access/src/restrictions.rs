@@ -62,8 +62,8 @@ const HARMLESS_CLASSES: [&str; 3] = ["Debezium", "DekRegistryResourceExtension",
 const FOREIGN_PREFIXES: [&str; 6] =
     ["catalog.", "config.providers.", "header.converter.", "key.converter.", "store.", "value.converter."];
 const CLIENT_AUTH_KEYS: [&str; 2] = ["ssl.client.authentication", "ssl.client.auth"];
-/// The further keys of a listener that exclude callers.
-const LIMITING_TLS_KEYS: [&str; 3] = ["ssl.enabled.protocols", "ssl.cipher.suites", "ssl.principal.mapping.rules"];
+/// The further keys of a listener that exclude callers. They belong together, because a suite needs its protocol.
+const LIMITING_TLS_KEYS: [&str; 2] = ["ssl.enabled.protocols", "ssl.cipher.suites"];
 /// The prefixes under which `CLIENT_AUTH_KEYS` work.
 const TLS_PREFIXES: [&str; 4] = ["", "listeners.https.", "listener.name.https.", "admin.listeners.https."];
 
@@ -126,13 +126,13 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
 }
 
 /// With a key that starts with `listeners.https.`, the listeners take no plain `ssl.*` keys. Those that exclude callers
-/// must still apply, unless they have that prefix too.
+/// must still apply, unless a key of their pair has that prefix too.
 pub(crate) fn with_tls_restrictions(service: Service, properties: &Properties) -> Properties {
     let prefixed = |name: &str| format!("listeners.https.{name}");
     let has_prefix = properties.keys().any(|key| key.starts_with("listeners.https."));
 
     let mut all = properties.clone();
-    for names in LIMITING_TLS_KEYS.chunks(1).chain([&CLIENT_AUTH_KEYS[..]]) {
+    for names in [LIMITING_TLS_KEYS, CLIENT_AUTH_KEYS] {
         if has_prefix && names.iter().all(|name| get(properties, &prefixed(name)).is_none()) {
             all.extend(names.iter().filter_map(|name| Some((prefixed(name), properties.get(*name)?.clone()))));
         }
@@ -209,6 +209,18 @@ mod tests {
                 assert_eq!(value("listeners.https.ssl.keystore.location=a")[&key], "plain", "{service:?}");
                 assert_eq!(value(&format!("{key}=own"))[&key], "own", "{service:?}");
             }
+        }
+    }
+
+    #[test]
+    fn plain_key_does_not_mix_with_the_listeners_own_protocols_suites_or_principals() {
+        for lines in [
+            "ssl.enabled.protocols=TLSv1.3 listeners.https.ssl.cipher.suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+            "ssl.cipher.suites=TLS_AES_128_GCM_SHA256 listeners.https.ssl.enabled.protocols=TLSv1.2",
+            "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/ listeners.https.ssl.keystore.location=a",
+        ] {
+            let given = properties(lines);
+            assert!(with_tls_restrictions(Service::Connect, &given) == given, "{lines}");
         }
     }
 
