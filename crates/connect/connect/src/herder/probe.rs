@@ -39,7 +39,7 @@ impl Probe {
             cluster = self.admin.describe_cluster(false) => cluster.map_err(Error::retriable),
             Some(error) = self.admin.bootstrap_failure() => Err(Error::retriable(error)),
         };
-        cluster.map_err(|error| error.context("cannot connect or log in to the cluster at `bootstrap.servers`"))
+        cluster.map_err(|error| error.context("cannot connect or authenticate to the cluster at `bootstrap.servers`"))
     }
 
     /// The condition of a standby, if a mirror maintains any of the internal topics.

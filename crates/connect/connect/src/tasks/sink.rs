@@ -580,7 +580,7 @@ async fn watch_cluster(admin: vltava_client::Admin, control: Arc<Control>) {
         tokio::time::sleep(INTERVAL).await;
         match admin.within(INTERVAL).describe_cluster(false).await {
             Err(error) if error.code() != Some(vltava_client::ErrorCode::UnsupportedVersion) => {
-                control.monitor.failed(&mut stall, "its consumer cannot connect or log in", &error.to_string());
+                control.monitor.failed(&mut stall, "its consumer cannot connect or authenticate", &error.to_string());
             }
             _ => stall.succeeded(),
         }
