@@ -119,13 +119,19 @@ def behind(it: Pipeline) -> None:
     it.shows("behind.t (DDL)")
     found = column_ids(it, len(rows))
     expect(found == [None, None, None, {"m": ["n", 0]}, {}], str(found))
+    former_names = header_values(it, len(rows), "__vltava.former.names")
+    expect(former_names == [None, None, None, b'{"m":["n"]}', None], str(former_names))
 
 
-def column_ids(it: Pipeline, count: int) -> list[object]:
+def header_values(it: Pipeline, count: int, key: str) -> list[Any]:
     with closing(consumer(it.node)) as reader:
         reader.assign([position(it.reader("t").topic, 0, 0)])
         headers: list[Any] = [message.headers() or [] for message in reader.consume(count, TIMEOUT_SECONDS)]
-    texts = [dict(pairs).get("__vltava.column.ids") for pairs in headers]
+    return [dict(pairs).get(key) for pairs in headers]
+
+
+def column_ids(it: Pipeline, count: int) -> list[object]:
+    texts = header_values(it, count, "__vltava.column.ids")
     return [text and json.loads(text)["ids"] for text in texts]
 
 

@@ -20,6 +20,9 @@ use serde_json::json;
 use super::envelopes::field_name;
 
 const HEADER: &str = "__vltava.column.ids";
+/// For consumers that do not know the ids. It is a JSON object with the former names of each renamed field, the oldest first.
+const FORMER_NAMES_HEADER: &str = "__vltava.former.names";
+const MAX_FORMER_NAMES: usize = 16;
 /// The key of the source offset for the ids of all tables, as compressed JSON. It is stored together with the position.
 pub(crate) const OFFSET_KEY: &str = "vltava_columns";
 const MAX_STORED_BYTES: usize = 64 << 10;
@@ -38,6 +41,9 @@ pub(crate) struct ColumnIds {
     pub version: i64,
     /// The id that a column with this name has, or gets when it is added.
     pub by_name: BTreeMap<String, ColumnId>,
+    /// By present name. An id has only the first of them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    former_names: BTreeMap<String, Vec<String>>,
 }
 
 impl ColumnIds {
@@ -68,10 +74,43 @@ impl ColumnIds {
         let taken = changes.iter().filter_map(|(old, new)| Some((new.clone()?, self.id_of(old))));
         let entries: Vec<_> = freed.chain(taken).collect();
         self.by_name.extend(entries);
+        self.note_former_names(changes);
     }
 
-    /// The header for the events of a table with this row.
-    pub(crate) fn header(&self, row: &Schema, config: &Config) -> Option<Header> {
+    fn note_former_names(&mut self, changes: &[(String, Option<String>)]) {
+        let histories = Vec::from_iter(changes.iter().map(|(old, _)| self.former_names.remove(old)));
+        for ((old, new), former) in changes.iter().zip(histories) {
+            let Some(new) = new else { continue };
+            let mut former = former.unwrap_or_default();
+            former.push(old.clone());
+            former.retain(|name| name != new);
+            former.drain(..former.len().saturating_sub(MAX_FORMER_NAMES));
+            self.former_names.insert(new.clone(), former);
+        }
+    }
+
+    /// The headers for the events of a table with this row.
+    pub(crate) fn headers(&self, row: &Schema, config: &Config) -> [Option<Header>; 2] {
+        [self.ids_header(row, config), self.former_names_header(row, config)]
+    }
+
+    fn former_names_header(&self, row: &Schema, config: &Config) -> Option<Header> {
+        let mut fields = BTreeMap::new();
+        for (name, former) in &self.former_names {
+            let field = field_name(config, name);
+            if row.field_index(&field).is_some() {
+                fields.insert(field, Vec::from_iter(former.iter().map(|name| field_name(config, name))));
+            }
+        }
+        if fields.is_empty() {
+            return None;
+        }
+
+        let text = json!(fields).to_string();
+        Some(Header { key: Text::from_static(FORMER_NAMES_HEADER), data: Data::new(Schema::of(Type::String), text) })
+    }
+
+    fn ids_header(&self, row: &Schema, config: &Config) -> Option<Header> {
         let mut ids = BTreeMap::new();
         for (name, (first_name, number)) in &self.by_name {
             let field = field_name(config, name);
@@ -116,6 +155,17 @@ mod tests {
 
     fn alter(ids: &mut ColumnIds, changes: &[(&str, Option<&str>)]) {
         ids.alter(&Vec::from_iter(changes.iter().map(|(old, new)| ((*old).to_owned(), new.map(str::to_owned)))));
+    }
+
+    #[test]
+    fn former_names_follow_a_column_until_it_is_dropped() {
+        let mut ids = ColumnIds::new(7);
+        alter(&mut ids, &[("a", Some("b"))]);
+        alter(&mut ids, &[("b", Some("c")), ("x", Some("b"))]);
+        assert_eq!(json!(ids.former_names), json!({"b": ["x"], "c": ["a", "b"]}));
+
+        alter(&mut ids, &[("b", None), ("c", Some("a"))]);
+        assert_eq!(json!(ids.former_names), json!({"a": ["b", "c"]}));
     }
 
     #[test]

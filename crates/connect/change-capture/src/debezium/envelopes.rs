@@ -205,7 +205,7 @@ impl Envelopes {
         envelope: &Schema,
         key: Data,
         [before, after, source, transaction]: [Value; 4],
-        own_headers: [Option<Header>; 2],
+        own_headers: [Option<Header>; 3],
     ) {
         let now = now_us();
         let values = vec![

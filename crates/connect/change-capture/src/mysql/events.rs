@@ -122,7 +122,8 @@ impl Events {
         }
         let transaction = self.envelopes.count(&table.id, || source.transaction_id());
         let source = self.source(source, table.database.clone(), table.name.clone().into());
-        let headers = [header, table.column_ids.clone()];
+        let [ids, former_names] = table.column_headers.clone();
+        let headers = [header, ids, former_names];
         self.envelopes.change(op, &table.topic, &table.envelope, key, [before, after, source, transaction], headers);
     }
 

@@ -45,8 +45,8 @@ pub(super) struct Table {
     pub name: Text,
     pub topic: Text,
     pub envelope: Schema,
-    /// The header of its events, if a name has passed from one column to another or was changed.
-    pub column_ids: Option<Header>,
+    /// The headers of its events, if a name has passed from one column to another or was changed.
+    pub column_headers: [Option<Header>; 2],
     key: Fields,
     row: Fields,
     is_strict: bool,
@@ -117,7 +117,7 @@ impl Table {
             fields(&captured, false)?,
         );
         Ok(Table {
-            column_ids: ids.and_then(|ids| ids.header(&row.schema, config)),
+            column_headers: ids.map(|ids| ids.headers(&row.schema, config)).unwrap_or_default(),
             envelope: envelopes.envelope(&row.schema).named(schema_name(config, &topic, "Envelope")),
             database: definition.name.database.as_str().into(),
             name: definition.name.table.as_str().into(),

@@ -160,7 +160,8 @@ impl Events {
         }
         let parts =
             [before, after, self.source(source, &table.schema_name, &table.name), self.count(&table.id, source)];
-        self.envelopes.change(op, &table.topic, &table.envelope, key, parts, [header, table.column_ids.clone()]);
+        let [ids, former_names] = table.column_headers.clone();
+        self.envelopes.change(op, &table.topic, &table.envelope, key, parts, [header, ids, former_names]);
     }
 
     fn skip(&self, table: &Table, source: &Source, reason: &str) {

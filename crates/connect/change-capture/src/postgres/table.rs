@@ -58,8 +58,8 @@ pub(super) struct Table {
     pub name: Text,
     pub topic: Text,
     pub envelope: Schema,
-    /// The header of its events, if a name has passed from one column to another or was changed.
-    pub column_ids: Option<Header>,
+    /// The headers of its events, if a name has passed from one column to another or was changed.
+    pub column_headers: [Option<Header>; 2],
     /// Whether old rows contain all columns of the key.
     has_old_key: bool,
     key: Option<Fields>,
@@ -105,7 +105,7 @@ impl Table {
             settings.warn(&id, "identity", NO_OLD_KEY);
         }
         Ok(Table {
-            column_ids: None,
+            column_headers: [None, None],
             envelope: schemas.envelope(&row.schema).named(schema_name("Envelope")),
             has_old_key,
             settings: settings.clone(),
@@ -121,7 +121,7 @@ impl Table {
     }
 
     pub(super) fn set_ids(&mut self, ids: &ColumnIds) {
-        self.column_ids = ids.header(&self.row.schema, &self.settings.config);
+        self.column_headers = ids.headers(&self.row.schema, &self.settings.config);
     }
 
     /// Whether a key or value contains the column at `index`.
