@@ -153,8 +153,8 @@ impl Binder<'_> {
 
     fn fits(&self, column: &Field, shape: &Shape, way: Way) -> bool {
         has_types(column, shape, &|leaf, kind| match way {
-            // A promotion makes room for the value that the leaf could not hold. A type that a user has chosen stays.
-            Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => !self.layout.is_chosen(leaf.id),
+            // A promotion makes room for the value that the leaf could not hold.
+            Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => true,
             _ if self.terms.excluded.contains(&(leaf.id, leaf.kind)) => false,
             _ if leaf.kind.includes(kind) => true,
             Way::Contained => contains(leaf.kind, kind),

@@ -17,8 +17,7 @@ const MAX_STREAKS: usize = 8;
 const MAX_CAUSE_BYTES: usize = 400;
 
 /// What an error is about.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Problem {
     /// The path of a field in JSON. A string column can hold any of its values.
     Column(Vec<String>),
@@ -26,7 +25,7 @@ pub(crate) enum Problem {
     Number(Vec<String>, String),
     /// The path of the field with the most columns, the type of its members as a map's values, and the number of lists
     /// around that map.
-    Full(Vec<String>, String, #[serde(default)] usize),
+    Full(Vec<String>, String, usize),
     Record,
 }
 
@@ -66,10 +65,54 @@ fn source_names(path: &[&Field]) -> Vec<String> {
 
 /// A problem that is reported. It is committed with the offsets, so it outlives the writer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredReport", into = "StoredReport")]
 pub(crate) struct Report {
     problem: Problem,
     /// The first error.
     pub(crate) cause: String,
+}
+
+/// Earlier releases read it too. They ignore further fields, but fail at another variant or a longer tuple.
+#[derive(Serialize, Deserialize)]
+struct StoredReport {
+    problem: StoredProblem,
+    cause: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    number_type: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lists: Option<usize>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StoredProblem {
+    Column(Vec<String>),
+    Full(Vec<String>, String),
+    Record,
+}
+
+impl From<Report> for StoredReport {
+    fn from(report: Report) -> StoredReport {
+        let (problem, number_type, lists) = match report.problem {
+            Problem::Column(path) => (StoredProblem::Column(path), None, None),
+            Problem::Number(path, kind) => (StoredProblem::Column(path), Some(kind), None),
+            Problem::Full(path, value, lists) => (StoredProblem::Full(path, value), None, Some(lists)),
+            Problem::Record => (StoredProblem::Record, None, None),
+        };
+        StoredReport { problem, cause: report.cause, number_type, lists }
+    }
+}
+
+impl From<StoredReport> for Report {
+    fn from(stored: StoredReport) -> Report {
+        let problem = match (stored.problem, stored.number_type) {
+            (StoredProblem::Column(path), None) => Problem::Column(path),
+            (StoredProblem::Column(path), Some(kind)) => Problem::Number(path, kind),
+            (StoredProblem::Full(path, value), _) => Problem::Full(path, value, stored.lists.unwrap_or(0)),
+            (StoredProblem::Record, _) => Problem::Record,
+        };
+        Report { problem, cause: stored.cause }
+    }
 }
 
 impl Report {
@@ -158,5 +201,29 @@ impl Errors {
         self.forget_old();
         let due = self.streaks.iter().filter(|streak| streak.is_lasting() || streak.errors >= MIN_ERRORS);
         due.map(|streak| streak.report.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn stored_problem_has_the_form_that_earlier_releases_read() {
+        let path = || vec!["a".to_owned()];
+        for (problem, earlier) in [
+            (Problem::Column(path()), json!({"column": ["a"]})),
+            (Problem::Number(path(), "double".to_owned()), json!({"column": ["a"]})),
+            (Problem::Full(path(), "long".to_owned(), 2), json!({"full": [["a"], "long"]})),
+            (Problem::Record, json!("record")),
+        ] {
+            let report = Report { problem, cause: "c".to_owned() };
+            let stored = serde_json::to_value(&report).unwrap();
+            assert_eq!(stored["problem"], earlier);
+            assert_eq!(serde_json::from_value::<Report>(stored).unwrap(), report);
+            assert!(serde_json::from_value::<Report>(json!({"problem": earlier, "cause": "c"})).is_ok());
+        }
     }
 }

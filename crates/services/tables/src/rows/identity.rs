@@ -256,7 +256,12 @@ impl Rows {
         }
 
         let is_clear = |(old, new): &(String, String)| !header.ids.contains_key(old) && !has_columns(self, new);
-        let unclear = moves.iter().find(|it| has_columns(self, &it.0) && !is_clear(it)).map(|(name, _)| name.clone());
+        // The header of former names may have taken a column only a part of the way.
+        let is_halfway = |(old, new): &(String, String)| {
+            header.ids.contains_key(new) && self.renames.migrated_name(old).is_some_and(|name| name != new.as_str())
+        };
+        let is_unclear = |it: &(String, String)| if has_columns(self, &it.0) { !is_clear(it) } else { is_halfway(it) };
+        let unclear = moves.iter().find(|it| is_unclear(it)).map(|(name, _)| name.clone());
         // Columns without rows were declared, or created in advance, and so have the source's present names. The same
         // holds for the newest values that an earlier release has written.
         if self.is_blank || self.has_ignored_ids {

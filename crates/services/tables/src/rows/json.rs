@@ -60,7 +60,8 @@ impl Row<'_> {
             return self.other_type(field, text, repetition);
         }
         let needed = kind_of_number(text, is_integer);
-        if self.layout.is_chosen(field.id) {
+        let is_promotion = needed.is_some_and(|kind| kind.includes(field.kind));
+        if self.layout.is_chosen(field.id) && !is_promotion {
             self.suggest(field, needed.map(|kind| Field::new("", kind)));
         } else {
             // JSON has one type of number, so this is no stray value. Only a user's choice makes it one.

@@ -1,4 +1,4 @@
-//! Follows the renames in the header `__vltava.former.names`, which change events had before they got column ids.
+//! Follows the renames in the header `__vltava.former.names`, for change events without column ids.
 //!
 //! A name can pass from one field to another, and records from before a rename still come after it: from another
 //! partition, or in a rebuild. So the table remembers each rename with a record that has shown it. A record whose header
@@ -86,6 +86,17 @@ impl Migration {
 impl Renames {
     pub(crate) fn is_empty(&self) -> bool {
         *self == Renames::default()
+    }
+
+    /// Whether the table has followed column ids.
+    pub(crate) fn has_lineages(&self) -> bool {
+        !self.lineages.is_empty()
+    }
+
+    /// The name to which the header of former names has led a field with this one.
+    pub(super) fn migrated_name(&self, name: &str) -> Option<&str> {
+        let rename = self.current().into_iter().find(|rename| rename.names.iter().any(|it| it == name))?;
+        Some(rename.new_name())
     }
 
     /// Those of a table that has lost its rows.

@@ -133,7 +133,7 @@ async fn declaration_in_a_remedy_ends_the_errors() {
         (in_list(|map| json!({"a": 1, "m": map})), "table-full", "id int, l.m map<string, long>"),
         (in_list(|map| map), "table-full", "id int, l list<map<string, long>>"),
         (Vec::from_iter(prices), "table-column-errors", "id int, l.n string"),
-        (vec![json!({"id": 1_i64 << 40}); 10], "table-column-errors", "id long"),
+        (vec![json!({"id": 0.5}); 10], "table-column-errors", "id double"),
         (Vec::from_iter(strays), "table-column-errors", "id int, a.n string"),
         (Vec::from_iter(map_keys), "table-full", "id int, scores map<string, long>"),
     ] {

@@ -90,14 +90,14 @@ async fn rebuild_has_the_newest_type_and_converts_only_what_stays_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn declared_column_keeps_its_type_and_gets_a_further_one_for_a_value_that_it_cannot_hold() {
+async fn declared_column_is_promoted_or_gets_a_further_one_for_a_value_that_it_cannot_hold() {
     let world = World::new(1, &[("columns", "v int")], None);
     let (long, text) = (json!({"type": "int64"}), json!({"type": "string"}));
     world.commit_values([envelope(&long, &json!(1)), envelope(&text, &json!("2"))]).await;
     assert_eq!(world.columns().await, "v: int");
     world.commit_values([envelope(&long, &json!(i64::MAX)), envelope(&text, &json!("x"))]).await;
 
-    let expected = [json!({"v": 1}), json!({"v": 2}), json!({"v_long": i64::MAX}), json!({"v_string": "x"})];
+    let expected = [json!({"v": 1}), json!({"v": 2}), json!({"v": i64::MAX}), json!({"v_string": "x"})];
     assert_eq!(world.rows().await, expected.map(|row| (row, None)));
 }
 

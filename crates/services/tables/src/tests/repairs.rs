@@ -266,17 +266,87 @@ async fn changed_key_in_avro_or_without_a_schema_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn integer_key_after_a_text_key_is_reported_only_if_it_is_newer() {
+    let key = |kind: &str, value: Value| String::from_utf8(envelope(&json!({"type": kind}), &value)).unwrap();
+    for is_newer in [false, true] {
+        let mut integer = keyed(1, &key("int32", json!(2)), Some(json!({"n": 2})));
+        integer.timestamp_ms += if is_newer { 1 } else { -1 };
+        let world = World::new(1, UPSERT, None);
+        world.commit_records(&[keyed(0, &key("string", json!("1")), Some(json!({"n": 1}))), integer]).await;
+        assert_eq!(difference(&world).await.contains("schema of the keys"), is_newer);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn null_in_a_key_without_a_schema_has_no_type() {
+    for (first, second, differs) in [("null", r#""a""#, false), ("1", r#""a""#, true)] {
+        let world = World::new(1, &[], None);
+        let event = |offset: i64, id: &str| keyed(offset, &format!(r#"{{"id":{id}}}"#), Some(change(json!({"n": 1}))));
+        world.commit_records(&[event(0, "null"), event(1, first), event(2, second)]).await;
+        assert_eq!(difference(&world).await.contains("schema of the keys"), differs);
+    }
+}
+
+#[tokio::test]
+async fn compacted_topic_can_have_several_avro_records_as_keys() {
+    let schemas = [("User", "int"), ("Order", "int"), ("User", "string")].map(|(name, kind)| {
+        json!({"type": "record", "name": name, "fields": [{"name": "id", "type": kind}]}).to_string()
+    });
+    let mut world = world(SchemaType::Avro, &schemas).await;
+    world.topic.options = options(UPSERT);
+    for (offset, key) in (0..).zip([framed(1, b"\x02"), framed(2, b"\x02"), framed(3, b"\x021")]) {
+        world.commit_records(&[record(0, offset, String::from_utf8(key).ok(), Some(framed(1, b"\x02")))]).await;
+        assert_eq!(difference(&world).await.contains("schema of the keys"), offset == 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn swap_in_both_headers_is_applied_once() {
+    let ids = json!({"a": ["b", 0], "b": ["a", 0]});
+    let mut swapped = with_ids(keyed(1, "2", Some(change(json!({"a": "y", "b": 2})))), ids);
+    let former_names = Some(r#"{"a":["b"],"b":["a"]}"#.into());
+    swapped.headers.push(Header { key: "__vltava.former.names".into(), value: former_names });
+
+    let world = World::new(1, &[], None);
+    world.commit_records(&[keyed(0, "1", Some(change(json!({"a": 1, "b": "x"}))))]).await;
+    world.commit_records(&[swapped]).await;
+    assert_eq!((world.columns().await.as_str(), difference(&world).await.as_str()), ("b: long, a: string", ""));
+}
+
+#[tokio::test(start_paused = true)]
+async fn rename_that_an_earlier_release_has_applied_is_not_repeated() {
+    let event = |offset: i64, name: &str| keyed(offset, &offset.to_string(), Some(change(json!({name: "x"}))));
+    for (name, differs) in [("w", false), ("z", true)] {
+        // That release follows the former names, and only stores the ids.
+        let mut second = event(1, "w");
+        second.headers.push(Header { key: "__vltava.column.ids".into(), value: None });
+        second.headers.push(Header { key: "__vltava.former.names".into(), value: Some(r#"{"w":["v"]}"#.into()) });
+
+        let world = World::new(1, &[], None);
+        for record in [event(0, "v"), second, with_ids(event(2, name), json!({name: ["v", 0]}))] {
+            world.commit_records(&[record]).await;
+        }
+        assert_eq!(world.columns().await, if differs { "w: string, z: string" } else { "w: string" });
+        assert_eq!(difference(&world).await.contains("an earlier release"), differs);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn rename_that_an_earlier_release_has_ignored_is_reported() {
     let renamed = |offset, w: &str| with_ids(keyed(offset, w, Some(change(json!({"w": w})))), json!({"w": ["v", 0]}));
-    for has_ignored in [true, false] {
-        // That release stores a header without reading it, and nothing about renames.
+    for (has_ignored, has_time) in [(true, true), (true, false), (false, true), (false, false)] {
+        // Earlier releases store a header without reading it. Some store the time of the newest event.
         let mut second = renamed(1, "b");
         second.headers[0].value = None;
         second.headers.retain(|_| has_ignored);
         let first = keyed(0, "a", Some(change(json!({"v": "a"}))));
         let world = World::new(1, &[], None);
         world.commit_records(&[first.clone(), second]).await;
-        let earlier = Progress { renames: Renames::default(), ..world.progress().await };
+        let mut earlier: Progress = world.progress().await;
+        assert!(!earlier.renames.is_empty());
+        if !has_time {
+            earlier.renames = Renames::default();
+        }
         world.lake.commit(&world.table().await.unwrap(), Change::default(), Some(&earlier)).await.unwrap();
 
         world.commit_records(&[renamed(2, "c")]).await;
@@ -331,7 +401,7 @@ async fn time_beyond_its_type_is_readable_text() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn declared_types_stay_and_an_error_costs_only_its_own_value() {
+async fn declared_types_are_promoted_and_an_error_costs_only_its_own_value() {
     let world = World::new(1, &[("columns", "i int, f float, d date")], None);
     let values = [
         r#"{"i":5000000000,"f":0.3333333333333333,"d":"1970-01-03T00:00:00Z"}"#,
@@ -340,11 +410,11 @@ async fn declared_types_stay_and_an_error_costs_only_its_own_value() {
     ];
     world.commit_values(values).await;
 
-    assert_eq!(world.columns().await, "i: int, f: float, d: date, s: string");
+    assert_eq!(world.columns().await, "i: long, f: double, d: date, s: string");
     let rows = world.rows().await;
-    assert!(rows.iter().all(|(_, error)| error.is_some()));
+    assert_eq!(Vec::from_iter(rows.iter().map(|(_, error)| error.is_some())), [false, true, true]);
     assert_eq!(
         Vec::from_iter(rows.into_iter().map(|(row, _)| row)),
-        [json!({"d": 2}), json!({"i": -1, "s": "\"NaN"}), json!({})]
+        [json!({"i": 5_000_000_000_i64, "f": 1.0 / 3.0, "d": 2}), json!({"i": -1, "s": "\"NaN"}), json!({})]
     );
 }

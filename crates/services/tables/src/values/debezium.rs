@@ -17,7 +17,7 @@ use crate::options::Mode;
 
 /// Vltava's connectors add this header once a column has been renamed, or has taken the name of another.
 pub(crate) const IDS_HEADER: &str = "__vltava.column.ids";
-/// Earlier builds added this one instead. It has the former names of each renamed column.
+/// It has the former names of each renamed column, and counts only in an event without ids.
 const RENAMES_HEADER: &str = "__vltava.former.names";
 
 /// What a value asks an upsert table to do.

@@ -197,6 +197,15 @@ impl Decoder {
         })
     }
 
+    /// The name of the record or message with which these bytes were written, if its schema has been fetched.
+    pub(crate) fn record_name(&self, bytes: &[u8]) -> Option<String> {
+        let Ok(Lookup::Ready(payload)) = self.registry.as_ref()?.open_cached(bytes, None) else { return None };
+        match payload.codec.message() {
+            Some(message) => Some(message.full_name().to_owned()),
+            None => payload.codec.schema().record_name(),
+        }
+    }
+
     fn remember(&mut self, key: ShapeKey, shape: Shape, is_connect: bool) -> (Arc<Shape>, bool) {
         let shape = Arc::new(shape);
         self.shapes.truncate(MAX_CACHED_SHAPES - 1);

@@ -29,6 +29,9 @@ const FRAME_BYTES: usize = 5;
 pub(crate) struct KeyTypes {
     schemas: Vec<KeySchema>,
     pub(crate) compares_values: bool,
+    /// The newest timestamp of a record that was the first with its key's schema.
+    #[serde(default)]
+    changed_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +49,8 @@ struct KeySchema {
 enum Family {
     /// Connect's JSON, with the hash of the schema's name.
     Envelope(u32),
-    Registry,
+    /// With the hash of the record's or the message's name.
+    Registry(u32),
     Schemaless,
 }
 
@@ -80,6 +84,11 @@ fn quotes(key: &[u8]) -> usize {
     key.iter().map(|byte| usize::from(*byte == b'"')).sum()
 }
 
+/// Without a schema, a null does not show its field's type.
+fn has_null(key: &[u8]) -> bool {
+    members(key).is_some_and(|(_, values)| values.contains(&"null"))
+}
+
 /// It is stored, so it must not change.
 fn hash(bytes: impl AsRef<[u8]>) -> u32 {
     let mut hasher = SipHasher13::new();
@@ -110,7 +119,7 @@ impl KeyTypes {
 
 impl KeySchema {
     /// `start` is the key's text before its payload, or its schema id.
-    fn declared(mode: Mode, key: &[u8], start: &[u8], shape: &Shape) -> KeySchema {
+    fn declared(mode: Mode, key: &[u8], start: &[u8], shape: &Shape, decoder: &Decoder) -> KeySchema {
         let key_type = |field: &Shape| match field.kind {
             _ if is_decimal(field) => KeyType::Decimal,
             Some(Kind::Int | Kind::Long) => KeyType::Integer,
@@ -125,11 +134,17 @@ impl KeySchema {
 
         // The keys of change events are compared without their schemas, and their renames are followed.
         let is_plain = !mode.has_change_events();
-        let name = std::str::from_utf8(key).ok().filter(|_| is_plain).and_then(struct_name).unwrap_or_default();
+        let is_envelope = key[0] == b'{';
+        let name = match (is_plain, is_envelope) {
+            (false, _) => None,
+            (true, true) => std::str::from_utf8(key).ok().and_then(struct_name),
+            (true, false) => decoder.record_name(key),
+        };
+        let name = hash(name.unwrap_or_default());
         let scales: Vec<u8> = fields.iter().map(scale).flat_map(i32::to_le_bytes).collect();
         let field = |it: &&Shape| (if is_plain { hash(&it.name) } else { 0 }, key_type(it));
         KeySchema {
-            family: if key[0] == b'{' { Family::Envelope(hash(name)) } else { Family::Registry },
+            family: if is_envelope { Family::Envelope(name) } else { Family::Registry(name) },
             details: if is_plain { hash(start) } else { hash(scales) },
             fields: fields.iter().take(MAX_FIELDS).map(field).collect(),
         }
@@ -168,7 +183,8 @@ pub(super) fn identity_by_value(mode: Mode, key_names: &KeyNames, key: &[u8]) ->
     let only_value = || Some((Vec::new(), vec![std::str::from_utf8(payload).ok().filter(|_| envelope.is_some())?]));
     let (names, texts) = members(payload).or_else(only_value)?;
 
-    let decoded = envelope.and_then(|text| Decoder::new(None).envelope(text));
+    // Only a decimal needs its schema, which is slow to parse. The names of both kinds of decimal have this word.
+    let decoded = envelope.filter(|text| text.contains("Decimal")).and_then(|text| Decoder::new(None).envelope(text));
     let decimal = |index: usize| {
         let Some(Value::Typed(datum, shape)) = &decoded else { return None };
         let (field, datum) = match (names.get(index), datum) {
@@ -227,15 +243,17 @@ impl Writer {
                 let as_value = ConsumerRecord { value: Some(key.clone()), headers: Vec::new(), ..record.clone() };
                 match self.decoder.decode(&as_value, Format::Auto).map_err(Need::Schema)? {
                     Value::Typed(_, shape) | Value::Json(_, Some(shape)) => {
-                        Some(KeySchema::declared(mode, key, start, &shape))
+                        Some(KeySchema::declared(mode, key, start, &shape, &self.decoder))
                     }
                     _ => None,
                 }
             }
+            // Its form is not remembered either, because a key with a number has the same one.
+            None if has_null(key) => return Ok(()),
             None => KeySchema::inferred(key).filter(|_| mode.has_change_events()),
         };
         if let Some(schema) = schema.filter(|it| !self.progress.key_types.schemas.contains(it)) {
-            self.add_key_schema(schema)?;
+            self.add_key_schema(schema, record.timestamp_ms)?;
         }
 
         let forms = &mut self.target.as_mut().expect("the caller has its mode").key_forms;
@@ -244,14 +262,17 @@ impl Writer {
         Ok(())
     }
 
-    fn add_key_schema(&mut self, schema: KeySchema) -> Result<(), Need> {
+    fn add_key_schema(&mut self, schema: KeySchema, time_ms: i64) -> Result<(), Need> {
         let target = self.target.as_mut().expect("the caller has its mode");
         let types = &mut self.progress.key_types;
         let relatives = || types.schemas.iter().filter(|earlier| earlier.family == schema.family);
         let is_change = relatives().next().is_some();
-        let keeps_rows = !is_change || relatives().any(|earlier| schema.continues(earlier));
+        // Another partition can have older records, so the table may read the source's later schema first.
+        let is_older = types.changed_ms >= Some(time_ms);
+        let is_related = |known: &KeySchema| schema.continues(known) || (is_older && known.continues(&schema));
+        let keeps_rows = !is_change || relatives().any(is_related);
 
-        if is_change && schema.family != Family::Registry && !types.compares_values {
+        if is_change && !matches!(schema.family, Family::Registry(_)) && !types.compares_values {
             // The keys' hashes change, so the pending ones are committed first.
             if target.has_rows() {
                 return Err(Need::Commit);
@@ -262,6 +283,7 @@ impl Writer {
         }
         types.schemas.truncate(MAX_SCHEMAS - 1);
         types.schemas.insert(0, schema);
+        types.changed_ms = types.changed_ms.max(Some(time_ms));
 
         if !keeps_rows {
             self.differ(format!(

@@ -119,7 +119,7 @@ struct Target {
     key_header: Option<Bytes>,
     /// Those of the keys whose types have been checked, the newest first.
     key_forms: Vec<KeyForm>,
-    /// An earlier release has written its last change events, and may have ignored their column ids.
+    /// It has followed no column ids yet, so an earlier release may have ignored those of its change events.
     needs_id_search: bool,
 }
 
@@ -396,7 +396,7 @@ impl Target {
         rows.is_blank |= committed.commit.is_empty();
         rows.has_valid_types = mode.has_change_events();
         rows.former_types = committed.former_types.clone();
-        let needs_id_search = rows.has_valid_types && !rows.is_blank && rows.renames.is_empty();
+        let needs_id_search = rows.has_valid_types && !rows.is_blank && !rows.renames.has_lineages();
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),
             schema_id: table.metadata.current_schema_id,
