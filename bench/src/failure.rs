@@ -32,7 +32,7 @@ macro_rules! from_errors {
 from_errors!(std::io::Error, wire::DecodeError, wire::EncodeError, batch::BatchError);
 from_errors!(records::RecordError, metadata::InvalidRecord);
 from_errors!(vltava_client::AdminError, vltava_client::ConfigError, vltava_client::ConsumerError);
-from_errors!(vltava_client::SendError, tokio::task::JoinError);
+from_errors!(vltava_client::SendError, vltava_client::TransactionError, tokio::task::JoinError);
 from_errors!(rcgen::Error, tls::NamesError, tls::TlsError, tls::rustls::Error);
 
 /// Says what was being done when something failed.

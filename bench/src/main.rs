@@ -17,6 +17,7 @@ mod authorizer;
 mod controller;
 mod failure;
 mod floors;
+mod growth;
 mod instructions;
 mod jars;
 mod leg;
@@ -66,6 +67,8 @@ enum Verb {
     Authorizer,
     /// Measures the controller alone in a large simulated cluster.
     Controller(controller::Options),
+    /// Compares one step at the usual size and at ten times that, for each thing that piles up in a cluster.
+    Growth(growth::Options),
     /// Counts the instructions of a fetch in a session of 10 and of 10,000 partitions; needs Valgrind.
     Instructions(instructions::Options),
     /// Measures tiered and diskless topics, and a restore.
@@ -107,6 +110,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         }
         Verb::Authorizer => authorizer::run(),
         Verb::Controller(options) => controller::run(&options),
+        Verb::Growth(options) => growth::run(&options),
         Verb::Instructions(options) => instructions::run(&options),
         Verb::Store(options) => store::run(&options),
         Verb::Mirror(options) => mirror::run(&options),
