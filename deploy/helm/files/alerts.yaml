@@ -220,7 +220,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaJournalUnplaced
         expr: 'vltava_condition{job!="",name="journal-unplaced"} > 0'
-        for: 2m
+        for: 0s
         labels: {condition: journal-unplaced, severity: error}
         annotations:
           summary: 'A broker has a copy of journal entries that did not continue their segment.'

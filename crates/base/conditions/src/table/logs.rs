@@ -44,6 +44,7 @@ kinds! {
 
     /// A broker has a copy of journal entries that [did not continue their segment](../explanation/durability.md#replay).
     JOURNAL_UNPLACED = Kind::error("journal-unplaced")
+        .never_clears_by_itself()
         .problem("{reporter} could not replay acknowledged records from its journal")
         .cause("the partition's files were copied, removed or written by another program")
         .remedy(RECOVER);
