@@ -261,9 +261,11 @@ fn invalid_and_oversized_state_is_rejected() {
     let mut it = Driver::new();
     it.start(0);
     let scattered = (0..50).map(|offset| batch(2 * offset, 2 * offset, 2, 1)).collect();
-    for batches in [vec![batch(5, 4, 2, 1)], vec![batch(i64::MIN, 4, 2, 1)], scattered] {
+    for batches in [vec![batch(5, 4, 2, 1)], vec![batch(i64::MIN, 4, 2, 1)]] {
         assert_eq!(it.ask(0, write(0, batches)), Err(ErrorCode::InvalidRequest));
     }
+    assert_eq!(it.ask(0, write(0, scattered)), Err(ErrorCode::MessageTooLarge));
+    assert_eq!(it.soft.rejections.take()[0].limit, &machine::limits::SHARE_RECORDS);
     it.ask(0, write(0, vec![batch(5, i64::MAX, 2, 1), batch(0, 4, 2, 1)])).unwrap();
     assert_eq!(it.ask(0, Operation::Read(3)).unwrap().batches, [batch(0, i64::MAX, 2, 1)]);
     it.soft.options.max_bytes = 100;
