@@ -53,10 +53,12 @@ fn acknowledged_writes_survive_a_power_cut_of_all_brokers(shape: &Shape) {
     });
     world.settle();
     let brokers = &shape.brokers;
+    let mut written = 0;
     for round in 1..=ROUNDS {
         let committed = world.begin(commit(world.client("member"), round));
-        // The commit first looks for its coordinator, so the writes must last for a while to meet it.
-        for _ in 0..4 {
+        // The commit first looks for its coordinator, so the writes continue until it is done.
+        while written < 4 * round as usize || committed.lock().is_none() {
+            written += 1;
             let writes: Vec<_> = brokers.iter().map(|id| world.begin(write_to_all(&world, *id, "value"))).collect();
             assert_eq!(writes.iter().map(|it| world.finish(it)).sum::<usize>(), PARTITIONS as usize);
         }
@@ -77,7 +79,7 @@ fn acknowledged_writes_survive_a_power_cut_of_all_brokers(shape: &Shape) {
     world.complete(async move {
         for number in 0..PARTITIONS {
             let found = reader::read_all(&mut client, &(TOPIC.to_owned(), number), false).await;
-            assert_eq!(found.len(), 4 * ROUNDS as usize, "partition {number}");
+            assert_eq!(found.len(), written, "partition {number}");
         }
         loop {
             match committer::fetch(&mut client, "g", TOPIC, 0).await {
@@ -126,6 +128,9 @@ fn loss_is_reported_only_if_no_replica_has_the_records() {
         world.run_for(SURVEY_MS);
 
         losers.iter().for_each(|id| lose_unflushed_records(&mut world, *id));
+        if losers.len() == 3 {
+            world.invariants.forget_records(TOPIC, 1);
+        }
         losers.iter().for_each(|id| world.plan_start(*id, 0));
         world.wait_for("the ISR stays small", WAIT_MS, |world| {
             [A, B, C].iter().all(|id| world.machine(*id).is_serving() && world.replica(*id).unwrap().is_in_isr())
