@@ -351,9 +351,9 @@ mod tests {
     fn every_row_runs() {
         let binary = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("vltava");
         let data = std::env::temp_dir().join("vltava-growth");
-        let shrink = if types::test_size::is_short() { "100" } else { "10" };
+        let size = ["--shrink", "100", "--steps", "10"];
         let paths = ["--vltava", binary.to_str().unwrap(), "--data", data.to_str().unwrap()];
-        let words = ["bench", "growth", "--port", "29092", "--shrink", shrink].into_iter().chain(paths);
+        let words = ["bench", "growth", "--port", "29092"].into_iter().chain(size).chain(paths);
         perform(CommandLine::parse_from(words).verb).unwrap();
     }
 }
