@@ -93,7 +93,7 @@ kinds! {
         .problem("broker {key} ignores the ACLs that deny groups")
         .remedy("set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups' users by name; `vltava acls list` shows the ACLs");
 
-    /// A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and rejects tokens with newer ones.
+    /// A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones.
     TOKEN_KEYS_FAILING = Kind::warning("token-keys-failing")
         .problem("{reporter} cannot load the token signing keys of listener {key}")
         .remedy("make the JWKS endpoint return its keys; the log has its URL, and so does `vltava configs describe --broker {node} --all` unless it is a Strimzi option")

@@ -5,6 +5,7 @@
 //! checks, so a pause of the whole process is no symptom.
 
 mod disks;
+mod moved_leaders;
 mod object_store;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use broker_state::node::Node;
 use conditions::{Raiser, table};
 use controller::fitness::{Judge, Symptom};
+use metadata::ClusterImage;
 use replicas::partition::Diskless;
 use tokio::sync::Notify;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -23,6 +25,7 @@ use types::{Backoff, NO_OFFSET, Offset, Str, Uuid};
 use wire::fitness::{Cause, Problem, Stage};
 
 use self::disks::DiskCheck;
+use self::moved_leaders::{MovedLeaders, count_led};
 use self::object_store::StoreCheck;
 
 /// The interval of a node without others, of one in a cluster, and of one that has a symptom or knows of a problem.
@@ -93,6 +96,7 @@ struct SelfCheck {
     logging: Option<oneshot::Receiver<()>>,
     /// When the clients are disconnected next, and how often that has happened.
     disconnect: Option<(Duration, u32)>,
+    moved_leaders: MovedLeaders,
 }
 
 impl SelfCheck {
@@ -110,6 +114,7 @@ impl SelfCheck {
             raiser: node.conditions.non_blocking_raiser(),
             logging: None,
             disconnect: None,
+            moved_leaders: MovedLeaders::default(),
             node,
         }
     }
@@ -155,7 +160,7 @@ impl SelfCheck {
         node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
         self.raise_conditions();
         self.log_conditions();
-        self.disconnect_clients();
+        self.disconnect_clients(&image);
         if !symptoms.is_empty() {
             self.symptom.notify_one();
         }
@@ -227,7 +232,8 @@ impl SelfCheck {
 
     /// A leader that cannot apply its replacement keeps its clients waiting. After a disconnect they refresh their
     /// metadata. The first one comes a check later than the change, when the other brokers have applied it.
-    fn disconnect_clients(&mut self) {
+    /// `image` dates from before this check's report, so the first one of a hang still has all leaders.
+    fn disconnect_clients(&mut self, image: &ClusterImage) {
         let (now, misleads) = (self.node.clock.monotonic(), self.node.fitness.misleads_clients());
         if let Some(broker) = &self.node.broker {
             let was_replaced = broker.partitions.activity().is_replaced.swap(misleads, Ordering::Relaxed);
@@ -239,12 +245,18 @@ impl SelfCheck {
 
         // A fetch that is blocked on the disk does not hold up the metadata, but its client waits too.
         let is_hung = |it: &Problem| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed;
-        let holds_clients = self.node.fitness.has_fit_peer() && self.node.fitness.problems().iter().any(is_hung);
+        let led = self.node.fitness.problems().iter().any(is_hung).then(|| count_led(image, self.node.id));
+        if self.moved_leaders.update(led) {
+            // The pauses start again, but a first disconnect that is due is not put off.
+            self.disconnect = self.disconnect.filter(|&(_, count)| count == 0);
+        }
+        let holds_clients = self.node.fitness.has_fit_peer() && self.moved_leaders.needs_disconnect();
         self.disconnect = match self.disconnect {
             _ if !misleads && !holds_clients => None,
             None => Some((now, 0)),
             Some((due, count)) if due <= now => {
                 self.node.memory.connections.close_clients();
+                self.moved_leaders.note_disconnect();
                 let pause = Backoff::new(DISCONNECT_PAUSE, Duration::MAX).exact_delay(count + 1);
                 Some((now + pause, count + 1))
             }

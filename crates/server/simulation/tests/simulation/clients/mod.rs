@@ -28,8 +28,8 @@ use super::connection::{Broken, Connection};
 use super::history::SharedHistory;
 use super::network::Network;
 use super::script::Deed;
-pub(super) use routes::{Routed, Target};
 use routes::Routes;
+pub(super) use routes::{Routed, Target};
 
 /// So long a client tries before it gives up.
 pub(super) const DELIVERY: Duration = Duration::from_secs(120);
