@@ -175,7 +175,7 @@ groups:
         for: 2m
         labels: {condition: token-keys-failing, severity: warning}
         annotations:
-          summary: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and rejects tokens with newer ones.'
+          summary: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones.'
           description: 'Make the JWKS endpoint return its keys; the log has its URL, and so does `vltava configs describe --broker NODE --all` unless it is a Strimzi option.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCorruptLog
@@ -188,7 +188,7 @@ groups:
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaRecordsLost
         expr: 'vltava_condition{job!="",name="records-lost"} > 0'
-        for: 2m
+        for: 0s
         labels: {condition: records-lost, severity: error}
         annotations:
           summary: 'A partition came back shorter than its high watermark was. This is stored until a dismissal.'
