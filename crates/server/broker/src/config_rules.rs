@@ -17,6 +17,8 @@ use types::{ErrorCode, SharedSort, Str};
 
 /// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
 const LONGEST_DEFAULT: usize = 512;
+
+pub(crate) const DISMISSED_LOSSES_KEY: &str = "vltava.lost.records.dismissed.ms";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 /// The table of keys, with this node's settings for the defaults.
@@ -208,7 +210,7 @@ impl ConfigRules for KeyTable {
             return Ok(Vec::from_iter(later_dismissal("vltava.share.deleted.records.dismissed.ms", present, configs)));
         }
         if resource.kind == ResourceType::BROKER {
-            return Ok(Vec::from_iter(later_dismissal(crate::survey::DISMISSED_LOSSES_KEY, present, configs)));
+            return Ok(Vec::from_iter(later_dismissal(DISMISSED_LOSSES_KEY, present, configs)));
         }
         if resource.kind != ResourceType::TOPIC {
             return Ok(Vec::new());

@@ -146,7 +146,7 @@ async fn read_progress(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Prog
                     described.push(group);
                 }
                 Err(error) if is_final(&error) => {
-                    drop(all.insert(id, Progress { is_read: true, ..Progress::default() }))
+                    all.insert(id, Progress { is_read: true, ..Progress::default() });
                 }
                 Err(_) => {}
             }

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn listener_that_requires_certificates_is_found_by_its_port() {
-        let keys = ["listeners=SSL://localhost:2,CONTROLLER://localhost:3", "ssl.client.auth=required"];
+        let listeners = "listeners=SSL://localhost:2,CONTROLLER://localhost:3";
+        let keys = [listeners, "inter.broker.listener.name=SSL", "ssl.client.auth=required"];
         let (settings, _) = terminal::config_file::load(None, &keys.map(str::to_owned)).unwrap();
         for (servers, expected) in [("a:2,b:2", true), ("a:12", false)] {
             let own = [("bootstrap.servers", servers), ("security.protocol", "SSL")];

@@ -9,9 +9,7 @@ use metadata::{ClusterImage, ConfigResource};
 use storage::{Loss, LossState};
 use types::{NO_NODE, TimestampMs, TopicPartition};
 
-use crate::config_rules::dismissal_time;
-
-pub(crate) const DISMISSED_KEY: &str = "vltava.lost.records.dismissed.ms";
+use crate::config_rules::{DISMISSED_LOSSES_KEY, dismissal_time};
 
 /// One condition for each partition. Waits for the disk if a loss is decided or dismissed.
 pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
@@ -90,6 +88,7 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
 /// The latest dismissal for the cluster, for this broker, or in its file.
 fn dismissed_ms(node: &Node, image: &ClusterImage) -> TimestampMs {
     let dynamic = [ConfigResource::cluster(), ConfigResource::broker(node.id)];
-    let times = dynamic.iter().filter_map(|resource| image.config(resource, DISMISSED_KEY)?.trim().parse::<i64>().ok());
-    times.chain([node.settings.get_long(DISMISSED_KEY)]).filter_map(dismissal_time).max().unwrap_or(0)
+    let times =
+        dynamic.iter().filter_map(|resource| image.config(resource, DISMISSED_LOSSES_KEY)?.trim().parse::<i64>().ok());
+    times.chain([node.settings.get_long(DISMISSED_LOSSES_KEY)]).filter_map(dismissal_time).max().unwrap_or(0)
 }

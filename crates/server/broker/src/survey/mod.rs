@@ -15,7 +15,6 @@ use conditions::{Condition, Raiser};
 
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
-pub(crate) use self::losses::DISMISSED_KEY as DISMISSED_LOSSES_KEY;
 use self::rejections::RecentRejections;
 use self::transactions::OpenTransactions;
 use broker_state::authentication::Bearer;

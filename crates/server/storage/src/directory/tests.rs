@@ -38,7 +38,7 @@ fn append(log: &Log, count: usize) {
 fn compactions_of_many_logs_share_writes_and_the_file_is_never_ahead() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
-    let stored = || directory.read_offsets(crate::names::CLEANED_TO).unwrap();
+    let stored = || directory.read_offsets(names::CLEANED_TO).unwrap();
     let create =
         |number| directory.create_log(TopicPartition::new("t", number), Uuid::from_bytes([1; 16]), Arc::default());
     let logs: Vec<Arc<Log>> = (0..100).map(create).collect();

@@ -98,7 +98,7 @@ fn open_transactions_follow_batches_markers_undoing_and_snapshots() {
         }
 
         let open = producers.active().into_iter().filter_map(|it| Some((it.transaction_start?, it.producer_id)));
-        let expected = Vec::from_iter(open.collect::<std::collections::BTreeSet<_>>());
+        let expected = Vec::from_iter(open.collect::<BTreeSet<_>>());
         assert_eq!(producers.open_transactions().collect::<Vec<_>>(), expected, "at {offset}");
     }
 }
