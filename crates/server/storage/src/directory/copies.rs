@@ -162,7 +162,7 @@ impl LogDirectory {
         }
 
         for file in self.disk.list(&stray.path).map_err(unreadable)?.iter().filter(|it| it.name.ends_with(".log")) {
-            if !self.is_in_log(&stray.path.join(&file.name), log, reason)? {
+            if !self.is_in_log(&stray.path.join(&file.name), log)? {
                 self.copies.lock().different.insert(stray.path.clone());
                 return Ok(false);
             }
@@ -179,7 +179,7 @@ impl LogDirectory {
     }
 
     /// Does the log have all intact batches of this file?
-    fn is_in_log(&self, path: &Path, log: &Log, reason: Truncation) -> Result<bool, StorageError> {
+    fn is_in_log(&self, path: &Path, log: &Log) -> Result<bool, StorageError> {
         let unreadable = |error| StorageError::io("read", path, error);
         let mut file = BatchFile::open(&self.disk, path).map_err(unreadable)?;
         loop {
@@ -189,7 +189,7 @@ impl LogDirectory {
                 && let Ok(batch) = BatchView::parse_stored(&bytes)
                 && batch.crc_is_valid()
             {
-                if !has_batch(log, &batch, reason)? {
+                if !has_batch(log, &batch)? {
                     return Ok(false);
                 }
             } else {
@@ -283,7 +283,7 @@ impl LogDirectory {
 }
 
 /// Has the log committed this batch? The leader epoch may differ, because a producer may have sent the batch again.
-fn has_batch(log: &Log, batch: &BatchView<'_>, reason: Truncation) -> Result<bool, StorageError> {
+fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
     let offset = batch.last_offset();
     if !(log.local_start_offset()..log.high_watermark()).contains(&offset) {
         return Ok(false);
@@ -292,15 +292,9 @@ fn has_batch(log: &Log, batch: &BatchView<'_>, reason: Truncation) -> Result<boo
     let slice = log.read(offset, 1, true, Isolation::HighWatermark)?.slice;
     let bytes = slice.map(|it| it.read()).transpose().map_err(|error| StorageError::io("read", &log.path(), error))?;
     let found = bytes.as_ref().and_then(|bytes| BatchView::parse_stored(bytes).ok());
-    let is_same = found.is_some_and(|it| {
+
+    // A missing batch may look like the work of compaction, but a start can have left that gap too.
+    Ok(found.is_some_and(|it| {
         it.base_offset() == batch.base_offset() && it.crc() == batch.crc() && it.body() == batch.body()
-    });
-
-    // The log of an unplaced entry can have a gap in its place, which looks like the work of compaction.
-    if reason == Truncation::Unplaced {
-        return Ok(is_same);
-    }
-
-    // Compaction may have removed the batch since. One leader epoch has only one batch at an offset.
-    Ok(is_same || offset < log.gap_limits()?.known && log.epoch_of(offset)? == Some(batch.leader_epoch()))
+    }))
 }

@@ -1,7 +1,7 @@
 //! What a start lists as lost, what decides it, and when the copy of a torn log goes.
 
 use super::*;
-use crate::{Loss, LossState, Run};
+use crate::{GapLimits, Loss, LossState, Run};
 
 fn append(log: &Log, value: u8, epoch: LeaderEpoch) {
     let mut builder = BatchBuilder::new(0);
@@ -97,6 +97,8 @@ fn copy_of_a_torn_log_goes_only_when_the_log_has_committed_the_same_batches() {
         node.edit(SEGMENT, |segment| segment[size..size + 100].fill(0));
         node.start();
         values.iter().for_each(|value| append(&node.logs[0], *value, 3));
+        // That compaction could have removed a batch is no proof that the log had it.
+        node.logs[0].allow_gaps(GapLimits { known: 5, inherited: 0 }).unwrap();
 
         let [copy] = &node.directory().strays().unwrap()[..] else { panic!("the intact batches have no copy") };
         assert_eq!(node.directory().remove_redundant_copy(copy, &node.logs[0]).unwrap(), is_removed, "{values:?}");
