@@ -7,7 +7,7 @@
 //! An entry names its segment by a token, and the batch that it continues. A replay writes it only behind that batch,
 //! and never over another one (`replay`). Before a truncation, a compaction or a move changes a segment, the log fsyncs
 //! the segment and *withdraws* its tokens with a frame of their own. So the journal alone says which entries apply, and
-//! no other file that somebody may remove does.
+//! no other file that an operator may remove does.
 //!
 //! The journal has two files. Rounds fill one, while the logs that depend on the other are fsynced, which frees it.
 //! If both are full, the logs are fsynced directly. The older file is always freed or removed first, so a withdrawal

@@ -76,7 +76,7 @@ impl Pass {
         self.file.is_some()
     }
 
-    /// Has somebody removed, replaced or truncated the file?
+    /// Has another program removed, replaced or truncated the file?
     pub(super) fn is_lost(&self, disk: &Disk) -> bool {
         self.file.as_ref().is_some_and(|file| {
             disk.file_identity(&self.path).ok() != Some(self.identity)

@@ -205,7 +205,7 @@ impl Log {
         self.end_membership(Offset::MAX)
     }
 
-    /// Falls back to an fsync of the segment if somebody has removed its marker.
+    /// Falls back to an fsync of the segment if another program has removed its marker.
     pub(super) fn check_journal_marker(&self) -> Result<(), StorageError> {
         let _turn = self.sync_turn.lock();
         let Membership::In { token, durable } = *self.journaled.membership.lock() else { return Ok(()) };
