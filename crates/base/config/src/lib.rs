@@ -5,6 +5,7 @@
 //! | what a row says | `key.rs` |
 //! | the rows | `broker/<family>.rs`, `topic.rs`, `group.rs`, `own.rs`, gathered in `table.rs` |
 //! | the rows of the registry, the console and Streams | `service/` |
+//! | names that are checked at compile time | `checked.rs` |
 //! | why a key has no effect | `reason.rs` |
 //! | encodings and line ends of all text files | `text/` |
 //! | the file's syntax | `properties.rs`; variables in it, `providers.rs` |
@@ -20,6 +21,7 @@
 
 mod advice;
 mod broker;
+mod checked;
 mod checks;
 mod docs;
 mod dynamic;
@@ -33,6 +35,7 @@ mod listener_value;
 mod listeners;
 mod memory;
 mod nearest;
+mod overridden;
 mod own;
 mod properties;
 mod providers;
@@ -54,6 +57,7 @@ mod valid;
 mod value;
 
 pub use advice::comments_behind_values;
+pub use checked::is_key;
 pub use docs::markdown;
 pub use dynamic::{check_supported, is_dynamic, validate, validate_broker_change, validate_group, validate_topic};
 pub use error::{ConfigError, Warning};
@@ -62,6 +66,7 @@ pub use key::{Acted, DefaultValue, Importance, Key, Kind, Scope, Synonym, Update
 pub use listeners::{Listener, Listeners, SecurityProtocol};
 pub use memory::budget_for;
 pub use nearest::{nearest, nearest_of};
+pub use overridden::shell_word;
 pub use properties::{MAX_FILE_BYTES, Properties, PropertiesError, Property};
 pub use providers::{Elsewhere, Lookup, has_variable, is_about_providers, resolve_argument, resolve_variables};
 pub use quorum_voters::Voter;
