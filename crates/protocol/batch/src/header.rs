@@ -82,6 +82,7 @@ impl Header {
     }
 
     /// Returns true for a message of record format 0 or 1. [`Header::as_bytes`] then differs from the stored bytes.
+    #[inline]
     pub fn is_legacy(&self) -> bool {
         matches!(self.magic(), 0 | 1)
     }
@@ -97,58 +98,69 @@ impl Header {
         &self.0
     }
 
+    #[inline]
     fn get<const N: usize>(&self, at: usize) -> [u8; N] {
         let mut field = [0; N];
         field.copy_from_slice(&self.0[at..at + N]);
         field
     }
 
+    #[inline]
     fn put<const N: usize>(&mut self, at: usize, field: [u8; N]) {
         self.0[at..at + N].copy_from_slice(&field);
     }
 
     /// Offset of the first record (before compaction).
+    #[inline]
     pub fn base_offset(&self) -> i64 {
         i64::from_be_bytes(self.get(BASE_OFFSET_AT))
     }
 
     /// Bytes after the length field, as the header says.
+    #[inline]
     pub fn length(&self) -> i32 {
         i32::from_be_bytes(self.get(LENGTH_AT))
     }
 
     /// Bytes of the whole batch, as the header says; 0 where the length is impossible.
+    #[inline]
     pub fn size(&self) -> usize {
         usize::try_from(self.length()).map_or(0, |length| length.saturating_add(LOG_OVERHEAD))
     }
 
     /// Epoch of the leader that appended the batch.
+    #[inline]
     pub fn leader_epoch(&self) -> i32 {
         i32::from_be_bytes(self.get(LEADER_EPOCH_AT))
     }
 
     /// The record format.
+    #[inline]
     pub fn magic(&self) -> i8 {
         i8::from_be_bytes(self.get(MAGIC_AT))
     }
 
     /// CRC-32C of everything from the attributes on, as stored.
+    #[inline]
     pub fn crc(&self) -> u32 {
         u32::from_be_bytes(self.get(CRC_AT))
     }
 
     /// All attribute bits.
+    #[inline]
     pub fn attributes(&self) -> i16 {
         i16::from_be_bytes(self.get(ATTRIBUTES_AT))
     }
 
     /// The codec of the records; `Err` is a number that no codec has.
+    #[inline]
     pub fn codec(&self) -> Result<Codec, u8> {
         let id = (self.attributes() & CODEC_MASK) as u8;
         Codec::from_id(id).ok_or(id)
     }
 
     /// Whose time the records carry.
+    #[inline]
     pub fn timestamp_type(&self) -> TimestampType {
         match self.attributes() & TIMESTAMP_TYPE_BIT {
             0 => TimestampType::CreateTime,
@@ -157,11 +169,13 @@ impl Header {
     }
 
     /// Part of a transaction?
+    #[inline]
     pub fn is_transactional(&self) -> bool {
         self.attributes() & TRANSACTIONAL_BIT != 0
     }
 
     /// A batch of control records?
+    #[inline]
     pub fn is_control(&self) -> bool {
         self.attributes() & CONTROL_BIT != 0
     }
@@ -172,51 +186,61 @@ impl Header {
     }
 
     /// Offset of the last record minus base offset.
+    #[inline]
     pub fn last_offset_delta(&self) -> i32 {
         i32::from_be_bytes(self.get(LAST_OFFSET_DELTA_AT))
     }
 
     /// Offset of the last record.
+    #[inline]
     pub fn last_offset(&self) -> i64 {
         self.base_offset().saturating_add(i64::from(self.last_offset_delta()))
     }
 
     /// Offset after the last record.
+    #[inline]
     pub fn next_offset(&self) -> i64 {
         self.last_offset().saturating_add(1)
     }
 
     /// What the records' timestamp deltas are added to.
+    #[inline]
     pub fn base_timestamp(&self) -> i64 {
         i64::from_be_bytes(self.get(BASE_TIMESTAMP_AT))
     }
 
     /// The highest timestamp of the records, or the append time.
+    #[inline]
     pub fn max_timestamp(&self) -> i64 {
         i64::from_be_bytes(self.get(MAX_TIMESTAMP_AT))
     }
 
     /// The idempotent producer, -1 where there is none.
+    #[inline]
     pub fn producer_id(&self) -> i64 {
         i64::from_be_bytes(self.get(PRODUCER_ID_AT))
     }
 
     /// From an idempotent producer?
+    #[inline]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id() > NO_PRODUCER_ID
     }
 
     /// The producer's epoch.
+    #[inline]
     pub fn producer_epoch(&self) -> i16 {
         i16::from_be_bytes(self.get(PRODUCER_EPOCH_AT))
     }
 
     /// Sequence number of the first record.
+    #[inline]
     pub fn base_sequence(&self) -> i32 {
         i32::from_be_bytes(self.get(BASE_SEQUENCE_AT))
     }
 
     /// Sequence number of the last record; -1 where there are none.
+    #[inline]
     pub fn last_sequence(&self) -> i32 {
         match self.base_sequence() {
             NO_SEQUENCE => NO_SEQUENCE,
@@ -225,16 +249,19 @@ impl Header {
     }
 
     /// Number of records.
+    #[inline]
     pub fn count(&self) -> i32 {
         i32::from_be_bytes(self.get(COUNT_AT))
     }
 
     /// Assigns the offset of the first record. Not covered by the CRC.
+    #[inline]
     pub fn set_base_offset(&mut self, offset: i64) {
         self.put(BASE_OFFSET_AT, offset.to_be_bytes());
     }
 
     /// Assigns the leader's epoch. Not covered by the CRC.
+    #[inline]
     pub fn set_leader_epoch(&mut self, epoch: i32) {
         self.put(LEADER_EPOCH_AT, epoch.to_be_bytes());
     }
@@ -321,6 +348,7 @@ pub(crate) struct HeaderFields {
 }
 
 /// The sequence number `increment` records after this one: after `i32::MAX` comes 0.
+#[inline]
 pub fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(increment);
     if sum > i64::from(i32::MAX) { (sum - i64::from(i32::MAX) - 1) as i32 } else { sum as i32 }

@@ -111,7 +111,7 @@ pub(crate) fn walk_and_check_portable(
     })
 }
 
-/// Visits the records of a compressed batch on the fast path. `Some` means that the batch is well-formed and portable.
+/// Visits the records of a batch on the fast path. `Some` means that the batch is well-formed and portable.
 /// After `None`, the caller discards what it has seen and uses [`walk_and_check_portable`].
 pub(crate) fn walk_directly(
     batch: &BatchView<'_>,
@@ -121,7 +121,8 @@ pub(crate) fn walk_directly(
 ) -> Option<()> {
     batch.check_current_format().ok()?;
     let (mut index, count) = (0, batch.count());
-    direct::decompress(batch.codec().ok()?, batch.body(), limit, max_buffered, &mut |bytes| {
+    // Visits the whole records at the start of these bytes, and returns their length.
+    let mut consume = |bytes: &[u8]| {
         let mut rest = bytes;
         loop {
             let consumed = bytes.len() - rest.len();
@@ -133,7 +134,13 @@ pub(crate) fn walk_directly(
             visit(index, RecordView::parse(body).ok()?)?;
             index += 1;
         }
-    })?;
+    };
+
+    let body = batch.body();
+    match batch.codec().ok()? {
+        Codec::None => (consume(body)? == body.len()).then_some(())?,
+        codec => direct::decompress(codec, body, limit, max_buffered, &mut consume)?,
+    }
     (index == count).then_some(())
 }
 

@@ -15,7 +15,7 @@ use crate::convert::rebuild;
 use crate::error::{BatchError, RecordError};
 use crate::header::{HEADER_LENGTH, Header, TimestampType};
 use crate::record::{RecordView, walk_and_check_portable, walk_directly};
-use crate::view::{BatchView, Batches};
+use crate::view::BatchView;
 
 /// What a topic demands of a produced batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,11 +140,10 @@ pub fn validate_produce_streaming(
     check_header(batch.header())?;
     let at_most = |bytes| DecompressionLimit::for_packed(batch.body().len()).min(DecompressionLimit::bytes(bytes));
     let limit = at_most(rules.max_unpacked_bytes);
-    let accepted = match codec {
-        Codec::None => None,
-        _ => accept_records(&batch, rules, at_most(max_streamed_bytes), now_ms),
+    let found = match accept_records(&batch, rules, at_most(max_streamed_bytes), now_ms) {
+        Some(found) => found,
+        None => check_records(&batch, rules, limit, now_ms)?,
     };
-    let found = accepted.map_or_else(|| check_records(&batch, rules, limit, now_ms), Ok)?;
 
     if codec != Codec::None && rules.max_record_bytes < NO_RECORD_LIMIT {
         check_record_sizes(&batch, rules.max_record_bytes, limit)?;
@@ -179,12 +178,19 @@ pub fn validate_produce_streaming(
 /// Exactly one batch. Bytes after it that are too few for another one are ignored, as in Kafka.
 #[inline]
 fn only_batch(records: &Bytes) -> Result<BatchView<'_>, BatchError> {
-    let mut batches = Batches::new(records);
-    let batch = batches.next().ok_or(BatchError::NoBatch)??;
-    match batches.next() {
-        None | Some(Err(BatchError::Incomplete { .. })) => Ok(batch),
-        Some(Ok(_)) => Err(BatchError::ManyBatches),
-        Some(Err(error)) => Err(error),
+    if records.is_empty() {
+        return Err(BatchError::NoBatch);
+    }
+    let batch = BatchView::parse(records)?;
+
+    let rest = &records[batch.bytes().len()..];
+    if rest.is_empty() {
+        return Ok(batch);
+    }
+    match BatchView::parse(rest) {
+        Err(BatchError::Incomplete { .. }) => Ok(batch),
+        Ok(_) => Err(BatchError::ManyBatches),
+        Err(error) => Err(error),
     }
 }
 
@@ -255,7 +261,7 @@ impl Found {
     }
 }
 
-/// The fast path for a compressed batch. `None` leaves the decision to [`check_records`].
+/// The fast path, for a batch without errors. `None` leaves the decision to [`check_records`].
 fn accept_records(
     batch: &BatchView<'_>,
     rules: &ProduceRules,

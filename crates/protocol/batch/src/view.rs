@@ -18,6 +18,7 @@ pub struct BatchView<'a> {
 
 impl<'a> BatchView<'a> {
     /// The batch at the beginning of these bytes; more may follow.
+    #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
         let size = batch_size(bytes)?;
         if size < HEADER_LENGTH {
@@ -64,6 +65,7 @@ impl<'a> BatchView<'a> {
     }
 
     /// The records, compressed if the batch is. For formats 0 and 1, the whole message.
+    #[inline]
     pub fn body(&self) -> &'a [u8] {
         if self.is_legacy() { self.bytes } else { &self.bytes[HEADER_LENGTH..] }
     }
@@ -84,7 +86,7 @@ impl<'a> BatchView<'a> {
         if self.is_legacy() {
             return legacy::compute_crc(self.bytes);
         }
-        crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &self.bytes[crate::header::ATTRIBUTES_AT..]) as u32
+        crc_fast::crc32_iscsi(&self.bytes[crate::header::ATTRIBUTES_AT..])
     }
 }
 
@@ -102,10 +104,11 @@ impl std::fmt::Debug for BatchView<'_> {
 }
 
 /// Bytes of the batch that begins here, from its length field, after a look at the magic.
+#[inline]
 fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
-    let incomplete = BatchError::Incomplete { needed: HEADER_LENGTH, available: bytes.len() };
+    let incomplete = || BatchError::Incomplete { needed: HEADER_LENGTH, available: bytes.len() };
     let Some(length) = bytes.get(LENGTH_AT..).and_then(|rest| rest.first_chunk::<4>()) else {
-        return Err(incomplete);
+        return Err(incomplete());
     };
     let length = i32::from_be_bytes(*length);
     // 14 is the smallest entry that any format ever had: below it, nothing sensible can follow.
@@ -113,7 +116,7 @@ fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
         return Err(BatchError::Length(length));
     }
     match bytes.get(MAGIC_AT) {
-        None => Err(incomplete),
+        None => Err(incomplete()),
         Some(&magic) if magic as i8 == MAGIC => Ok(length as usize + LOG_OVERHEAD),
         Some(&magic @ 0..=1) => Err(BatchError::OldFormat(magic as i8)),
         Some(&magic) => Err(BatchError::Magic(magic as i8)),

@@ -22,6 +22,7 @@ impl Str {
     }
 
     /// Text in a shared buffer; an error where the bytes are not UTF-8.
+    #[inline]
     pub fn from_utf8(bytes: Bytes) -> Result<Str, std::str::Utf8Error> {
         ByteString::try_from(bytes).map(Str)
     }

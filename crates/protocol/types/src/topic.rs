@@ -11,6 +11,8 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// Share groups.
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// Starts the id of a group that stores a redrive's progress. No consumer follows its offsets.
+pub const REDRIVE_GROUP_PREFIX: &str = "vltava-redrive.";
 
 /// The longest topic name: with "-<partition>.<suffix>" it must still be a file name.
 pub const MAX_TOPIC_NAME_LENGTH: usize = 249;

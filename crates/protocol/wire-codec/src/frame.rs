@@ -59,13 +59,19 @@ pub fn response_frame_around(
     version: i16,
     body: &dyn Fn(&mut Writer) -> Result<(), EncodeError>,
 ) -> Result<Encoded, EncodeError> {
+    let mut writer = begin_response(limit, correlation_id, api, version)?;
+    body(&mut writer)?;
+    writer.fill_length()?;
+    Ok(writer.into_encoded())
+}
+
+/// A writer with a response's header. The caller writes the body, and then calls [`Writer::fill_length`].
+pub fn begin_response(limit: usize, correlation_id: i32, api: Api, version: i16) -> Result<Writer, EncodeError> {
     let mut writer = Writer::with_capacity(TYPICAL_SIZE).limited_to(limit);
     writer.reserve_length();
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
     header.encode(&mut writer, api.response_header_version(version))?;
-    body(&mut writer)?;
-    writer.fill_length()?;
-    Ok(writer.into_encoded())
+    Ok(writer)
 }
 
 /// A whole request, its length in front.

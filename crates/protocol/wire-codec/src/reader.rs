@@ -80,6 +80,7 @@ impl Reader {
     }
 
     /// The next bytes, sharing the buffer.
+    #[inline]
     pub fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.remaining() {
             return Err(DecodeError::Truncated);
@@ -102,7 +103,7 @@ impl Reader {
     /// An unsigned integer of one to five bytes, seven bits each; longer than needed is fine.
     pub fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0;
-        for shift in (0..35).step_by(7) {
+        for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.fixed()?;
             value |= u32::from(byte & 0x7f) << shift;
             if byte < 0x80 {
@@ -183,6 +184,7 @@ impl Reader {
     }
 
     /// A text of this length.
+    #[inline]
     pub fn text(&mut self, length: usize) -> Result<Str, DecodeError> {
         Str::from_utf8(self.take(length)?).map_err(|_| DecodeError::NotUtf8)
     }
@@ -219,7 +221,10 @@ impl Reader {
         &mut self,
         known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
     ) -> Result<UnknownTags, DecodeError> {
-        if self.flexible && self.position < self.end && self.bytes[self.position] == 0 {
+        if !self.flexible {
+            return Ok(UnknownTags::default());
+        }
+        if self.position < self.end && self.bytes[self.position] == 0 {
             self.position += 1;
             return Ok(UnknownTags::default());
         }
@@ -231,9 +236,6 @@ impl Reader {
         known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
     ) -> Result<UnknownTags, DecodeError> {
         let mut unknown = UnknownTags::default();
-        if !self.flexible {
-            return Ok(unknown);
-        }
         let mut lowest_allowed = 0;
         for _ in 0..self.unsigned_varint()? {
             let tag = self.unsigned_varint()?;

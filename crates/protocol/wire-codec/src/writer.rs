@@ -4,7 +4,7 @@
 //! The buffer is cut into pieces only at the end, so that lengths in front of things can still be filled in: the size of
 //! a tagged field, the length of the whole frame.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::encoded::{Encoded, Piece};
 use crate::error::EncodeError;
@@ -22,7 +22,7 @@ pub type KnownTag<'a> = (u32, bool, &'a dyn Writable);
 /// Where a message is written to.
 #[derive(Debug, Default)]
 pub struct Writer {
-    buffer: BytesMut,
+    buffer: Vec<u8>,
     /// Pieces that belong into the buffer at these positions.
     inserted: Vec<(usize, Piece)>,
     inserted_length: usize,
@@ -41,7 +41,7 @@ impl Writer {
 
     /// An empty writer with room for so many bytes.
     pub fn with_capacity(capacity: usize) -> Writer {
-        Writer { buffer: BytesMut::with_capacity(capacity), ..Writer::default() }
+        Writer { buffer: Vec::with_capacity(capacity), ..Writer::default() }
     }
 
     /// Gives up when it has copied more than so many bytes: a message that repeats a shared text is small until it is written.
@@ -92,10 +92,10 @@ impl Writer {
     /// An unsigned integer in as few bytes as it needs.
     pub fn unsigned_varlong(&mut self, mut value: u64) {
         while value >= 0x80 {
-            self.buffer.put_u8(value as u8 | 0x80);
+            self.buffer.push(value as u8 | 0x80);
             value >>= 7;
         }
-        self.buffer.put_u8(value as u8);
+        self.buffer.push(value as u8);
     }
 
     /// A signed integer, zigzag.
@@ -142,8 +142,8 @@ impl Writer {
         match length {
             Some(length) if length > MAX_TEXT_LENGTH => return Err(EncodeError::TooLong(length)),
             _ if self.flexible => self.compact_length(length),
-            Some(length) => self.buffer.put_i16(length as i16),
-            None => self.buffer.put_i16(-1),
+            Some(length) => self.raw(&(length as i16).to_be_bytes()),
+            None => self.raw(&i16::to_be_bytes(-1)),
         }
         Ok(())
     }
@@ -154,8 +154,8 @@ impl Writer {
         match length {
             Some(length) if length >= i32::MAX as usize => return Err(EncodeError::TooLong(length)),
             _ if self.flexible => self.compact_length(length),
-            Some(length) => self.buffer.put_i32(length as i32),
-            None => self.buffer.put_i32(-1),
+            Some(length) => self.raw(&(length as i32).to_be_bytes()),
+            None => self.raw(&i32::to_be_bytes(-1)),
         }
         Ok(())
     }
@@ -189,8 +189,10 @@ impl Writer {
         known: &[KnownTag<'_>],
         unknown: &UnknownTags,
     ) -> Result<(), EncodeError> {
-        if self.flexible && unknown.as_slice().is_empty() && known.iter().all(|(_, present, _)| !present) {
-            self.raw(&[0]);
+        if unknown.as_slice().is_empty() && known.iter().all(|(_, present, _)| !present) {
+            if self.flexible {
+                self.buffer.push(0);
+            }
             return Ok(());
         }
         self.present_tags(version, known, unknown)
@@ -248,7 +250,7 @@ impl Writer {
 
     /// Leaves four bytes for a length; [`Writer::fill_length`] sets them to what has been written since.
     pub fn reserve_length(&mut self) {
-        self.buffer.put_i32(0);
+        self.raw(&i32::to_be_bytes(0));
     }
 
     /// Sets the four bytes at the beginning to the length of everything behind them.
@@ -264,7 +266,7 @@ impl Writer {
     /// What has been written, in pieces.
     pub fn into_encoded(self) -> Encoded {
         let length = self.length();
-        let mut buffer = self.buffer.freeze();
+        let mut buffer = Bytes::from(self.buffer);
         let mut pieces = Vec::with_capacity(2 * self.inserted.len() + 1);
         let mut cut = 0;
         for (position, piece) in self.inserted {
@@ -276,9 +278,14 @@ impl Writer {
         Encoded { pieces, length }
     }
 
+    /// Is everything in the writer's own buffer? [`Writer::into_bytes`] then copies nothing.
+    pub fn is_contiguous(&self) -> bool {
+        self.inserted.is_empty()
+    }
+
     /// What has been written, in one buffer; an error where records follow from a file.
     pub fn into_bytes(self) -> Result<Bytes, EncodeError> {
-        self.into_encoded().into_bytes()
+        if self.is_contiguous() { Ok(self.buffer.into()) } else { self.into_encoded().into_bytes() }
     }
 }
 
