@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
-    (0, &["types", "schema", "data", "runtime"]),
+    (0, &["types", "schema", "data", "runtime", "handover"]),
     (1, &["wire-codec", "batch", "config", "observe", "machine", "tasks", "allocator"]),
     (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
     (3, &["records", "replication", "storage", "store", "net", "oauth", "aws", "kerberos"]),
@@ -48,6 +48,7 @@ const PURE: &[&str] = &[
     "transactions",
     "shares",
     "tiering",
+    "handover",
 ];
 
 fn dependencies(manifest: &Path) -> Vec<String> {
@@ -210,7 +211,7 @@ const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"]
 
 const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"]];
 const REQUEST_PATH: Layers = &[&["request"], &["api"], &["router"]];
-const BROKER: Layers = &[&["config_rules", "publish"], &["gauges", "http", "survey"], &["api"], &["lifecycle"]];
+const BROKER: Layers = &[&["config_rules", "publish"], &["gauges", "http", "lag", "survey"], &["api"], &["lifecycle"]];
 
 #[test]
 fn server_modules_import_from_lower_layers_only() {

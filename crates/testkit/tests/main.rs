@@ -7,6 +7,7 @@ mod bearer_tokens;
 mod cluster;
 mod compaction;
 mod conditions;
+mod connection_cache;
 mod consumer_groups;
 mod damage;
 mod delegation_tokens;

@@ -10,6 +10,7 @@ use wire::{CreateAclsRequest, CreateDelegationTokenRequest, SaslAuthenticateRequ
 
 use crate::cluster::forwarding::create_topic;
 use crate::cluster::secured::secured;
+use crate::connection_cache::{self, ALLOWED, DENIED, produce_and_fetch};
 
 const CLAIM: (&str, &str) = ("vltava.acl.groups.claim", "$.realm.groups");
 
@@ -96,6 +97,23 @@ async fn reauthentication_replaces_the_groups_and_the_cached_decisions() {
     {
         assert!(authenticates(client, &token(&provider, groups.clone())).await);
         assert_eq!([may_create(client, "t").await, may_create(client, "own").await], expected, "{groups}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reauthentication_applies_to_the_next_produce_and_fetch() {
+    let provider = IdentityProvider::start().await;
+    let broker = provider.broker(&[CLAIM]).await;
+    let admin = &mut Client::login(broker.sasl_address(), "admin").await;
+    let id = connection_cache::create_topic(admin).await;
+    connection_cache::allow(admin, "Group:staff").await;
+
+    let client = &mut Client::connect(broker.sasl_address()).await;
+    for (group, expected) in [("staff", ALLOWED), ("guests", DENIED)] {
+        assert!(authenticates(client, &token(&provider, json!([group]))).await);
+        for id in [None, Some(id), None, Some(id)] {
+            assert_eq!(produce_and_fetch(client, id).await, expected, "{group}");
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::key;
 use crate::key::Scope;
 use crate::layered::Layered;
 
@@ -126,45 +127,45 @@ impl TopicOptions {
         broker_value: impl Fn(&str) -> Option<String>,
     ) -> TopicOptions {
         let topic = Layered { scope: Scope::Topic, overrides, broker_value };
-        let cleanup_policy = topic.list("cleanup.policy");
+        let cleanup_policy = topic.list(key!(Topic, "cleanup.policy"));
         let has = |policy: &str| cleanup_policy.iter().any(|one| one == policy);
         TopicOptions {
             cleanup_policy: CleanupPolicy { delete: has("delete"), compact: has("compact") },
-            compression_type: compression_type(&topic.text("compression.type")),
-            compression_gzip_level: topic.int("compression.gzip.level"),
-            compression_lz4_level: topic.int("compression.lz4.level"),
-            compression_zstd_level: topic.int("compression.zstd.level"),
-            delete_retention_ms: topic.long("delete.retention.ms"),
-            errors_deadletterqueue_group_enable: topic.boolean("errors.deadletterqueue.group.enable"),
-            file_delete_delay_ms: topic.long("file.delete.delay.ms"),
-            flush_messages: topic.long("flush.messages"),
-            flush_ms: topic.long("flush.ms"),
-            follower_replication_throttled_replicas: topic.list("follower.replication.throttled.replicas"),
-            index_interval_bytes: topic.int("index.interval.bytes"),
-            internal_segment_bytes: topic.optional_int("internal.segment.bytes"),
-            leader_replication_throttled_replicas: topic.list("leader.replication.throttled.replicas"),
-            local_retention_bytes: topic.long("local.retention.bytes"),
-            local_retention_ms: topic.long("local.retention.ms"),
-            max_compaction_lag_ms: topic.long("max.compaction.lag.ms"),
-            max_decompressed_message_bytes: topic.int("max.decompressed.message.bytes"),
-            max_message_bytes: topic.int("max.message.bytes"),
-            message_timestamp_after_max_ms: topic.long("message.timestamp.after.max.ms"),
-            message_timestamp_before_max_ms: topic.long("message.timestamp.before.max.ms"),
-            message_timestamp_type: timestamp_type(&topic.text("message.timestamp.type")),
-            min_cleanable_dirty_ratio: topic.double("min.cleanable.dirty.ratio"),
-            min_compaction_lag_ms: topic.long("min.compaction.lag.ms"),
-            min_insync_replicas: topic.int("min.insync.replicas"),
-            preallocate: topic.boolean("preallocate"),
-            remote_log_copy_disable: topic.boolean("remote.log.copy.disable"),
-            remote_log_delete_on_disable: topic.boolean("remote.log.delete.on.disable"),
-            remote_storage_enable: topic.boolean("remote.storage.enable"),
-            retention_bytes: topic.long("retention.bytes"),
-            retention_ms: topic.long("retention.ms"),
-            segment_bytes: topic.int("segment.bytes"),
-            segment_index_bytes: topic.int("segment.index.bytes"),
-            segment_jitter_ms: topic.long("segment.jitter.ms"),
-            segment_ms: topic.long("segment.ms"),
-            unclean_leader_election_enable: topic.boolean("unclean.leader.election.enable"),
+            compression_type: compression_type(&topic.text(key!(Topic, "compression.type"))),
+            compression_gzip_level: topic.int(key!(Topic, "compression.gzip.level")),
+            compression_lz4_level: topic.int(key!(Topic, "compression.lz4.level")),
+            compression_zstd_level: topic.int(key!(Topic, "compression.zstd.level")),
+            delete_retention_ms: topic.long(key!(Topic, "delete.retention.ms")),
+            errors_deadletterqueue_group_enable: topic.boolean(key!(Topic, "errors.deadletterqueue.group.enable")),
+            file_delete_delay_ms: topic.long(key!(Topic, "file.delete.delay.ms")),
+            flush_messages: topic.long(key!(Topic, "flush.messages")),
+            flush_ms: topic.long(key!(Topic, "flush.ms")),
+            follower_replication_throttled_replicas: topic.list(key!(Topic, "follower.replication.throttled.replicas")),
+            index_interval_bytes: topic.int(key!(Topic, "index.interval.bytes")),
+            internal_segment_bytes: topic.optional_int(key!(Topic, "internal.segment.bytes")),
+            leader_replication_throttled_replicas: topic.list(key!(Topic, "leader.replication.throttled.replicas")),
+            local_retention_bytes: topic.long(key!(Topic, "local.retention.bytes")),
+            local_retention_ms: topic.long(key!(Topic, "local.retention.ms")),
+            max_compaction_lag_ms: topic.long(key!(Topic, "max.compaction.lag.ms")),
+            max_decompressed_message_bytes: topic.int(key!(Topic, "max.decompressed.message.bytes")),
+            max_message_bytes: topic.int(key!(Topic, "max.message.bytes")),
+            message_timestamp_after_max_ms: topic.long(key!(Topic, "message.timestamp.after.max.ms")),
+            message_timestamp_before_max_ms: topic.long(key!(Topic, "message.timestamp.before.max.ms")),
+            message_timestamp_type: timestamp_type(&topic.text(key!(Topic, "message.timestamp.type"))),
+            min_cleanable_dirty_ratio: topic.double(key!(Topic, "min.cleanable.dirty.ratio")),
+            min_compaction_lag_ms: topic.long(key!(Topic, "min.compaction.lag.ms")),
+            min_insync_replicas: topic.int(key!(Topic, "min.insync.replicas")),
+            preallocate: topic.boolean(key!(Topic, "preallocate")),
+            remote_log_copy_disable: topic.boolean(key!(Topic, "remote.log.copy.disable")),
+            remote_log_delete_on_disable: topic.boolean(key!(Topic, "remote.log.delete.on.disable")),
+            remote_storage_enable: topic.boolean(key!(Topic, "remote.storage.enable")),
+            retention_bytes: topic.long(key!(Topic, "retention.bytes")),
+            retention_ms: topic.long(key!(Topic, "retention.ms")),
+            segment_bytes: topic.int(key!(Topic, "segment.bytes")),
+            segment_index_bytes: topic.int(key!(Topic, "segment.index.bytes")),
+            segment_jitter_ms: topic.long(key!(Topic, "segment.jitter.ms")),
+            segment_ms: topic.long(key!(Topic, "segment.ms")),
+            unclean_leader_election_enable: topic.boolean(key!(Topic, "unclean.leader.election.enable")),
         }
     }
 

@@ -16,19 +16,19 @@ pub(crate) enum End {
     #[error("an incomplete request held memory that other connections need")]
     Stalled,
     #[error("its unread responses held memory that other connections need")]
-    Deaf,
+    UnreadResponses,
     #[error("connections exceeded vltava.connection.memory.bytes, and this one was among the largest")]
     Evicted,
     #[error("the node reached its connection limit, and this connection had not authenticated")]
     Displaced,
     #[error("authentication timed out")]
-    Unknown,
+    AuthenticationTimeout,
     #[error("the TLS handshake failed: {0}")]
     Handshake(io::Error),
     #[error("the node is shutting down")]
     Stopping,
     #[error("a response could not be produced")]
-    Refused,
+    Rejected,
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]

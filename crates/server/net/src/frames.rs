@@ -1,29 +1,28 @@
 //! Cuts a stream of bytes into frames: four bytes of length, then that many bytes.
 //!
-//! Memory follows what has arrived, not what is announced: a buffer begins at 64 KiB and doubles each time it is full; it goes
-//! straight to the frame's size where a frame before was as large. What exceeds the first buffer is taken from the node's
-//! budget, so many senders of large frames wait for each other instead of exhausting memory, and who only announces takes nothing.
-//! While that budget is short, a frame that outgrows its buffer asks for all that it has announced.
-//! Memory is given back when the last part of the frame is let go, which may be long before the request is answered.
-//!
-//! Who sends more at once than the first buffer holds gets one of twice its size, as long as the budget has room for it: five
-//! requests of 16 KiB, the usual depth of a producer, then take one read, one write to the log and one answer.
-//!
 //! Small requests are read into a buffer of the thread and copied out, so they allocate only their own size.
+//!
+//! For larger ones, memory follows the bytes that have arrived, not the declared length. A buffer starts at 64 KiB and
+//! doubles each time it is full, or gets the frame's size at once if the previous frame was as large. Anything beyond
+//! the first buffer is charged to the node's request budget, so senders of large frames wait for each other instead of
+//! exhausting memory. While that budget is contended, a frame that outgrows its buffer requests its whole length. The
+//! permit is released with the last part of the frame, which may be long before the response.
+//!
+//! A client that sends more at once than the first buffer holds gets one of twice the size, if the budget allows.
+//! Five requests of 16 KiB, the usual depth of a producer, then take one read, one write to the log and one send.
 
 use std::cell::RefCell;
 
 use bytes::{Buf, Bytes, BytesMut};
 use runtime::{Budget, Permit};
 
-/// The first buffer of a connection that has something to say.
+/// The first buffer of a connection that receives more than small requests.
 pub(crate) const FIRST_BUFFER: usize = 64 * 1024;
 /// Up to this size a frame's buffer is made at once where the frame before was as large.
 const MODEST_FRAME: usize = 2 * 1024 * 1024;
 /// The length prefix.
 const PREFIX: usize = 4;
-/// A frame up to this size is not counted: it lies in the first buffer, and as many as a connection may have in work at once take no
-/// more than that.
+/// A frame up to this size is not charged to the budget. A full pipeline of them fits into the first buffer.
 const UNCOUNTED: usize = 1024;
 
 /// Whole frames up to this size together are copied out of the thread's buffer.
@@ -67,18 +66,18 @@ impl FrameError {
     }
 }
 
-/// What the cutter can say now.
+/// The result of [`Frames::cut`].
 #[derive(Debug)]
 pub(crate) enum Cut {
-    /// A whole frame, which carries the right to its memory.
+    /// A complete frame, which owns the permit for its memory.
     Frame(Bytes),
-    /// The frame is here, or wants to grow, but the node's budget is used up: ask again with this many bytes granted.
+    /// The frame needs memory, and the budget is exhausted. Try again after [`Frames::grant`] of this many bytes.
     WantsBudget(usize),
     /// More bytes must arrive.
     Incomplete,
 }
 
-/// A frame with the right to its memory.
+/// A frame with the permit for its memory.
 struct Held {
     frame: Bytes,
     _memory: Permit,
@@ -105,7 +104,7 @@ pub(crate) struct Frames {
     hint: usize,
     /// About how much has come at once lately.
     burst: usize,
-    /// The right to the second half of a wide buffer.
+    /// The permit for the second half of a wide buffer.
     wide: Option<Permit>,
     /// No frame has been cut yet.
     is_first: bool,
@@ -113,13 +112,12 @@ pub(crate) struct Frames {
 
 impl Frames {
     pub(crate) fn new(limit: usize, budget: Budget) -> Frames {
-        let (buffer, uncounted) = (BytesMut::new(), UNCOUNTED);
         Frames {
-            buffer,
+            buffer: BytesMut::new(),
             block: 0,
             limit,
             min_length: 1,
-            uncounted,
+            uncounted: UNCOUNTED,
             budget,
             granted: None,
             hint: 0,
@@ -129,17 +127,22 @@ impl Frames {
         }
     }
 
-    /// The frames of a peer that has not shown who it is. One of them is in work at a time, so what fits into the first buffer needs
-    /// no more than that: logging in goes on when others have used up the budget.
-    pub(crate) fn of_stranger(limit: usize, budget: Budget) -> Frames {
+    /// For an unauthenticated connection. It has one request in flight, so a frame that fits into the first buffer is
+    /// not charged. Clients can therefore authenticate while others have exhausted the budget.
+    pub(crate) fn unauthenticated(limit: usize, budget: Budget) -> Frames {
         Frames { uncounted: FIRST_BUFFER, min_length: 0, ..Frames::new(limit, budget) }
     }
 
-    /// The peer is known now: another limit and another budget hold.
+    /// Switches to the limit and the budget of an authenticated client, or of another node.
     pub(crate) fn admit(&mut self, limit: usize, budget: Budget) {
         let held = self.granted.take().map_or(0, |permit| permit.bytes());
-        (self.limit, self.uncounted, self.budget, self.wide) = (limit, UNCOUNTED, budget, None);
+        self.wide = None;
+
+        self.limit = limit;
+        self.uncounted = UNCOUNTED;
+        self.budget = budget;
         self.min_length = 1;
+
         if held > 0 {
             self.granted = self.budget.try_acquire(held);
         }
@@ -179,20 +182,21 @@ impl Frames {
     /// The buffer to read into; has room for at least one byte.
     fn read_buffer(&mut self) -> &mut BytesMut {
         if self.buffer.capacity() == self.buffer.len() {
-            let room = self.room();
-            // With the right to it: else every sender of large frames would hold one before he waits for the budget.
-            let expects_large = self.buffer.is_empty() && self.hint > room && self.covers(self.hint);
-            self.reserve(if expects_large { self.hint } else { room });
+            let read_size = self.read_size();
+            // Only with a permit, or every sender of large frames would hold such a buffer while it waits for one.
+            let expects_large = self.buffer.is_empty() && self.hint > read_size && self.covers(self.hint);
+            self.reserve(if expects_large { self.hint } else { read_size });
         }
         &mut self.buffer
     }
 
-    /// Makes room for so much more, and not for twice as much, as the buffer would by itself: the budget has granted this.
+    /// Grows the buffer by exactly what the budget has granted. `BytesMut::reserve` would double it.
     fn reserve(&mut self, more: usize) {
         if !self.buffer.try_reclaim(more) {
             let mut larger = BytesMut::with_capacity(self.buffer.len() + more);
             larger.extend_from_slice(&self.buffer);
-            (self.block, self.buffer) = (larger.capacity(), larger);
+            self.block = larger.capacity();
+            self.buffer = larger;
         }
     }
 
@@ -201,7 +205,7 @@ impl Frames {
         self.block
     }
 
-    /// So many bytes have been read into the buffer.
+    /// Updates the estimate of how much the client sends at once.
     fn note_read(&mut self, read: usize) {
         let is_full = self.buffer.len() == self.buffer.capacity();
         let came = if is_full { 2 * FIRST_BUFFER } else { read };
@@ -209,7 +213,7 @@ impl Frames {
     }
 
     /// How much is read at once.
-    fn room(&mut self) -> usize {
+    fn read_size(&mut self) -> usize {
         if self.burst > FIRST_BUFFER && self.wide.is_none() {
             self.wide = self.budget.try_acquire(FIRST_BUFFER);
         }
@@ -226,16 +230,17 @@ impl Frames {
         self.granted.is_some()
     }
 
-    /// Lets the buffer go while there is nothing in it: an idle connection holds no memory.
-    pub(crate) fn rest(&mut self) {
+    /// Frees an empty buffer and its permits, so that an idle connection holds no memory.
+    pub(crate) fn release_if_empty(&mut self) {
         if self.buffer.is_empty() {
-            (self.buffer, self.block) = (BytesMut::new(), 0);
+            self.buffer = BytesMut::new();
+            self.block = 0;
             self.granted = None;
             self.wide = None;
         }
     }
 
-    /// Hands in what was asked for by `WantsBudget`.
+    /// Supplies the memory for [`Cut::WantsBudget`].
     pub(crate) fn grant(&mut self, permit: Permit) {
         self.granted = Some(permit);
     }
@@ -254,7 +259,8 @@ impl Frames {
                 return Err(FrameError::Length { announced: announced.into(), limit: self.limit, is_first, api_key });
             }
         };
-        Ok(if self.buffer.len() >= PREFIX + length { self.take(length) } else { self.make_room_for(PREFIX + length) })
+
+        Ok(if self.buffer.len() >= PREFIX + length { self.take(length) } else { self.grow_for(PREFIX + length) })
     }
 
     /// Splits off the frame at the front, which is whole, if there is memory for it.
@@ -263,9 +269,11 @@ impl Frames {
         if is_counted && !self.covers(length) {
             return Cut::WantsBudget(length);
         }
+
         self.is_first = false;
         let whole = PREFIX + length;
         self.hint = if length > FIRST_BUFFER { (whole + FIRST_BUFFER).min(MODEST_FRAME) } else { 0 };
+
         let mut frame = self.buffer.split_to(whole).freeze();
         frame.advance(PREFIX);
         if whole > MODEST_FRAME && !self.buffer.is_empty() {
@@ -273,6 +281,7 @@ impl Frames {
             self.buffer = BytesMut::from(&self.buffer[..]);
             self.block = self.buffer.capacity();
         }
+
         Cut::Frame(match self.granted.take_if(|_| is_counted) {
             Some(memory) => Bytes::from_owner(Held { frame, _memory: memory }),
             None => frame,
@@ -280,15 +289,17 @@ impl Frames {
     }
 
     /// Lets the buffer grow towards a frame of so many bytes, if there is memory for that.
-    fn make_room_for(&mut self, whole: usize) -> Cut {
+    fn grow_for(&mut self, whole: usize) -> Cut {
         let Some(size) = self.next_size(whole) else { return Cut::Incomplete };
-        // What is here already is not counted while it waits. So where memory is short it waits early, and once: else many frames would grow
-        // beside each other, as far as each can.
+
+        // A frame holds no permit while it waits. Under contention it therefore waits early, and for its whole length.
+        // Otherwise many frames would grow side by side, beyond the budget.
         if size > FIRST_BUFFER && !self.covers(if self.budget.is_contended() { whole } else { size }) {
             return Cut::WantsBudget(whole);
         }
+
         // What follows a small frame is read with its rest.
-        let size = if whole <= FIRST_BUFFER { self.room() } else { size };
+        let size = if whole <= FIRST_BUFFER { self.read_size() } else { size };
         self.reserve(size.saturating_sub(self.buffer.len()));
         Cut::Incomplete
     }
@@ -305,15 +316,16 @@ impl Frames {
         }
     }
 
-    /// Has or takes the right to so many bytes.
+    /// Acquires a permit for this many bytes, unless the present one suffices. Does not wait.
     fn covers(&mut self, bytes: usize) -> bool {
         if self.granted.as_ref().is_some_and(|permit| permit.bytes() >= bytes) {
             return true;
         }
-        // The smaller permit is given back first: holding one while waiting for another could stop everybody.
+
+        // The smaller permit is released first: holding one while waiting for another could deadlock the connections.
         self.granted = None;
         self.granted = self.budget.try_acquire(bytes);
-        // So is the right to a wide buffer.
+        // So is the permit of a wide buffer.
         if self.granted.is_none() && self.wide.take().is_some() {
             self.granted = self.budget.try_acquire(bytes);
         }
@@ -347,7 +359,7 @@ mod tests {
                 while let Ok(Cut::Frame(frame)) = frames.cut() {
                     received.push(frame);
                 }
-                frames.rest();
+                frames.release_if_empty();
             }
             assert_eq!(received, ["one", "three"]);
         }
@@ -400,7 +412,7 @@ mod tests {
                     Cut::Frame(frame) => {
                         assert!(frame == sent[seen], "seed {seed}");
                         seen += 1;
-                        frames.rest();
+                        frames.release_if_empty();
                     }
                     Cut::WantsBudget(bytes) => {
                         drop(others.take());
@@ -416,7 +428,7 @@ mod tests {
                     }
                 }
             }
-            frames.rest();
+            frames.release_if_empty();
             drop(others);
             assert_eq!((budget.used(), frames.memory()), (0, 0), "seed {seed}");
         }
@@ -480,7 +492,7 @@ mod tests {
             buffer.extend_from_slice(&vec![0; bytes.min(room)]);
             frames.note_read(bytes.min(room));
             frames.buffer.clear();
-            frames.rest();
+            frames.release_if_empty();
             room
         };
         assert_eq!(read(&mut frames, 80_000), FIRST_BUFFER);
@@ -526,7 +538,7 @@ mod tests {
         let mut frames = Frames::new(length, budget.clone());
         feed(&mut frames, &[&(length as i32).to_be_bytes()[..], &vec![7; length]].concat());
         assert!(frame_of(&mut frames).is_some());
-        frames.rest();
+        frames.release_if_empty();
         let _others = budget.try_acquire(budget.limit()).expect("all of it is free");
         feed(&mut frames, &(length as i32).to_be_bytes());
         assert!(matches!(frames.cut(), Ok(Cut::WantsBudget(_))));
@@ -573,10 +585,10 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_logs_in_while_others_hold_what_strangers_have() {
+    fn client_authenticates_while_the_unauthenticated_budget_is_exhausted() {
         let budget = Budget::new(1);
         let _held = budget.try_acquire(1);
-        let mut frames = Frames::of_stranger(100_000, budget);
+        let mut frames = Frames::unauthenticated(100_000, budget);
         feed(&mut frames, &5_000i32.to_be_bytes());
         feed(&mut frames, &[7; 5_000]);
         assert!(matches!(frames.cut(), Ok(Cut::Frame(..))));
@@ -594,7 +606,7 @@ mod tests {
         feed(&mut frames, &200_000i32.to_be_bytes());
         feed(&mut frames, &vec![7; 200_000]);
         let frame = frame_of(&mut frames).expect("whole");
-        frames.rest();
+        frames.release_if_empty();
         let name = frame.slice(10..20);
         drop(frame);
         assert!(budget.used() >= 200_000, "ten bytes of it keep all of it");

@@ -3,10 +3,10 @@
 //! ```text
 //!  accept ──▶ connection task ──▶ frames ──▶ Service::call (first polled in the order of arrival)
 //!                  ▲                                │
-//!                  └── writev / sendfile ◀── answers, in the order of their requests
+//!                  └── writev / sendfile ◀── responses, in the order of their requests
 //! ```
 //!
-//! One task serves one connection, reading and writing. Requests of a connection are worked on together; only their answers
+//! One task serves one connection, reading and writing. Its requests run concurrently, and only their responses
 //! keep the order. Nothing here knows what a request means: a frame is a length and that many bytes.
 
 mod backlog;
@@ -26,4 +26,4 @@ mod wake_filter;
 
 pub use holdings::Holdings;
 pub use listener::{Admission, Limits, Listener, ListenerError, Stops};
-pub use service::{Answer, ConnectionInfo, Entrance, PeerBudgets, Reply, Segment, Service};
+pub use service::{Answer, ConnectionInfo, Entrance, PeerBudgets, Reply, Segment, Segments, Service};

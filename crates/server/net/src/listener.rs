@@ -259,7 +259,7 @@ async fn encrypted(
         done = handshake => done,
     };
     match done {
-        Err(_) => Err(End::Unknown),
+        Err(_) => Err(End::AuthenticationTimeout),
         Ok(Err(error)) => Err(End::Handshake(error)),
         Ok(Ok(mut stream)) => {
             stream.get_mut().0.enable();
@@ -280,13 +280,13 @@ async fn serve<S: Service>(
 ) -> End {
     let session = service.connected(ConnectionInfo { certificate, ..info });
     let bounds = Bounds {
-        frame: limits.frame_bytes,
+        frame_bytes: limits.frame_bytes,
         admission: limits.admission,
-        pipeline: limits.pipeline,
-        outbox: limits.outbox_bytes,
-        idle: limits.idle,
-        budget: limits.budget,
-        answers: limits.answers,
+        in_flight_requests: limits.pipeline,
+        outbox_bytes: limits.outbox_bytes,
+        idle_timeout: limits.idle,
+        request_budget: limits.budget,
+        response_budget: limits.answers,
     };
     Connection::new(service, session, stream, bounds, holding).serve(stops.stop, stops.cut).await
 }
@@ -297,7 +297,7 @@ fn note_limit(end: &End, holding: &Holding, service: &impl Service) {
     match end {
         End::Stalled if holding.is_admitted() => rejections.note(&limits::REQUEST_MEMORY),
         End::Stalled => rejections.note(&limits::LOGIN_MEMORY),
-        End::Deaf => rejections.note(&limits::RESPONSE_MEMORY),
+        End::UnreadResponses => rejections.note(&limits::RESPONSE_MEMORY),
         End::Frame(error) => match error.request_size(|key| service.is_api_key(key)) {
             Some(size) if holding.is_admitted() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
             // An unauthenticated client must not choose the value in the remedy.
@@ -322,9 +322,11 @@ fn report(id: u64, peer: SocketAddr, end: End) {
             warn!(id, %peer, reason = %End::Evicted, left_out, "closed a connection");
         }),
         // What it could not answer the program has said.
-        End::Torn | End::Stalled | End::Deaf | End::Displaced | End::Unknown => CLOSED.say(since_start(), |left_out| {
-            info!(id, %peer, reason = %end, left_out, "closed a connection");
-        }),
+        End::Torn | End::Stalled | End::UnreadResponses | End::Displaced | End::AuthenticationTimeout => {
+            CLOSED.say(since_start(), |left_out| {
+                info!(id, %peer, reason = %end, left_out, "closed a connection");
+            });
+        }
         end => debug!(id, %peer, reason = %end, "connection ended"),
     }
 }

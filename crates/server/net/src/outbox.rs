@@ -83,12 +83,15 @@ impl Cursor {
         mut scratch: &'s mut [u8],
     ) -> io::Result<(Vec<IoSlice<'s>>, Next<'s>)> {
         let mut pieces = Vec::with_capacity(segments.len().min(MAX_PIECES));
-        let (mut skip, mut end) = (self.sent, self.taken);
+        let mut skip = self.sent;
+        let mut end = self.taken;
         let mut capacity = if is_tls { MAX_TLS_WRITE } else { MAX_SLICE as usize };
+
         for segment in segments.iter().take(MAX_PIECES) {
             let unsent = segment.length() - skip;
             let length = unsent.min(capacity);
             end += unsent as u64;
+
             let piece: &[u8] = match segment {
                 Segment::Bytes(bytes) | Segment::File(FileSlice { bytes: Some(bytes), .. }) => &bytes[skip..][..length],
                 Segment::File(slice) => {
@@ -96,6 +99,7 @@ impl Cursor {
                         self.followed_end = end;
                         self.read_ahead.follow(slice);
                     }
+
                     let is_warm = self.warm_end == end;
                     if !is_tls && slice.length > MAX_COPIED_SLICE {
                         if !is_warm && !socket::is_cached(slice) {
@@ -104,6 +108,7 @@ impl Cursor {
                         self.warm_end = end;
                         return Ok((pieces, Next::Sendfile(slice)));
                     }
+
                     let Some(part) = scratch.split_off_mut(..length) else { break };
                     let position = slice.position + skip as u64;
                     if is_warm {
@@ -115,8 +120,10 @@ impl Cursor {
                     part
                 }
             };
+
             pieces.push(IoSlice::new(piece));
-            (skip, capacity) = (0, capacity - length);
+            skip = 0;
+            capacity -= length;
             if capacity == 0 {
                 break;
             }
@@ -126,6 +133,7 @@ impl Cursor {
 }
 
 impl Outbox {
+    #[inline]
     pub(crate) fn push(&mut self, segment: Segment) {
         let length = segment.length();
         if length > 0 {
@@ -146,8 +154,8 @@ impl Outbox {
         self.memory + self.segments.len() * size_of::<Segment>()
     }
 
-    /// Bytes that the other side has taken so far.
-    pub(crate) fn taken(&self) -> u64 {
+    /// The bytes that the socket has taken since the connection began.
+    pub(crate) fn total_sent(&self) -> u64 {
         self.cursor.taken
     }
 
@@ -160,6 +168,7 @@ impl Outbox {
                 done.unwrap_or_else(|_| Err(io::Error::other("the read-ahead was cancelled")))?;
                 self.cursor.warm_end = self.cursor.taken + (front.length() - self.cursor.sent) as u64;
             }
+
             let written = ready!(match front {
                 Segment::Bytes(bytes) if self.segments.len() == 1 => {
                     stream.poll_write(context, &[IoSlice::new(&bytes[self.cursor.sent..])])
@@ -175,6 +184,7 @@ impl Outbox {
             }
             self.advance(written);
         }
+
         self.segments.shrink_to(KEPT_SEGMENTS);
         stream.poll_flush(context)
     }
@@ -188,6 +198,7 @@ impl Outbox {
     ) -> Poll<io::Result<usize>> {
         ready!(stream.poll_write_ready(context))?;
         let (pieces, next) = self.cursor.gather(&self.segments, stream.plain().is_none(), scratch)?;
+
         match (next, stream.plain()) {
             (Next::Cold(slice), _) if pieces.is_empty() => {
                 self.warming = Some(load(slice.clone()));
@@ -206,9 +217,11 @@ impl Outbox {
     }
 
     fn advance(&mut self, written: usize) {
+        debug_assert!(written <= self.bytes, "the socket takes only what is queued");
         self.bytes -= written;
         self.cursor.taken += written as u64;
         self.cursor.sent += written;
+
         while let Some(segment) = self.segments.pop_front_if(|front| front.length() <= self.cursor.sent) {
             self.cursor.sent -= segment.length();
             self.memory -= segment.in_memory();

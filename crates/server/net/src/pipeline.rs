@@ -1,4 +1,6 @@
-//! `Pipeline`: the requests of a connection that were started and whose answers have not gone to the outbox, in their order.
+//! `Pipeline`: the requests in flight on a connection, in the order of their arrival.
+//!
+//! They run concurrently and complete in any order. A response leaves for the outbox only after all earlier ones.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -10,18 +12,40 @@ use crate::{Answer, Reply};
 #[derive(Default)]
 pub(crate) struct Pipeline {
     requests: VecDeque<InFlight>,
-    /// Bytes of answers that are known and wait for those before them.
-    held_back: usize,
-    /// The memory of all requests.
-    in_work: usize,
+    completed: Completed,
+    /// The sum of the requests' `memory`.
+    request_memory: usize,
 }
 
 struct InFlight {
-    kind: i16,
-    reply: Reply,
-    answer: Option<Answer>,
-    /// The memory that it has taken, with that of those which were started before it in one go.
+    api_key: i16,
+    state: State,
+    /// What it has allocated. Of the requests that start together, the last one is charged for all.
     memory: usize,
+}
+
+enum State {
+    Running(Reply),
+    Completed(Answer),
+}
+
+/// Totals of the responses in the pipeline. The connection needs them before every request.
+#[derive(Debug, Default, PartialEq)]
+struct Completed {
+    bytes: usize,
+    throttled: usize,
+}
+
+impl Completed {
+    fn add(&mut self, response: &Answer) {
+        self.bytes += response.length();
+        self.throttled += usize::from(matches!(response, Answer::Pause(..)));
+    }
+
+    fn remove(&mut self, response: &Answer) {
+        self.bytes -= response.length();
+        self.throttled -= usize::from(matches!(response, Answer::Pause(..)));
+    }
 }
 
 impl Pipeline {
@@ -33,79 +57,138 @@ impl Pipeline {
         self.requests.is_empty()
     }
 
-    /// Bytes of answers that are known and wait for those before them.
-    pub(crate) fn held_back(&self) -> usize {
-        self.held_back
+    /// The length of the responses that wait for earlier ones.
+    pub(crate) fn completed_bytes(&self) -> usize {
+        self.completed.bytes
     }
 
-    /// How many of these are in memory.
-    pub(crate) fn held_back_memory(&self) -> usize {
-        match self.held_back {
-            0 => 0,
-            _ => self.requests.iter().filter_map(|request| request.answer.as_ref()).map(Answer::in_memory).sum(),
+    /// How many of those bytes are in memory, and not in files.
+    #[inline]
+    pub(crate) fn completed_memory(&self) -> usize {
+        if self.completed.bytes == 0 {
+            return 0;
         }
+        self.requests.iter().filter_map(InFlight::response).map(Answer::in_memory).sum()
     }
 
-    /// Does a throttled response wait behind earlier ones?
-    pub(crate) fn has_pause(&self) -> bool {
-        self.requests.iter().any(|request| matches!(request.answer, Some(Answer::Pause(..))))
+    /// Does a throttled response wait for earlier ones?
+    pub(crate) fn has_throttled_response(&self) -> bool {
+        self.completed.throttled > 0
     }
 
     /// The memory that the requests were charged with.
-    pub(crate) fn in_work(&self) -> usize {
-        self.in_work
+    pub(crate) fn request_memory(&self) -> usize {
+        self.request_memory
     }
 
-    /// A request that was started, with its answer if that is known already.
-    pub(crate) fn push(&mut self, kind: i16, reply: Reply, answer: Option<Answer>) {
-        self.held_back += answer.as_ref().map_or(0, Answer::length);
-        self.requests.push_back(InFlight { kind, reply, answer, memory: 0 });
+    #[inline]
+    pub(crate) fn push_running(&mut self, api_key: i16, reply: Reply) {
+        self.requests.push_back(InFlight { api_key, state: State::Running(reply), memory: 0 });
     }
 
-    /// Charges those from this one on with memory, until the last of them is answered.
-    pub(crate) fn charge(&mut self, from: usize, memory: usize) {
-        if let Some(last) = self.requests.iter_mut().skip(from).next_back() {
+    pub(crate) fn push_completed(&mut self, api_key: i16, response: Answer) {
+        self.completed.add(&response);
+        self.requests.push_back(InFlight { api_key, state: State::Completed(response), memory: 0 });
+    }
+
+    /// Charges the requests from index `first_new` on with memory, until the last of them leaves the pipeline.
+    #[inline]
+    pub(crate) fn charge(&mut self, first_new: usize, memory: usize) {
+        if self.requests.len() > first_new
+            && let Some(last) = self.requests.back_mut()
+        {
             last.memory += memory;
-            self.in_work += memory;
+            self.request_memory += memory;
         }
     }
 
-    /// Polls the replies that are not ready, and charges each with what it takes.
+    /// Polls the running requests. One that keeps running is charged with what it has allocated or freed.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         for request in &mut self.requests {
             let meter = Meter::start();
-            self.held_back += request.poll(context);
-            if request.answer.is_none() {
-                self.in_work -= request.memory;
+            request.poll(&mut self.completed, context);
+
+            if request.response().is_none() {
+                self.request_memory -= request.memory;
                 request.memory = request.memory.saturating_add_signed(meter.taken());
-                self.in_work += request.memory;
+                self.request_memory += request.memory;
             }
         }
     }
 
-    /// Polls those from this one on, which were just started and are charged together.
-    pub(crate) fn poll_new(&mut self, from: usize, context: &mut Context<'_>) {
-        self.held_back += self.requests.iter_mut().skip(from).map(|request| request.poll(context)).sum::<usize>();
+    /// Polls the requests from index `first_new` on. The caller charges them together.
+    pub(crate) fn poll_new(&mut self, first_new: usize, context: &mut Context<'_>) {
+        for request in self.requests.iter_mut().skip(first_new) {
+            request.poll(&mut self.completed, context);
+        }
     }
 
-    /// The kind and the answer of the first request, if that is known.
-    pub(crate) fn pop(&mut self) -> Option<(i16, Answer)> {
-        let answer = self.requests.front_mut()?.answer.take()?;
-        let request = self.requests.pop_front()?;
-        self.held_back -= answer.length();
-        self.in_work -= request.memory;
-        Some((request.kind, answer))
+    /// Removes the oldest request if it is complete, and returns its API key and its response.
+    #[inline]
+    pub(crate) fn pop_completed(&mut self) -> Option<(i16, Answer)> {
+        let request = self.requests.pop_front_if(|request| request.response().is_some())?;
+        let State::Completed(response) = request.state else { unreachable!("it has a response") };
+
+        self.completed.remove(&response);
+        self.request_memory -= request.memory;
+        if self.is_empty() {
+            debug_assert_eq!(self.completed, Completed::default());
+            debug_assert_eq!(self.request_memory, 0);
+        }
+        Some((request.api_key, response))
     }
 }
 
 impl InFlight {
-    /// The length of the answer if it has just become known, else 0.
-    fn poll(&mut self, context: &mut Context<'_>) -> usize {
-        if self.answer.is_none()
-            && let Poll::Ready(answer) = self.reply.as_mut().poll(context)
-        {
-            return self.answer.insert(answer).length();
+    fn response(&self) -> Option<&Answer> {
+        match &self.state {
+            State::Running(_) => None,
+            State::Completed(response) => Some(response),
         }
-        0
+    }
+
+    fn poll(&mut self, completed: &mut Completed, context: &mut Context<'_>) {
+        if let State::Running(reply) = &mut self.state
+            && let Poll::Ready(response) = reply.as_mut().poll(context)
+        {
+            completed.add(&response);
+            self.state = State::Completed(response);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+    use std::task::Waker;
+    use std::time::Duration;
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::{Segment, Segments};
+
+    fn response(bytes: &'static [u8]) -> Answer {
+        Answer::Send(Segments::from_buf([Segment::Bytes(Bytes::from_static(bytes))]))
+    }
+
+    #[test]
+    fn throttled_response_counts_until_it_leaves_behind_the_earlier_one() {
+        let mut pipeline = Pipeline::default();
+        pipeline.push_running(1, Box::pin(ready(response(b"first"))));
+        pipeline.push_completed(2, Answer::Pause(Box::new(response(b"second")), Duration::from_secs(1)));
+        pipeline.charge(0, 100);
+        assert!(pipeline.pop_completed().is_none());
+        assert_eq!(pipeline.completed_bytes(), 6);
+
+        pipeline.poll(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(pipeline.completed_memory(), 11);
+        assert_eq!(pipeline.pop_completed().unwrap().0, 1);
+        assert!(pipeline.has_throttled_response());
+        assert_eq!(pipeline.request_memory(), 100);
+
+        assert_eq!(pipeline.pop_completed().unwrap().0, 2);
+        assert!(!pipeline.has_throttled_response());
+        assert_eq!(pipeline.request_memory(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! What a connection needs of the program behind it, and the shape of an answer.
+//! `Service`: what a connection needs from the broker behind it. `Answer`: the result of a request.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Budget, FileSlice};
+use smallvec::SmallVec;
 
 /// Who is connected, and where.
 #[derive(Clone, Debug)]
@@ -24,7 +25,7 @@ pub struct ConnectionInfo {
     pub certificate: Option<Bytes>,
 }
 
-/// A piece of an answer.
+/// A piece of a response.
 #[derive(Clone, Debug)]
 pub enum Segment {
     /// Bytes in memory.
@@ -51,18 +52,21 @@ impl Segment {
     }
 }
 
+/// The pieces of a response. Most responses have one.
+pub type Segments = SmallVec<[Segment; 1]>;
+
 /// What becomes of a request.
 #[derive(Debug)]
 pub enum Answer {
     /// These segments, length prefix included, go out.
-    Send(Vec<Segment>),
+    Send(Segments),
     /// These segments go out, and then the connection is closed.
-    Last(Vec<Segment>),
-    /// The request wants no answer.
+    Last(Segments),
+    /// The request has no response, as with `acks=0`.
     Nothing,
-    /// The connection cannot go on: it is closed when the answers before this one are out.
+    /// The connection is closed when the earlier responses are sent.
     Close,
-    /// This answer, and then nothing is read from the connection for so long.
+    /// This result, and then no request starts for the throttle time.
     Pause(Box<Answer>, Duration),
 }
 
@@ -86,16 +90,16 @@ impl Answer {
     }
 }
 
-/// What becomes of somebody who connects.
+/// What the listener does with a new connection.
 #[derive(Debug)]
 pub enum Entrance<P> {
-    /// He comes in, with this place; but first the listener lets nobody in for so long.
+    /// Serves it, with this connection slot. First the listener accepts nothing for the throttle time.
     Open(P, Duration),
-    /// He is sent away after so long, and keeps a place until then.
+    /// Closes it after the throttle time. It holds the slot until then.
     Later(P, Duration),
-    /// He is sent away, for the node has as many as it may have; some who have not logged in make room for his next try.
+    /// Closes it, because the node is at its limit. Unauthenticated connections are evicted so that a retry succeeds.
     Full,
-    /// He is sent away, for there are too many of another kind: this says of what.
+    /// Closes it because of another limit, which the text names.
     Closed(&'static str),
 }
 
@@ -108,7 +112,7 @@ pub struct PeerBudgets {
     pub answers: Budget,
 }
 
-/// An answer that may take a while.
+/// A running request.
 pub type Reply = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
 /// The program behind the listeners.
@@ -118,7 +122,7 @@ pub trait Service: Send + Sync + 'static {
     /// What a connection holds for as long as it is open.
     type Place: Send + 'static;
 
-    /// Somebody connects to the listener of this name.
+    /// Decides about a new connection to the listener of this name.
     fn enter(&self, listener: &Arc<str>, address: IpAddr) -> Entrance<Self::Place>;
 
     /// Do the cluster's nodes have this listener to themselves? It has file descriptors that clients cannot take.
@@ -129,7 +133,7 @@ pub trait Service: Send + Sync + 'static {
     /// A connection was accepted.
     fn connected(&self, info: ConnectionInfo) -> Arc<Self::Session>;
 
-    /// Does the program know who is there? Until it does, the narrower limits of [`Admission`](crate::Admission) hold.
+    /// Has the client authenticated? Until then, the lower limits of [`Admission`](crate::Admission) apply.
     fn is_admitted(&self, session: &Self::Session) -> bool;
 
     /// The budgets of this connection if it comes from another node. Checked before each request until it does.
@@ -140,7 +144,7 @@ pub trait Service: Send + Sync + 'static {
     /// Bytes of memory that the program keeps for this connection beyond what every one takes.
     fn memory(&self, session: &Self::Session) -> usize;
 
-    /// What kind of request this is: by it the program knows the answer again in [`Service::sent_late`].
+    /// The request's API key, which is passed to [`Service::sent_late`].
     fn kind(&self, frame: &[u8]) -> i16;
 
     /// Whether this number is the key of a known API.
@@ -150,7 +154,8 @@ pub trait Service: Send + Sync + 'static {
     /// it does before its first wait happens in the order of the requests.
     fn call(&self, session: &Arc<Self::Session>, frame: Bytes) -> Reply;
 
-    /// Has the last request put off its beginning? No other is started before it has begun, which is in a poll of its reply.
+    /// Does a request in flight keep later ones from starting? That may end only in a poll of its reply, because
+    /// nothing else wakes the connection.
     fn is_behind(&self, session: &Self::Session) -> bool;
 
     /// An idle timeout for this connection in its present state. It applies if it is shorter than the listener's.
@@ -158,20 +163,20 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Every request that was at hand has been started. The replies that were not ready are polled again after this, so work that
-    /// they put off to do it together can be done here.
+    /// Called when the requests that arrived together have been started, to do the work that they share, such as one
+    /// write for all their batches. Those that are still running are polled again afterwards, without a wake-up.
     fn settle(&self, session: &Arc<Self::Session>);
 
-    /// So many bytes came in.
+    /// Counts received bytes.
     fn received(&self, bytes: usize);
 
-    /// So many bytes of answers went out.
+    /// Counts sent bytes.
     fn sent(&self, bytes: usize);
 
-    /// The socket did not take an answer at once, since its client does not read; it was out after so long.
+    /// Reports how long a response waited because the socket was full.
     fn sent_late(&self, kind: i16, after: Duration);
 
-    /// Nothing more is read from this connection: what is held until something else arrives can be answered.
+    /// The node is shutting down and reads no more. Requests that are parked until the next one arrives can complete.
     fn stopping(&self, session: &Arc<Self::Session>);
 
     /// The peer closed or reset the connection. Called at most once, as soon as that is read, even if requests wait.

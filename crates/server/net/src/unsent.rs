@@ -1,54 +1,57 @@
-//! `Unsent`: answers that wait for the socket, so that it can be told how long each had to wait.
+//! `Unsent`: measures how long responses wait for the socket, for the metric of send time.
 //!
-//! Most answers leave at once. The clock is looked at only when the socket takes no more.
+//! Most responses leave at once. The clock is read only when the socket is full.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// So many answers of a connection are timed at once; what waits behind them is not.
-const MOST_TIMED: usize = 1_000;
+/// The maximum number of responses that a connection times at once. Further ones are not timed.
+const MAX_TIMED: usize = 1_000;
 
-/// Answers that are not out yet, in their order.
+/// The responses that are not completely sent, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Unsent {
-    /// Bytes of all answers so far.
+    /// Bytes of all responses so far.
     pushed: u64,
-    answers: VecDeque<Answer>,
+    responses: VecDeque<Response>,
 }
 
 #[derive(Debug)]
-struct Answer {
-    /// Where it ends among all bytes.
+struct Response {
+    /// The position of its end among all bytes of the connection.
     end: u64,
-    kind: i16,
-    /// Since when it waits; none: the socket was not asked since it came.
+    api_key: i16,
+    /// Since when it waits. `None` until the first attempt to send it.
     since: Option<Instant>,
 }
 
 impl Unsent {
-    /// An answer of so many bytes is to be sent.
-    pub(crate) fn push(&mut self, kind: i16, bytes: usize) {
+    /// Notes a response that was added to the outbox.
+    pub(crate) fn push(&mut self, api_key: i16, bytes: usize) {
         self.pushed += bytes as u64;
-        if bytes > 0 && self.answers.len() < MOST_TIMED {
-            self.answers.push_back(Answer { end: self.pushed, kind, since: None });
+        if bytes > 0 && self.responses.len() < MAX_TIMED {
+            self.responses.push_back(Response { end: self.pushed, api_key, since: None });
         }
     }
 
-    /// The socket has taken everything but so many bytes. Shows the answers that are out and had to wait, and how long.
-    pub(crate) fn sent(&mut self, left: usize, now: impl FnOnce() -> Instant, mut show: impl FnMut(i16, Duration)) {
-        if left == 0 && self.answers.front().is_none_or(|answer| answer.since.is_none()) {
-            return self.answers.clear();
+    /// The socket has taken all but `left` bytes. Reports the responses that had to wait and are now sent.
+    pub(crate) fn sent(&mut self, left: usize, now: impl FnOnce() -> Instant, mut report: impl FnMut(i16, Duration)) {
+        if left == 0 && self.responses.front().is_none_or(|response| response.since.is_none()) {
+            return self.responses.clear();
         }
-        let (now, out) = (now(), self.pushed - left as u64);
-        while let Some(answer) = self.answers.pop_front_if(|answer| answer.end <= out) {
-            if let Some(since) = answer.since {
-                show(answer.kind, now - since);
+
+        let now = now();
+        let total_sent = self.pushed - left as u64;
+        while let Some(response) = self.responses.pop_front_if(|response| response.end <= total_sent) {
+            if let Some(since) = response.since {
+                report(response.api_key, now - since);
             }
         }
-        for answer in self.answers.iter_mut().rev().take_while(|answer| answer.since.is_none()) {
-            answer.since = Some(now);
+
+        for response in self.responses.iter_mut().rev().take_while(|response| response.since.is_none()) {
+            response.since = Some(now);
         }
     }
 }
@@ -58,13 +61,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_to_wait_is_shown_with_his_own_time() {
+    fn each_delayed_response_is_reported_with_its_own_delay() {
         let begin = Instant::now();
         let mut unsent = Unsent::default();
         let mut seen = Vec::new();
         let mut sent = |unsent: &mut Unsent, left: usize, at_ms: u64| {
             let now = || begin + Duration::from_millis(at_ms);
-            unsent.sent(left, now, |kind, waited| seen.push((kind, waited.as_millis())));
+            unsent.sent(left, now, |api_key, waited| seen.push((api_key, waited.as_millis())));
         };
         unsent.push(1, 10);
         sent(&mut unsent, 0, 0);
@@ -75,6 +78,6 @@ mod tests {
         sent(&mut unsent, 25, 5);
         sent(&mut unsent, 0, 12);
         assert_eq!(seen, [(2, 12), (3, 12), (4, 7)]);
-        assert!(unsent.answers.is_empty());
+        assert!(unsent.responses.is_empty());
     }
 }

@@ -47,7 +47,8 @@ pub struct FetchSession<K> {
     id: i32,
     epoch: i32,
     partitions: BTreeMap<K, Entry>,
-    changed: BTreeSet<K>,
+    /// May repeat a key, or have one that was removed or delayed since. A set would allocate for each request.
+    changed: Vec<K>,
     forgotten: BTreeSet<K>,
     /// Partitions that are left out until the given time.
     delayed: BTreeMap<K, Duration>,
@@ -55,7 +56,7 @@ pub struct FetchSession<K> {
 
 impl<K> Default for FetchSession<K> {
     fn default() -> Self {
-        let (changed, forgotten) = (BTreeSet::new(), BTreeSet::new());
+        let (changed, forgotten) = (Vec::new(), BTreeSet::new());
         FetchSession { id: 0, epoch: 0, partitions: BTreeMap::new(), changed, forgotten, delayed: BTreeMap::new() }
     }
 }
@@ -66,7 +67,7 @@ impl<K: Clone + Ord> FetchSession<K> {
         let previous = self.partitions.insert(key.clone(), Entry { position, errors: 0 });
         if self.delayed.remove(&key).is_some() || previous.is_none_or(|entry| entry.position != position) {
             self.forgotten.remove(&key);
-            self.changed.insert(key);
+            self.changed.push(key);
         }
     }
 
@@ -74,7 +75,6 @@ impl<K: Clone + Ord> FetchSession<K> {
     pub fn remove(&mut self, key: &K) {
         if self.partitions.remove(key).is_some() {
             self.delayed.remove(key);
-            self.changed.remove(key);
             self.forgotten.insert(key.clone());
         }
     }
@@ -86,7 +86,6 @@ impl<K: Clone + Ord> FetchSession<K> {
         // Without jitter, the partitions that failed in one response return in one request.
         let delay = Backoff::new(FIRST_BACKOFF, max_backoff).exact_delay(entry.errors);
         self.delayed.insert(key.clone(), now + delay);
-        self.changed.remove(key);
         self.forgotten.insert(key.clone());
         entry.errors
     }
@@ -106,19 +105,27 @@ impl<K: Clone + Ord> FetchSession<K> {
     pub fn next_fetch(&mut self, now: Duration) -> Option<SessionFetch<K>> {
         for (key, _) in self.delayed.extract_if(.., |_, due| *due <= now) {
             self.forgotten.remove(&key);
-            self.changed.insert(key);
+            self.changed.push(key);
         }
         if self.partitions.len() == self.delayed.len() {
+            self.changed.clear();
             return None;
         }
-        let (changed, forgotten) = (std::mem::take(&mut self.changed), std::mem::take(&mut self.forgotten));
-        let named = |(key, entry): (&K, &Entry)| (key.clone(), entry.position);
-        let (partitions, forgotten) = if self.epoch == 0 {
-            (self.partitions.iter().filter(|(key, _)| !self.delayed.contains_key(key)).map(named).collect(), Vec::new())
-        } else {
-            let moved = changed.iter().filter_map(|key| self.partitions.get_key_value(key));
-            (moved.map(named).collect(), forgotten.into_iter().collect())
-        };
+
+        let mut forgotten = Vec::from_iter(std::mem::take(&mut self.forgotten));
+        if self.epoch == 0 {
+            self.changed.extend(self.partitions.keys().cloned());
+            forgotten.clear();
+        }
+        self.changed.sort_unstable();
+        self.changed.dedup();
+
+        let mut partitions = Vec::with_capacity(self.changed.len());
+        for key in self.changed.drain(..) {
+            if let Some(entry) = self.partitions.get(&key).filter(|_| !self.delayed.contains_key(&key)) {
+                partitions.push((key, entry.position));
+            }
+        }
         Some(SessionFetch { session_id: self.id, session_epoch: self.epoch, partitions, forgotten })
     }
 

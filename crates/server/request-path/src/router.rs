@@ -1,5 +1,6 @@
 //! From a frame to its handler: the service behind each listener.
 
+use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use replicas::quotas::Place;
 use security::{Operation, Resource};
 use tokio_util::task::TaskTracker;
 use types::ErrorCode;
-use wire::{Api, ApiVersionsResponse, api_versions_response};
+use wire::{Api, ApiVersionsResponse, DecodeError, api_versions_response};
 
 use crate::api::serve::Row;
 use crate::request::{Context, NodeRef, NodeRefs, Outcome, Session};
@@ -81,7 +82,7 @@ impl Service for Router {
 
     fn memory(&self, session: &Session) -> usize {
         let login = if session.authentication().is_open() { 0 } else { LOGIN_BYTES };
-        login + session.group_bytes() + session.decisions().lock().bytes() + session.peer().memory()
+        login + session.cached_bytes() + session.peer().memory()
     }
 
     /// The number of the API, with which every request begins.
@@ -96,62 +97,36 @@ impl Service for Router {
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
         let is_first = session.note_arrival();
-        // Older versions of sarama start with a GSSAPI token instead of a handshake. Kafka accepts that before 4.0.
-        if is_first && frame.first() == Some(&GSSAPI_TOKEN_TAG) && session.door().has_gssapi() {
-            session.authentication().shake_hands(session.door(), "GSSAPI", 0, started);
-        }
-        if session.authentication().takes_bare_tokens() {
+        if is_bare_token(session, &frame, is_first, started) {
             return (self.bare_token)(self.node.local(), session.clone(), frame, started);
         }
+
         let bytes = frame.len();
         let (api, header, body) = match wire::frame::split_request(frame) {
             Ok(decoded) => decoded,
-            Err(error) => {
-                static LINE: Seldom = Seldom::new();
-                LINE.say(started, |left_out| {
-                    let (connection, peer) = (session.id(), session.host());
-                    tracing::info!(connection, %peer, %error, left_out, "closed a connection: invalid request");
-                });
-                return Box::pin(std::future::ready(Answer::Close));
-            }
+            Err(error) => return close_invalid(session, &error, started),
         };
         if is_first {
             session.usage().set_client_id(header.client_id.as_deref().unwrap_or(""));
         }
-        let version = header.request_api_version;
-        if let Some(reason) = not_now(session.authentication(), api, started) {
-            if reason == SESSION_ENDED {
-                self.node.metrics.expired_sessions.add(1);
-            }
-            static LINE: Seldom = Seldom::new();
-            LINE.say(started, |left_out| {
-                let (connection, peer) = (session.id(), session.host());
-                tracing::info!(connection, %peer, %api, reason, left_out, "closed a connection");
-            });
-            return Box::pin(std::future::ready(Answer::Close));
+        if let Err(reason) = check_authentication(session.authentication(), api, started) {
+            return self.close_unauthenticated(session, api, reason, started);
         }
+
+        let version = header.request_api_version;
         let mut context = Context::new(self.node.local(), session.clone(), api, header, bytes, started);
         if api != Api::Produce {
-            // What was sent before must be visible to it.
+            // The request must see the records that this connection sent before it.
             session.settle();
             // A request that waits must not hold the whole buffer that it came in.
             context.detach();
         }
+
         match self.rows.iter().find(|row| row.api == api) {
             Some(row) if api.stable_versions().contains(&version) => row.call(context, body),
-            // A client from the future must learn what we speak (KIP-511).
-            Some(_) if api == Api::ApiVersions => {
-                let answer = context.finish().answer(unsupported_api_versions());
-                Box::pin(std::future::ready(answer))
-            }
-            _ => {
-                static LINE: Seldom = Seldom::new();
-                LINE.say(started, |left_out| {
-                    let connection = context.session.id();
-                    tracing::info!(connection, %api, version, left_out, "closed a connection: unsupported API or version");
-                });
-                Box::pin(std::future::ready(Answer::Close))
-            }
+            // A newer client must learn which versions this node supports (KIP-511).
+            Some(_) if api == Api::ApiVersions => Box::pin(ready(context.finish().answer(unsupported_api_versions()))),
+            _ => close_unsupported(&context, started),
         }
     }
 
@@ -212,6 +187,51 @@ impl Router {
     pub fn spawn(self, listener: Listener, stops: Stops, connections: &TaskTracker) {
         connections.spawn(listener.serve(Arc::new(self), stops, connections.clone()));
     }
+
+    #[cold]
+    fn close_unauthenticated(&self, session: &Session, api: Api, reason: &'static str, now: Duration) -> Reply {
+        if reason == SESSION_ENDED {
+            self.node.metrics.expired_sessions.add(1);
+        }
+
+        static LINE: Seldom = Seldom::new();
+        LINE.say(now, |left_out| {
+            let peer = session.host();
+            tracing::info!(connection = session.id(), %peer, %api, reason, left_out, "closed a connection");
+        });
+        Box::pin(ready(Answer::Close))
+    }
+}
+
+/// Is the frame a SASL token without a request header?
+fn is_bare_token(session: &Session, frame: &[u8], is_first: bool, now: Duration) -> bool {
+    // Older versions of sarama start with a GSSAPI token instead of a handshake. Kafka accepts that before 4.0.
+    if is_first && frame.first() == Some(&GSSAPI_TOKEN_TAG) && session.door().has_gssapi() {
+        session.authentication().shake_hands(session.door(), "GSSAPI", 0, now);
+    }
+    session.authentication().takes_bare_tokens()
+}
+
+#[cold]
+fn close_invalid(session: &Session, error: &DecodeError, now: Duration) -> Reply {
+    static LINE: Seldom = Seldom::new();
+    LINE.say(now, |left_out| {
+        let peer = session.host();
+        tracing::info!(connection = session.id(), %peer, %error, left_out, "closed a connection: invalid request");
+    });
+    Box::pin(ready(Answer::Close))
+}
+
+#[cold]
+fn close_unsupported(context: &Context, now: Duration) -> Reply {
+    static LINE: Seldom = Seldom::new();
+    LINE.say(now, |left_out| {
+        let connection = context.session.id();
+        let api = context.api();
+        let version = context.version();
+        tracing::info!(connection, %api, version, left_out, "closed a connection: unsupported API or version");
+    });
+    Box::pin(ready(Answer::Close))
 }
 
 /// The response to an ApiVersions request of a version that the node does not know: version 0, with the supported range.
@@ -233,11 +253,11 @@ const GSSAPI_TOKEN_TAG: u8 = 0x60;
 /// A connection has to authenticate again and did not.
 const SESSION_ENDED: &str = "the SASL session has expired";
 
-/// Why this API may not be asked for now, if it may not.
-fn not_now(authentication: &Authentication, api: Api, now: Duration) -> Option<&'static str> {
-    let authenticates = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::ApiVersions);
+/// Fails with the reason if the connection must authenticate before it uses this API.
+fn check_authentication(authentication: &Authentication, api: Api, now: Duration) -> Result<(), &'static str> {
     if !authentication.is_open() {
-        return (!authenticates).then_some("request received before authentication");
+        let is_part_of_login = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::ApiVersions);
+        return if is_part_of_login { Ok(()) } else { Err("request received before authentication") };
     }
-    (api != Api::SaslHandshake && authentication.has_expired(now)).then_some(SESSION_ENDED)
+    if api != Api::SaslHandshake && authentication.has_expired(now) { Err(SESSION_ENDED) } else { Ok(()) }
 }

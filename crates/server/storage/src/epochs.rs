@@ -70,6 +70,10 @@ impl Epochs {
         if self.latest() != Some(epoch) {
             self.entries.push(EpochStart { epoch, start_offset });
         }
+        if let [.., previous, last] = &self.entries[..] {
+            debug_assert!(previous.epoch < last.epoch, "leader epochs do not ascend");
+            debug_assert!(previous.start_offset < last.start_offset, "the start offsets of epochs do not ascend");
+        }
         true
     }
 

@@ -39,6 +39,12 @@ struct Line {
 }
 
 impl Audit {
+    /// Does the log want a line for each allowed operation too?
+    #[inline]
+    pub fn logs_allowed() -> bool {
+        is_read(true, Asked::ToDo)
+    }
+
     /// The authorizer was asked. Which rule has decided is looked up only where somebody reads it.
     pub fn note<'d>(
         &self,

@@ -11,6 +11,7 @@ pub use audit::Audit;
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use config::Settings;
@@ -27,6 +28,7 @@ const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 #[derive(Clone, Debug)]
 pub struct Authorization {
     current: Arc<ArcSwap<Authorizer>>,
+    version: Arc<AtomicU64>,
     /// `allow.everyone.if.no.acl.found`. It applies only once the ACLs are loaded.
     allow_without_acl: bool,
     /// `vltava.acl.groups.claim`.
@@ -65,6 +67,7 @@ impl Authorization {
         let groups_claim = groups::claim(settings)?;
         Ok(Authorization {
             current: Arc::new(ArcSwap::from_pointee(authorizer)),
+            version: Arc::default(),
             allow_without_acl,
             groups_claim,
             claim_usage: Arc::default(),
@@ -75,6 +78,12 @@ impl Authorization {
     #[inline]
     pub fn now(&self) -> arc_swap::Guard<Arc<Authorizer>> {
         self.current.load()
+    }
+
+    /// Grows after each change of the ACLs.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     /// Is there an authorizer?
@@ -115,6 +124,7 @@ impl Authorization {
         let (epoch, allow_without_acl) = (standard.epoch + 1, self.allow_without_acl);
         let updated = StandardAuthorizer { acls: Arc::new(acls), epoch, allow_without_acl, ..standard.clone() };
         self.current.store(Arc::new(Authorizer::Standard(updated)));
+        self.version.fetch_add(1, Ordering::Release);
     }
 
     /// May `principal` do this? `cache` is that of the principal's connection, `audit` that of the request.

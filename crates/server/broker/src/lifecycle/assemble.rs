@@ -9,7 +9,7 @@ use broker_state::authorization::Authorization;
 use broker_state::node::{Broker, Node, Surveyed};
 use broker_state::telemetry::Telemetry;
 use conditions::Conditions;
-use config::Settings;
+use config::{Settings, key};
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
 use controller::kraft::{Driver, DriverParts, Kraft, Liveness};
@@ -87,7 +87,7 @@ pub fn assemble(
     let (cluster, kraft) = (Cluster::new(ControllerOptions::default().supported_features), Kraft::new(clock.clone()));
     let peers = Peers::new(id, transport, options.random.clone());
     let quotas = Arc::new(Quotas::new(&settings));
-    let request_timeout = tasks::millis(settings.get_int("request.timeout.ms"));
+    let request_timeout = tasks::millis(settings.get_int(key!("request.timeout.ms")));
     let detector = Arc::new(FailureDetector::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let fitness = Arc::new(Fitness::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let role = if settings.is_broker() { "broker" } else { "controller" };
@@ -145,8 +145,8 @@ pub fn assemble(
             ..controller_options(&node.settings, &node.cluster_id)
         },
         bootstrap,
-        snapshot_bytes: node.settings.get_long("metadata.log.max.record.bytes.between.snapshots") as u64,
-        keep_bytes: u64::try_from(node.settings.get_long("metadata.max.retention.bytes")).unwrap_or(u64::MAX),
+        snapshot_bytes: node.settings.get_long(key!("metadata.log.max.record.bytes.between.snapshots")) as u64,
+        keep_bytes: u64::try_from(node.settings.get_long(key!("metadata.max.retention.bytes"))).unwrap_or(u64::MAX),
         names_other_controllers: metadata_link::format::names_other_controllers(&node.settings),
         failed: Box::new(move |reason| failed.set(Some(reason))),
         disk: options.disk,
@@ -168,18 +168,18 @@ pub fn assemble(
 }
 
 fn durability(settings: &Settings) -> Durability {
-    Durability::named(settings.get_str("vltava.durability"))
+    Durability::named(settings.get_str(key!("vltava.durability")))
 }
 
 fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) -> Broker {
     let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
     let partitions = Arc::new(Partitions::default());
-    let commit_timeout = tasks::millis(settings.get_int("offsets.commit.timeout.ms"));
+    let commit_timeout = tasks::millis(settings.get_int(key!("offsets.commit.timeout.ms")));
     let topics = Arc::new(ClusterTopics::new());
     let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
     let groups = Arc::new(GroupCoordinators::new(of_groups, topics.clone(), clock.clone(), commit_timeout));
     let brokers = || BrokerClient::new(peers.clone(), cluster.clone(), settings);
-    let write_timeout = tasks::millis(settings.get_int("share.coordinator.write.timeout.ms"));
+    let write_timeout = tasks::millis(settings.get_int(key!("share.coordinator.write.timeout.ms")));
     let share_state = ShareCoordinators::new(share_coordinator_options(settings), topics, clock.clone(), write_timeout);
     let persister = Persister::new(share_state, node.id, cluster.clone(), brokers(), background.clone());
     let markers = Arc::new(MarkerWriter::new(
@@ -275,7 +275,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         wal,
         throttles,
         selects_by_rack: selects_by_rack(settings),
-        max_fetch_pause: tasks::millis(settings.get_long("vltava.fetch.pause.max.ms")),
+        max_fetch_pause: tasks::millis(settings.get_long(key!("vltava.fetch.pause.max.ms"))),
         groups,
         transactions: Arc::new(transactions),
         markers,
@@ -286,14 +286,14 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         scrubber: Arc::new(Scrubber::new(logs.clone(), brokers(), background.clone())),
         compaction: Arc::new(Compaction::new(logs, moves.clone(), brokers())),
         moves,
-        max_fetch_bytes: settings.get_int("fetch.max.bytes"),
+        max_fetch_bytes: settings.get_int(key!("fetch.max.bytes")),
         telemetry: Telemetry::new(
-            (settings.get_int("telemetry.max.bytes") as u64).min(node.memory.work.large().unpacked()),
-            settings.get_long("vltava.telemetry.memory.bytes") as usize,
+            (settings.get_int(key!("telemetry.max.bytes")) as u64).min(node.memory.work.large().unpacked()),
+            settings.get_long(key!("vltava.telemetry.memory.bytes")) as usize,
         ),
         fetch_sessions: FetchSessions::new(
-            settings.get_int("max.incremental.fetch.session.cache.slots").max(0) as usize,
-            settings.get_int("vltava.max.fetch.session.partitions") as usize,
+            settings.get_int(key!("max.incremental.fetch.session.cache.slots")).max(0) as usize,
+            settings.get_int(key!("vltava.max.fetch.session.partitions")) as usize,
             node.random.clone(),
         ),
         producer_ids: ProducerIds::new(node.id, node.controller.clone()),
@@ -304,7 +304,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
 /// A custom selector only chooses among replicas with the same records, so the broker can run without it.
 fn selects_by_rack(settings: &Settings) -> bool {
     const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-    let class = settings.get_str("replica.selector.class");
+    let class = settings.get_str(key!("replica.selector.class"));
     if !class.is_empty() && class != RACK_AWARE {
         tracing::warn!(
             class,
@@ -362,7 +362,7 @@ fn publisher(
 
 /// As many as there are directories, where nothing else is set.
 fn moves_at_a_time(settings: &Settings) -> usize {
-    let set = settings.get_optional_long("num.replica.alter.log.dirs.threads");
+    let set = settings.get_optional_long(key!("num.replica.alter.log.dirs.threads"));
     set.and_then(|threads| usize::try_from(threads).ok()).unwrap_or_else(|| settings.log_dirs().len())
 }
 
@@ -375,20 +375,20 @@ fn quorum_options(
     let listener = settings.listeners().controller_names.first().cloned().unwrap_or_default();
     let key = ReplicaKey::new(settings.node_id(), directory_id);
     let mut options = QuorumOptions::new(cluster_id, key, listener.as_str(), controller_endpoints(settings));
-    let voters = settings.get_list("controller.quorum.voters").join(",");
+    let voters = settings.get_list(key!("controller.quorum.voters")).join(",");
     options.static_voters =
         VoterSet::parse(&voters, &listener).map_err(|error| StartError::Configuration(error.to_string()))?;
-    options.election_timeout_ms = settings.get_int("controller.quorum.election.timeout.ms").into();
-    options.fetch_timeout_ms = settings.get_int("controller.quorum.fetch.timeout.ms").into();
-    options.election_backoff_max_ms = settings.get_int("controller.quorum.election.backoff.max.ms").into();
-    options.request_timeout_ms = settings.get_int("controller.quorum.request.timeout.ms").into();
-    options.retry_backoff_ms = settings.get_int("controller.quorum.retry.backoff.ms").into();
-    options.fetch_max_bytes = settings.get_int("controller.quorum.fetch.max.bytes");
-    options.fetch_snapshot_max_bytes = settings.get_int("controller.quorum.fetch.snapshot.max.bytes");
-    options.unanimous_bootstrap = settings.get_bool("vltava.quorum.unanimous.bootstrap");
+    options.election_timeout_ms = settings.get_int(key!("controller.quorum.election.timeout.ms")).into();
+    options.fetch_timeout_ms = settings.get_int(key!("controller.quorum.fetch.timeout.ms")).into();
+    options.election_backoff_max_ms = settings.get_int(key!("controller.quorum.election.backoff.max.ms")).into();
+    options.request_timeout_ms = settings.get_int(key!("controller.quorum.request.timeout.ms")).into();
+    options.retry_backoff_ms = settings.get_int(key!("controller.quorum.retry.backoff.ms")).into();
+    options.fetch_max_bytes = settings.get_int(key!("controller.quorum.fetch.max.bytes"));
+    options.fetch_snapshot_max_bytes = settings.get_int(key!("controller.quorum.fetch.snapshot.max.bytes"));
+    options.unanimous_bootstrap = settings.get_bool(key!("vltava.quorum.unanimous.bootstrap"));
     options.can_become_voter = settings.is_controller();
-    options.auto_join = settings.is_controller() && settings.get_bool("controller.quorum.auto.join.enable");
-    let servers = settings.get_list("controller.quorum.bootstrap.servers").join(",");
+    options.auto_join = settings.is_controller() && settings.get_bool(key!("controller.quorum.auto.join.enable"));
+    let servers = settings.get_list(key!("controller.quorum.bootstrap.servers")).join(",");
     options.bootstrap_servers =
         quorum::parse_bootstrap_servers(&servers).map_err(|error| StartError::Configuration(error.to_string()))?;
     options.seed = random.next_u64();
@@ -399,19 +399,19 @@ fn controller_options(settings: &Arc<Settings>, cluster_id: &str) -> ControllerO
     ControllerOptions {
         cluster_id: cluster_id.into(),
         node_id: settings.node_id(),
-        default_partitions: settings.get_int("num.partitions"),
-        default_replication_factor: settings.get_int("default.replication.factor") as i16,
-        min_in_sync_replicas: settings.get_int("min.insync.replicas"),
-        unclean_leader_election: settings.get_bool("unclean.leader.election.enable"),
-        session_timeout_ms: settings.get_int("broker.session.timeout.ms").into(),
-        election_interval_ms: settings.get_long("leader.imbalance.check.interval.seconds").saturating_mul(1_000),
-        leader_rebalance: settings.get_bool("auto.leader.rebalance.enable"),
-        delete_topics: settings.get_bool("delete.topic.enable"),
-        max_partitions: settings.get_int("vltava.max.partitions") as usize,
-        max_entry_bytes: settings.get_long("vltava.metadata.memory.bytes") as usize,
-        token_max_lifetime_ms: settings.get_long("delegation.token.max.lifetime.ms"),
-        token_expiry_ms: settings.get_long("delegation.token.expiry.time.ms"),
-        token_check_interval_ms: settings.get_long("delegation.token.expiry.check.interval.ms"),
+        default_partitions: settings.get_int(key!("num.partitions")),
+        default_replication_factor: settings.get_int(key!("default.replication.factor")) as i16,
+        min_in_sync_replicas: settings.get_int(key!("min.insync.replicas")),
+        unclean_leader_election: settings.get_bool(key!("unclean.leader.election.enable")),
+        session_timeout_ms: settings.get_int(key!("broker.session.timeout.ms")).into(),
+        election_interval_ms: settings.get_long(key!("leader.imbalance.check.interval.seconds")).saturating_mul(1_000),
+        leader_rebalance: settings.get_bool(key!("auto.leader.rebalance.enable")),
+        delete_topics: settings.get_bool(key!("delete.topic.enable")),
+        max_partitions: settings.get_int(key!("vltava.max.partitions")) as usize,
+        max_entry_bytes: settings.get_long(key!("vltava.metadata.memory.bytes")) as usize,
+        token_max_lifetime_ms: settings.get_long(key!("delegation.token.max.lifetime.ms")),
+        token_expiry_ms: settings.get_long(key!("delegation.token.expiry.time.ms")),
+        token_check_interval_ms: settings.get_long(key!("delegation.token.expiry.check.interval.ms")),
         configs: Arc::new(KeyTable::new(settings.clone())),
         ..ControllerOptions::default()
     }

@@ -33,7 +33,7 @@ pub fn forget_silent(memory: &LogMemory, partitions: impl Fn() -> Vec<Arc<Partit
 }
 
 fn index_limit(node: &Node) -> usize {
-    node.settings.get_long("vltava.index.memory.bytes") as usize
+    node.settings.get_long(config::key!("vltava.index.memory.bytes")) as usize
 }
 
 /// Tail caches borrow the index memory that is unused.

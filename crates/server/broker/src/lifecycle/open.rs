@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use config::Settings;
+use config::{Settings, key};
 use controller::kraft;
 use storage::{LoadedLogs, Log, LogDirectory, LogOptions, StorageError, load_all, settle_duplicates};
 use types::{CLUSTER_METADATA, TopicPartition, Uuid};
@@ -100,16 +100,16 @@ fn load(
     let options_of = |name: &TopicPartition| {
         if &*name.topic == CLUSTER_METADATA { metadata_options.clone() } else { topic_options.clone() }
     };
-    let threads = settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
+    let threads = settings.get_int(key!("num.recovery.threads.per.data.dir")).max(1) as usize;
     let online: Vec<_> = all.iter().filter(|directory| directory.failure().is_none()).cloned().collect();
     let mut found = Vec::with_capacity(online.len());
-    online.iter().for_each(|it| it.limit_copies(settings.get_long("vltava.log.truncated.max.bytes") as u64));
+    online.iter().for_each(|it| it.limit_copies(settings.get_long(key!("vltava.log.truncated.max.bytes")) as u64));
     // Also without a store: a start with a missing URL must not move the log start offsets past the remote records.
     online.iter().for_each(|directory| directory.expect_tiered_logs());
     for (directory, loaded) in online.iter().zip(load_all(&online, &options_of, threads)) {
         match loaded {
             Ok(loaded) => {
-                directory.enable_journal(settings.get_long("vltava.log.journal.bytes") as u64);
+                directory.enable_journal(settings.get_long(key!("vltava.log.journal.bytes")) as u64);
                 found.push((directory.clone(), loaded));
             }
             Err(error) => directory.fail(&failures.take(directory.path(), error)?),
@@ -127,11 +127,11 @@ fn common_epoch(marks: &[Option<i64>], directories: usize) -> i64 {
 
 /// The metadata log keeps everything until a snapshot makes it superfluous.
 fn metadata_log_options(settings: &Settings) -> LogOptions {
-    let of_tests = settings.get_optional_long("internal.metadata.log.segment.bytes");
-    let segment_bytes = of_tests.unwrap_or_else(|| settings.get_long("metadata.log.segment.bytes"));
+    let of_tests = settings.get_optional_long(key!("internal.metadata.log.segment.bytes"));
+    let segment_bytes = of_tests.unwrap_or_else(|| settings.get_long(key!("metadata.log.segment.bytes")));
     LogOptions {
         segment_bytes: segment_bytes.max(1024) as u32,
-        segment_ms: settings.get_long("metadata.log.segment.ms"),
+        segment_ms: settings.get_long(key!("metadata.log.segment.ms")),
         delete: false,
         transaction_verification: false,
         ..LogOptions::default()

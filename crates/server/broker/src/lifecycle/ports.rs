@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::authentication::Door;
-use config::Settings;
+use config::{Settings, key};
 use net::{Admission, Limits, Listener, ListenerError};
 use replicas::memory::Memory;
 use runtime::{Disk, Port};
@@ -67,23 +67,25 @@ pub(super) fn ending_certificates(doors: &[Arc<Door>], now_ms: TimestampMs) -> V
 fn limits(settings: &Settings, memory: &Memory) -> Limits {
     let count = |name: &str| usize::try_from(settings.get_int(name)).unwrap_or(0).max(1);
     let buffer = |name: &str| usize::try_from(settings.get_int(name)).ok().filter(|&bytes| bytes > 0);
-    let idle = settings.get_long("connections.max.idle.ms");
+    let idle = settings.get_long(key!("connections.max.idle.ms"));
     Limits {
-        frame_bytes: count("socket.request.max.bytes"),
+        frame_bytes: count(key!("socket.request.max.bytes")),
         admission: Admission {
-            frame_bytes: count("sasl.server.max.receive.size"),
-            patience: Duration::from_millis(count("vltava.unauthenticated.timeout.ms") as u64),
+            frame_bytes: count(key!("sasl.server.max.receive.size")),
+            patience: Duration::from_millis(count(key!("vltava.unauthenticated.timeout.ms")) as u64),
             budget: memory.strangers.clone(),
         },
-        pipeline: count("vltava.connection.pipeline"),
-        outbox_bytes: count("vltava.connection.answer.bytes"),
+        pipeline: count(key!("vltava.connection.pipeline")),
+        outbox_bytes: count(key!("vltava.connection.answer.bytes")),
         idle: u64::try_from(idle).ok().map(Duration::from_millis),
-        backlog: settings.get_int("socket.listen.backlog.size").max(1) as u32,
+        backlog: settings.get_int(key!("socket.listen.backlog.size")).max(1) as u32,
         // The system adjusts its buffers by itself; Kafka's default of 100 KiB would hold it back.
-        send_buffer: settings.explicit("socket.send.buffer.bytes").and_then(|_| buffer("socket.send.buffer.bytes")),
+        send_buffer: settings
+            .explicit(key!("socket.send.buffer.bytes"))
+            .and_then(|_| buffer(key!("socket.send.buffer.bytes"))),
         receive_buffer: settings
-            .explicit("socket.receive.buffer.bytes")
-            .and_then(|_| buffer("socket.receive.buffer.bytes")),
+            .explicit(key!("socket.receive.buffer.bytes"))
+            .and_then(|_| buffer(key!("socket.receive.buffer.bytes"))),
         budget: memory.requests.clone(),
         answers: memory.answers.clone(),
         holdings: memory.connections.clone(),
@@ -107,7 +109,7 @@ pub(super) async fn open_metrics(options: &ServerOptions, warnings: &mut Vec<Str
 
 /// The error for a metrics port that cannot be opened.
 pub(super) fn metrics_error(settings: &Settings, source: &io::Error) -> StartError {
-    let address = settings.get_str("vltava.metrics.listener");
+    let address = settings.get_str(key!("vltava.metrics.listener"));
     StartError::Configuration(format!(
         "vltava.metrics.listener cannot listen on {address}: {source}; choose another port, or leave it empty to \
              disable metrics"

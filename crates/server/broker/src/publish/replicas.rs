@@ -4,7 +4,7 @@
 use std::cell::LazyCell;
 use std::sync::Arc;
 
-use config::Settings;
+use config::{Settings, key};
 use coordinators::coordinator::{
     GroupCoordinators, ShareCoordinators, TransactionCoordinators, group_options, share_coordinator_options,
     transaction_options,
@@ -290,7 +290,11 @@ impl ReplicaPublisher {
     fn set_diskless(&self, partition: &Arc<Partition>, config: &TopicConfig) {
         let mode = config.tier.remote.diskless.then_some(config.tier.remote.direct);
         if Diskless::of(partition).mode() != mode {
-            Diskless::configure(partition, mode, tasks::millis(self.settings.get_long("vltava.diskless.backlog.ms")));
+            Diskless::configure(
+                partition,
+                mode,
+                tasks::millis(self.settings.get_long(key!("vltava.diskless.backlog.ms"))),
+            );
             self.fetchers.update_diskless(partition);
         }
     }

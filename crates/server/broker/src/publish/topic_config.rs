@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use batch::ProduceRules;
-use config::{Settings, TimestampType, TopicOptions};
+use config::{Settings, TimestampType, TopicOptions, key};
 use metadata::state::StateTopic;
 use metadata::{ClusterImage, ConfigResource};
 use metadata_link::live_config::{LiveConfig, set_for};
@@ -69,8 +69,8 @@ impl TopicConfig {
         // As the table of keys has checked them.
         let plain = |name| layers.value(name).map(|value| value.trim().to_ascii_lowercase());
         let producers = ProducerRules {
-            expiration_ms: plain("producer.id.expiration.ms").and_then(|value| value.parse().ok()),
-            verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
+            expiration_ms: plain(key!("producer.id.expiration.ms")).and_then(|value| value.parse().ok()),
+            verifies: plain(key!("transaction.partition.verification.enable")).and_then(|value| value.parse().ok()),
         };
         let mut options_of_log = log_options(&options, &producers, settings, &memory.for_topic(topic));
         let copied_retention = mirrors::defer_retention(image, topic, &mut options_of_log);
@@ -109,7 +109,7 @@ fn tier_rules(
     remote: config::RemoteOptions,
 ) -> TierRules {
     let mut rules = TierRules::of(options, remote);
-    let keys = ["local.retention.ms", "local.retention.bytes"];
+    let keys = [key!(Topic, "local.retention.ms"), key!(Topic, "local.retention.bytes")];
     let keeps_all = keys.iter().all(|key| set.get(*key).is_some_and(|it| it == "-2"));
     if keeps_all && !options.cleanup_policy.delete && StateTopic::named(topic).is_some() {
         rules.local_retention_ms = -1;
@@ -154,10 +154,10 @@ fn log_options(
         flush_messages: options.flush_messages,
         flush_ms: options.flush_ms,
         preallocate: options.preallocate,
-        padding_writes_per_second: u32::try_from(settings.get_int("vltava.log.padding.writes.per.second")).ok(),
+        padding_writes_per_second: u32::try_from(settings.get_int(key!("vltava.log.padding.writes.per.second"))).ok(),
         producer_id_expiration_ms: producers.expiration_ms.unwrap_or(defaults.producer_id_expiration_ms),
         transaction_verification: producers.verifies.unwrap_or(defaults.transaction_verification),
-        max_producers: settings.get_long("vltava.max.producers.per.partition") as usize,
+        max_producers: settings.get_long(key!("vltava.max.producers.per.partition")) as usize,
         memory: memory.clone(),
     }
 }

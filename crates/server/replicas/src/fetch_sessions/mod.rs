@@ -10,7 +10,7 @@ mod consumer;
 mod replica;
 
 pub use consumer::{Access, ConsumerPartitions, ConsumerTopic, Offsets, SlotKey};
-pub use replica::{ReplicaSession, Slot};
+pub use replica::{NextRead, ReplicaSession, SentOffsets, Slot};
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

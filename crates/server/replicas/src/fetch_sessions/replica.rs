@@ -1,10 +1,9 @@
 //! A follower's fetch session on the leader (KIP-227). It belongs to the connection, so consumers cannot evict it.
 //!
-//! Only active slots are read: those that the request names, that an append has marked, or that still have something to
-//! send. A moved high watermark goes out with the next response and causes one of its own only if
-//! consumers may read from followers.
+//! Only active slots are read: those that the request lists, that an append has marked, or that still have something to
+//! send. A moved high watermark goes out with the next response, and causes one of its own only if consumers may read
+//! from followers.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -17,6 +16,15 @@ use crate::partition::{ChangedSlots, Partition, ReadError, Subscription};
 /// About what one partition of a session takes in memory.
 const SLOT_BYTES: usize = 400;
 
+const NOTHING_SENT: SentOffsets = SentOffsets { high_watermark: NO_OFFSET, log_start: NO_OFFSET };
+
+/// The offsets of a partition in the last response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SentOffsets {
+    pub high_watermark: Offset,
+    pub log_start: Offset,
+}
+
 /// One partition of a session.
 #[derive(Debug)]
 pub struct Slot {
@@ -26,11 +34,40 @@ pub struct Slot {
     pub subscription: Option<Subscription>,
     /// The result of checking the follower's position, once for each request: is it in the ISR?
     pub checked: Option<Result<bool, ReadError>>,
-    /// The high watermark and the log start offset of the last response.
-    pub sent: (Offset, Offset),
-    pub is_active: bool,
+    pub sent: SentOffsets,
     /// What the last read of a diskless partition adds to the response.
     pub referral: Option<Referral>,
+    is_active: bool,
+}
+
+impl Slot {
+    /// `None` before the partition is looked up, and after an error.
+    pub fn partition(&self) -> Option<&Partition> {
+        self.subscription.as_ref().map(|subscription| &*subscription.partition)
+    }
+
+    /// Does the last read refer the follower to WAL objects?
+    pub fn has_references(&self) -> bool {
+        self.referral.as_ref().is_some_and(|referral| !referral.references.is_empty())
+    }
+
+    fn activate(&mut self, active: &mut Vec<u64>) {
+        if !self.is_active {
+            self.is_active = true;
+            active.push(self.number);
+        }
+    }
+}
+
+/// When a slot is read after a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextRead {
+    /// By the next request, in its present order.
+    InOrder,
+    /// By the next request, behind the others. It has sent records, and no partition may starve when responses are full.
+    Last,
+    /// When its partition changes, or a request lists it.
+    AfterChange,
 }
 
 /// A follower's fetch session.
@@ -39,15 +76,15 @@ pub struct ReplicaSession {
     /// 0 if the follower asked for no session.
     pub id: i32,
     pub next_epoch: i32,
-    /// The bytes that the follower offers to download from the bucket in this request.
-    pub download_bytes: Option<u32>,
     /// The follower makes its log start offsets equal to the leader's. Apache Kafka applies retention by itself.
     pub matches_log_starts: bool,
     pub changed: Arc<ChangedSlots>,
     numbers: HashMap<PartitionRef, u64>,
     slots: HashMap<u64, Slot>,
     /// The active slots, in the order in which they are read.
-    active: VecDeque<u64>,
+    active: Vec<u64>,
+    /// Empty between calls. It is kept so that a request does not allocate it.
+    buffer: Vec<u64>,
     next_number: u64,
 }
 
@@ -64,77 +101,135 @@ impl ReplicaSession {
         self.slots.is_empty()
     }
 
+    pub fn active_len(&self) -> usize {
+        self.active.len()
+    }
+
     pub fn memory(&self) -> usize {
         self.len() * SLOT_BYTES
     }
 
-    /// Applies the partitions of a request. Returns the forgotten ones for which this broker had reported no error.
-    pub fn update(
-        &mut self,
-        named: impl Iterator<Item = (PartitionRef, Wanted)>,
-        forgotten: impl Iterator<Item = PartitionRef>,
-    ) -> Vec<Arc<Partition>> {
-        let removed = forgotten.filter_map(|key| self.slots.remove(&self.numbers.remove(&key)?));
-        let withdrawn = removed.filter_map(|slot| slot.subscription.map(|it| it.partition.clone())).collect();
-        for (key, wanted) in named {
-            self.next_number += 1;
-            let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
-            let (subscription, checked, sent) = (None, None, (NO_OFFSET, NO_OFFSET));
-            let new = || Slot {
-                number,
-                key,
-                wanted: wanted.clone(),
-                subscription,
-                checked,
-                sent,
-                is_active: false,
-                referral: None,
-            };
-            let slot = self.slots.entry(number).or_insert_with(new);
-            // A follower drops the responses that arrive while it changes to a new leader epoch.
-            if slot.wanted.current_leader_epoch != wanted.current_leader_epoch {
-                slot.sent = sent;
+    /// Removes partitions. Returns those for which this broker had reported no error.
+    pub fn forget(&mut self, keys: impl Iterator<Item = PartitionRef>) -> Vec<Arc<Partition>> {
+        let before = self.len();
+        let mut withdrawn = Vec::new();
+        for key in keys {
+            let slot = self.numbers.remove(&key).and_then(|number| self.slots.remove(&number));
+            if let Some(subscription) = slot.and_then(|slot| slot.subscription) {
+                withdrawn.push(subscription.partition.clone());
             }
-            slot.wanted = wanted;
-            self.activate(number);
         }
-        self.slots.shrink_to(2 * self.slots.len());
-        self.numbers.shrink_to(2 * self.numbers.len());
-        self.take_changes();
-        self.active.retain(|number| self.slots.contains_key(number));
-        self.each_active(|slot| slot.checked = None);
+
+        if self.len() < before {
+            let capacity = 2 * self.len();
+            self.active.retain(|number| self.slots.contains_key(number));
+            self.slots.shrink_to(capacity);
+            self.numbers.shrink_to(capacity);
+        }
         withdrawn
+    }
+
+    /// Adds a partition that a request lists, or updates the follower's position in it.
+    pub fn set(&mut self, key: PartitionRef, wanted: Wanted) {
+        self.next_number += 1;
+        let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
+        let slot = self.slots.entry(number).or_insert_with(|| Slot {
+            number,
+            key,
+            wanted: wanted.clone(),
+            subscription: None,
+            checked: None,
+            sent: NOTHING_SENT,
+            referral: None,
+            is_active: false,
+        });
+
+        // A follower drops the responses that arrive while it changes to a new leader epoch.
+        if slot.wanted.current_leader_epoch != wanted.current_leader_epoch {
+            slot.sent = NOTHING_SENT;
+        }
+        slot.wanted = wanted;
+        slot.activate(&mut self.active);
+    }
+
+    /// Follows a request's calls of `forget` and `set`. The request must check each active slot again.
+    pub fn begin_request(&mut self) {
+        self.take_changes();
+        self.each_active(|slot, _| slot.checked = None);
     }
 
     /// Activates the slots whose partitions have changed since the last call.
     pub fn take_changes(&mut self) {
-        for number in self.changed.take() {
-            self.activate(number);
+        self.changed.take(&mut self.buffer);
+        for number in self.buffer.drain(..) {
+            let Some(slot) = self.slots.get_mut(&number) else { continue };
+            slot.activate(&mut self.active);
             // The change may be that of the ISR, so the slot stays active until the next request has checked it.
-            if let Some(Slot { checked: Some(Ok(is_in_sync)), .. }) = self.slots.get_mut(&number) {
-                *is_in_sync = false;
+            if let Some(Ok(is_in_isr)) = &mut slot.checked {
+                *is_in_isr = false;
             }
         }
     }
 
-    fn activate(&mut self, number: u64) {
-        if let Some(slot) = self.slots.get_mut(&number).filter(|slot| !slot.is_active) {
-            slot.is_active = true;
-            self.active.push_back(number);
-        }
-    }
-
-    /// Visits the active slots in their order.
-    pub fn each_active(&mut self, mut visit: impl FnMut(&mut Slot)) {
+    /// Visits the active slots in their order. A slot subscribes to its partition with the second argument.
+    pub fn each_active(&mut self, mut visit: impl FnMut(&mut Slot, &Arc<ChangedSlots>)) {
         for number in &self.active {
-            self.slots.get_mut(number).map(&mut visit);
+            if let Some(slot) = self.slots.get_mut(number) {
+                visit(slot, &self.changed);
+            }
         }
     }
 
-    /// Follows a response, which has made the settled slots and those with records inactive. The latter return behind
-    /// the others, so that no partition starves when the responses are full.
-    pub fn responded(&mut self, sent_records: Vec<u64>) {
-        self.active.retain(|number| self.slots.get(number).is_some_and(|slot| slot.is_active));
-        sent_records.into_iter().for_each(|number| self.activate(number));
+    /// Visits the active slots in their order for the response, and arranges them for the next request.
+    pub fn finish_request(&mut self, mut respond: impl FnMut(&mut Slot) -> NextRead) {
+        self.active.retain(|number| {
+            let Some(slot) = self.slots.get_mut(number) else { return false };
+            let next_read = respond(slot);
+            match next_read {
+                NextRead::InOrder => {}
+                NextRead::Last => self.buffer.push(*number),
+                NextRead::AfterChange => slot.is_active = false,
+            }
+            next_read == NextRead::InOrder
+        });
+        self.active.append(&mut self.buffer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Uuid;
+
+    use super::*;
+    use crate::fetch_sessions::TopicRef;
+
+    fn key(number: i32) -> PartitionRef {
+        (TopicRef::Id(Uuid::from_bytes([1; 16])), number)
+    }
+
+    fn active(session: &mut ReplicaSession) -> Vec<i32> {
+        let mut numbers = Vec::new();
+        session.each_active(|slot, _| numbers.push(slot.key.1));
+        assert_eq!(numbers.len(), session.active_len());
+        numbers
+    }
+
+    #[test]
+    fn slot_with_records_is_read_last_and_a_caught_up_one_only_when_listed() {
+        let wanted = Wanted::of(&Default::default());
+        let mut session = ReplicaSession::default();
+        for number in [0, 1, 2, 3, 1] {
+            session.set(key(number), wanted.clone());
+        }
+        assert_eq!(active(&mut session), [0, 1, 2, 3]);
+
+        let next_reads = [NextRead::Last, NextRead::AfterChange, NextRead::InOrder, NextRead::InOrder];
+        session.finish_request(|slot| next_reads[slot.key.1 as usize]);
+        assert_eq!(active(&mut session), [2, 3, 0]);
+
+        session.forget([key(3)].into_iter());
+        session.set(key(1), wanted.clone());
+        session.set(key(0), wanted);
+        assert_eq!(active(&mut session), [2, 0, 1]);
     }
 }

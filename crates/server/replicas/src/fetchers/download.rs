@@ -1,5 +1,6 @@
 //! Downloads the WAL sections that a leader refers to, and puts their records into its Fetch response.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -36,8 +37,22 @@ pub struct Downloads {
     last_upload: Mutex<Option<Instant>>,
 }
 
-/// What the leader has added to a diskless partition.
-pub(super) fn referral(fetched: &fetch_response::Partition) -> Option<Referral> {
+/// What the leader has added to the diskless partitions of a response.
+pub(super) type Referrals = BTreeMap<Key, Referral>;
+
+pub(super) fn decode_referrals(response: &FetchResponse) -> Referrals {
+    let mut referrals = Referrals::new();
+    for topic in &response.responses {
+        for fetched in &topic.partitions {
+            if let Some(referral) = referral(fetched) {
+                referrals.insert((topic.topic_id, fetched.partition_index), referral);
+            }
+        }
+    }
+    referrals
+}
+
+fn referral(fetched: &fetch_response::Partition) -> Option<Referral> {
     let (_, bytes) = fetched.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == REFERRAL_TAG)?;
     Referral::decode(bytes).ok()
 }
@@ -113,16 +128,18 @@ impl Downloads {
     pub(super) async fn resolve(
         &self,
         response: &mut FetchResponse,
+        referrals: &Referrals,
         caught_up_at: &mut Option<Instant>,
         log_end: impl Fn(Key) -> Option<Offset>,
     ) -> (Option<Permit>, bool) {
         let (mut all, mut targets) = (Vec::new(), Vec::new());
         for topic in &mut response.responses {
             for fetched in &mut topic.partitions {
-                let references = referral(fetched).map(|it| it.references).filter(|it| !it.is_empty());
-                if let Some((references, end)) = references.zip(log_end((topic.topic_id, fetched.partition_index))) {
+                let key = (topic.topic_id, fetched.partition_index);
+                let references = referrals.get(&key).map(|it| &it.references).filter(|it| !it.is_empty());
+                if let Some((references, end)) = references.zip(log_end(key)) {
                     targets.push((fetched, end, all.len()..all.len() + references.len()));
-                    all.extend(references);
+                    all.extend_from_slice(references);
                 }
             }
         }

@@ -63,16 +63,16 @@ pub struct FetcherOptions {
 
 impl FetcherOptions {
     pub fn of(settings: &Settings) -> FetcherOptions {
-        let socket_timeout = tasks::millis(settings.get_int("replica.socket.timeout.ms"));
+        let socket_timeout = tasks::millis(settings.get_int(config::key!("replica.socket.timeout.ms")));
         FetcherOptions {
             node: settings.node_id(),
             listener: settings.listeners().inter_broker_name.clone(),
-            max_wait: tasks::millis(settings.get_int("replica.fetch.wait.max.ms")),
-            min_bytes: settings.get_int("replica.fetch.min.bytes"),
-            max_bytes: settings.get_int("replica.fetch.response.max.bytes").into(),
-            partition_max_bytes: settings.get_int("replica.fetch.max.bytes"),
-            memory: FetchMemory::new(settings.get_long("vltava.replica.fetch.memory.bytes") as usize),
-            max_backoff: tasks::millis(settings.get_int("replica.fetch.backoff.ms").max(1)),
+            max_wait: tasks::millis(settings.get_int(config::key!("replica.fetch.wait.max.ms"))),
+            min_bytes: settings.get_int(config::key!("replica.fetch.min.bytes")),
+            max_bytes: settings.get_int(config::key!("replica.fetch.response.max.bytes")).into(),
+            partition_max_bytes: settings.get_int(config::key!("replica.fetch.max.bytes")),
+            memory: FetchMemory::new(settings.get_long(config::key!("vltava.replica.fetch.memory.bytes")) as usize),
+            max_backoff: tasks::millis(settings.get_int(config::key!("replica.fetch.backoff.ms")).max(1)),
             socket_timeout,
             max_silence: crate::peers::half_open_limit(settings).map_or(socket_timeout, |limit| limit * 3 / 4),
         }
@@ -176,11 +176,13 @@ struct Assigned {
 /// The number of fetchers for each leader, and the byte limit of their responses. The default fetchers divide
 /// `replica.fetch.response.max.bytes` among them, so together they take the memory of one.
 fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
-    let max_bytes = settings.get_int("replica.fetch.response.max.bytes");
-    if settings.explicit("num.replica.fetchers").is_some() {
-        return (settings.get_int("num.replica.fetchers").max(1) as u64, max_bytes);
+    let max_bytes = settings.get_int(config::key!("replica.fetch.response.max.bytes"));
+    if settings.explicit(config::key!("num.replica.fetchers")).is_some() {
+        return (settings.get_int(config::key!("num.replica.fetchers")).max(1) as u64, max_bytes);
     }
-    let partition_bytes = settings.get_int("replica.fetch.max.bytes").max(settings.get_int("message.max.bytes"));
+    let partition_bytes = settings
+        .get_int(config::key!("replica.fetch.max.bytes"))
+        .max(settings.get_int(config::key!("message.max.bytes")));
     let count = ((workers / 2).min(MAX_DEFAULT_FETCHERS) as i32).min(max_bytes / partition_bytes.max(1)).max(1);
     (count as u64, max_bytes / count)
 }

@@ -12,7 +12,7 @@ mod work;
 
 use std::sync::Arc;
 
-use config::Settings;
+use config::{Settings, key};
 use net::{Holdings, PeerBudgets};
 use observe::Page;
 use runtime::heap::Ceiling;
@@ -52,17 +52,17 @@ impl Memory {
     pub fn of(settings: &Settings) -> Memory {
         let bytes = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
         let threads = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
-        let total = usize::try_from(settings.get_long("vltava.memory.bytes")).unwrap_or(usize::MAX);
+        let total = usize::try_from(settings.get_long(key!("vltava.memory.bytes"))).unwrap_or(usize::MAX);
         let requests = || Budget::with_room_for(USUAL_REQUEST, settings.request_memory_bytes().max(1) as usize);
-        let answers = || Budget::new(bytes("vltava.answer.memory.bytes"));
+        let answers = || Budget::new(bytes(key!("vltava.answer.memory.bytes")));
         Memory {
             requests: requests(),
-            strangers: Budget::new(bytes("vltava.unauthenticated.memory.bytes")),
+            strangers: Budget::new(bytes(key!("vltava.unauthenticated.memory.bytes"))),
             answers: answers(),
             peers: PeerBudgets { requests: requests(), answers: answers() },
-            connections: Holdings::new(bytes("vltava.connection.memory.bytes")),
-            work: Arc::new(Work::new(bytes("vltava.work.memory.bytes"), threads)),
-            logs: LogMemory::new(bytes("vltava.producer.memory.bytes"), bytes("vltava.max.segments")),
+            connections: Holdings::new(bytes(key!("vltava.connection.memory.bytes"))),
+            work: Arc::new(Work::new(bytes(key!("vltava.work.memory.bytes")), threads)),
+            logs: LogMemory::new(bytes(key!("vltava.producer.memory.bytes")), bytes(key!("vltava.max.segments"))),
             longest_answer: total / 8,
             ceiling: Ceiling { resident: total as u64 / 4, stride: total / 32 / threads },
         }

@@ -96,7 +96,7 @@ impl Requests {
                 is_faulty = true;
             }
         });
-        if let (true, Some(counts)) = (is_faulty, self.of(api)) {
+        if is_faulty && let Some(counts) = self.of(api) {
             counts.faulty.add(1);
         }
     }

@@ -25,8 +25,10 @@ impl Partition {
     /// Waits until the records may be acknowledged.
     pub async fn acknowledged(self: &Arc<Partition>, records: Unacknowledged, deadline: Instant) -> ErrorCode {
         let Unacknowledged { term, end, needs_isr, mut needs_disk } = records;
+
         if needs_isr {
             match self.committed(term, end, deadline).await {
+                // The ISR may have shrunk since the append.
                 Ok(in_sync) => needs_disk |= self.context.durability.needs_sync(in_sync),
                 Err(code) => return code,
             }
@@ -34,6 +36,7 @@ impl Partition {
         if !needs_disk {
             return ErrorCode::None;
         }
+
         match self.synced(end, deadline).await {
             // After the term, other records may be at these offsets.
             ErrorCode::None if self.epoch_in(term).is_none() => ErrorCode::NotLeaderOrFollower,
@@ -43,8 +46,14 @@ impl Partition {
 
     /// Waits until the records of this term before `end` are committed. Returns the size of the ISR.
     pub async fn committed(&self, term: Term, end: Offset, deadline: Instant) -> Result<usize, ErrorCode> {
-        tasks::timeout_at(deadline, self.decided(term, end)).await;
-        self.commit_state(term, end).unwrap_or(Err(ErrorCode::RequestTimedOut))
+        let check = || self.commit_state(term, end);
+        // A sole replica commits with the write, and needs no timer.
+        if let Some(result) = check() {
+            return result;
+        }
+
+        let decided = tasks::timeout_at(deadline, self.commits.wait_for(end, check)).await;
+        decided.or_else(check).unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
     /// Waits until the records of this term before `end` are committed, or no longer can be.
@@ -56,8 +65,13 @@ impl Partition {
     fn commit_state(&self, term: Term, end: Offset) -> Option<Result<usize, ErrorCode>> {
         match &*self.role.lock() {
             Role::Leader(current, leader) if *current == term => {
-                let in_sync = leader.has_enough_in_sync().then_some(leader.in_sync().len());
-                (leader.high_watermark() >= end).then_some(in_sync.ok_or(ErrorCode::NotEnoughReplicasAfterAppend))
+                if leader.high_watermark() < end {
+                    None
+                } else if leader.has_enough_in_sync() {
+                    Some(Ok(leader.in_sync().len()))
+                } else {
+                    Some(Err(ErrorCode::NotEnoughReplicasAfterAppend))
+                }
             }
             Role::Follower { last_term: Some(ended), .. } if ended.term == term && ended.high_watermark >= end => {
                 Some(Ok(ended.in_sync))

@@ -1,18 +1,17 @@
 //! When an acknowledgement waits for the disk.
 //!
-//! With two or more replicas in sync, `acks=all` means that all of them have the records. With one — replication factor 1, or a
-//! set that has shrunk — another machine does not have them, so this one syncs first. One sync is under way per log;
-//! everything that arrives meanwhile joins the next. Many logs of a directory share one fsync of its journal (`sync_turns`).
+//! With two or more replicas in the ISR, `acks=all` means that all of them have the records. With one, no other machine
+//! has them, so this broker fsyncs first. A log has one fsync at a time, and the requests that arrive meanwhile share the
+//! next ([`handover::SyncRequests`]). Many logs of a directory share one fsync of its journal ([`handover::SyncTurns`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use handover::Next;
 use tokio::time::Instant;
 use types::{ErrorCode, Offset, TimestampMs, canary};
 
-use super::sync_turns::Next;
-use super::{Partition, PartitionContext, Waiter, Waiters};
+use super::{Partition, PartitionContext};
 
 /// `vltava.durability`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +25,7 @@ pub enum Durability {
 }
 
 impl Durability {
-    /// The mode of this name; the default for any other, which the table of keys does not let through.
+    /// The mode of this name. The configuration rejects other names.
     pub fn named(name: &str) -> Durability {
         match name {
             "synced" => Durability::Synced,
@@ -35,7 +34,7 @@ impl Durability {
         }
     }
 
-    /// Must records be synced before `acks=all` is answered, when so many replicas are in sync?
+    /// Does `acks=all` need an fsync with an ISR of this size?
     pub fn needs_sync(self, in_sync: usize) -> bool {
         match self {
             Durability::ReplicatedOrSynced => in_sync < 2,
@@ -45,112 +44,110 @@ impl Durability {
     }
 }
 
-/// The sync that is under way, if any, and who waits for its end.
-#[derive(Debug, Default)]
-pub(super) struct Syncing {
-    is_under_way: AtomicBool,
-    /// The highest offset that was asked for since the last sync ended.
-    wanted: AtomicI64,
-    waiters: Waiters,
-}
-
 impl Partition {
-    /// Must what was appended be on this node's disk before it is answered? The rule counts for answers that speak for all in-sync
-    /// replicas, `flush.messages` and `flush.ms` for every one.
-    pub fn awaits_disk(&self, for_all: bool, now_ms: TimestampMs) -> bool {
-        let in_sync = || self.as_leader(|leader| leader.in_sync().len()).unwrap_or(0);
-        for_all && self.context.durability.needs_sync(in_sync()) || self.log.needs_sync(now_ms)
+    /// Must appended records be fsynced before the response? `vltava.durability` applies to `acks=all` only, and
+    /// `flush.messages` and `flush.ms` to every request.
+    #[inline]
+    pub fn awaits_disk(&self, needs_isr: bool, now_ms: TimestampMs) -> bool {
+        let durability = self.context.durability;
+        let is_required = match durability {
+            _ if !needs_isr => false,
+            // Only this mode needs the lock of the role.
+            Durability::ReplicatedOrSynced => {
+                durability.needs_sync(self.as_leader(|leader| leader.in_sync().len()).unwrap_or(0))
+            }
+            Durability::Synced => true,
+            Durability::Kafka => false,
+        };
+        is_required || self.log.needs_sync(now_ms)
     }
 
-    /// Waits until everything before `end` is on disk.
+    /// Waits until the records before `end` are fsynced.
     pub async fn synced(self: &Arc<Partition>, end: Offset, deadline: Instant) -> ErrorCode {
         if self.log.synced_offset() >= end || canary::planted("acknowledged-before-sync") {
             return ErrorCode::None;
         }
-        let waiter = Waiter::default();
-        let _entered = self.syncing.waiters.enter(&waiter);
-        loop {
-            if self.log.synced_offset() >= end {
-                return ErrorCode::None;
-            }
-            if self.sync_failed.load(Ordering::Acquire) {
-                return ErrorCode::KafkaStorageError;
-            }
-            if self.log.log_end_offset() < end {
-                // A follower has truncated the records.
-                return ErrorCode::NotLeaderOrFollower;
-            }
-            self.begin_sync(end);
-            tokio::select! {
-                biased;
-                () = tasks::sleep_until(deadline) => return ErrorCode::RequestTimedOut,
-                () = waiter.changed() => {}
-            }
-        }
+        let result = self.syncs.wait_for(end, || self.result_or_request_sync(end));
+        tasks::timeout_at(deadline, result).await.unwrap_or(ErrorCode::RequestTimedOut)
     }
 
-    /// Starts a sync if there is something before `end` that is not on disk.
+    /// The result of waiting for an fsync up to `end`. While there is none, this requests the fsync.
+    fn result_or_request_sync(self: &Arc<Partition>, end: Offset) -> Option<ErrorCode> {
+        if self.log.synced_offset() >= end {
+            return Some(ErrorCode::None);
+        }
+        if self.syncs.has_failed() {
+            return Some(ErrorCode::KafkaStorageError);
+        }
+        if self.log.log_end_offset() < end {
+            // This broker has become a follower, and has truncated the records.
+            return Some(ErrorCode::NotLeaderOrFollower);
+        }
+
+        self.request_sync(end);
+        None
+    }
+
+    /// Requests an fsync, unless the records before `end` are fsynced.
     pub fn begin_sync_up_to(self: &Arc<Partition>, end: Offset) {
         if self.log.synced_offset() < end {
-            self.begin_sync(end);
+            self.request_sync(end);
         }
     }
 
-    /// The same for several partitions of a node, which can then share one fsync.
+    /// The same for several partitions, which can then share one fsync.
     pub fn begin_syncs<'p>(wanted: impl Iterator<Item = (&'p Arc<Partition>, Offset)>) {
         let mut by_directory: BTreeMap<usize, Vec<Arc<Partition>>> = BTreeMap::new();
         for (partition, end) in wanted {
-            if partition.log.synced_offset() < end && partition.want_sync(end) {
+            if partition.log.synced_offset() < end && partition.syncs.request(end) {
                 by_directory.entry(partition.directory()).or_default().push(partition.clone());
             }
         }
-        by_directory.into_iter().for_each(|(directory, partitions)| schedule(directory, partitions));
+
+        for (directory, partitions) in by_directory {
+            schedule(directory, partitions);
+        }
     }
 
-    /// Starts a sync on a thread that may wait, unless one is under way: then its end starts the next.
-    fn begin_sync(self: &Arc<Partition>, end: Offset) {
-        if self.want_sync(end) {
+    /// Starts an fsync on a blocking thread. If one is running, its end starts the next.
+    fn request_sync(self: &Arc<Partition>, end: Offset) {
+        if self.syncs.request(end) {
             schedule(self.directory(), vec![self.clone()]);
         }
     }
 
-    /// Returns true if the caller has set the flag, and so must schedule the sync.
-    fn want_sync(&self, end: Offset) -> bool {
-        self.syncing.wanted.fetch_max(end, Ordering::SeqCst);
-        !self.syncing.is_under_way.swap(true, Ordering::SeqCst)
-    }
-
-    /// Whoever calls this has set the flag. True: it stays set, because somebody waits for the next sync already.
+    /// Runs a requested fsync. Returns true if the caller must run another.
     fn sync_now(&self) -> bool {
         if let Err(error) = self.log.sync() {
-            // The directory is offline by now: nothing more is acknowledged from it.
+            // The directory is offline by now, so nothing more is acknowledged from it.
             tracing::error!(partition = %self, %error, "cannot fsync a log");
-            self.sync_failed.store(true, Ordering::Release);
+            self.syncs.fail();
         }
-        self.end_sync()
+        self.finish_sync()
     }
 
-    /// The second half of [`Partition::sync_now`].
-    fn end_sync(&self) -> bool {
-        let is_wanted = self.syncing.wanted.swap(0, Ordering::SeqCst) > self.log.synced_offset().max(0);
-        let goes_on = is_wanted && !self.sync_failed.load(Ordering::Acquire);
-        // In one order with the waiters' count: one that enters now either sees the flag down or is woken.
-        self.syncing.is_under_way.swap(goes_on, Ordering::SeqCst);
-        self.syncing.waiters.wake();
-        goes_on
+    fn finish_sync(&self) -> bool {
+        self.syncs.finish(|| self.log.synced_offset())
     }
 }
 
-/// Starts the syncs of partitions whose flags the caller has set.
+/// Starts the fsyncs that [`handover::SyncRequests::request`] has left to the caller.
 fn schedule(directory: usize, mut partitions: Vec<Arc<Partition>>) {
     for partition in partitions.extract_if(.., |partition| partition.log.bypasses_journal()) {
         sync_alone(partition, directory);
     }
+
     let Some(context) = partitions.first().map(|partition| partition.context.clone()) else { return };
     match context.sync_turns.schedule(directory, partitions, |partition| partition.log.prefers_journal()) {
-        Next::Alone(partitions) => partitions.into_iter().for_each(|partition| sync_alone(partition, directory)),
+        Next::Alone(partitions) => sync_each_alone(partitions, directory),
         Next::Round(round) => tasks::spawn_blocking(move || sync_in_rounds(&context, round, directory)),
         Next::Wait => {}
+    }
+}
+
+fn sync_each_alone(partitions: Vec<Arc<Partition>>, directory: usize) {
+    for partition in partitions {
+        sync_alone(partition, directory);
     }
 }
 
@@ -160,15 +157,17 @@ fn sync_alone(partition: Arc<Partition>, directory: usize) {
     }
 }
 
-/// Syncs a log that has a turn in this directory, and then those that wait for one.
+/// Fsyncs a log that has a turn in this directory, and then those that wait for one.
 fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
     let mut next = Some(partition);
     while let Some(partition) = next {
         let turns = &partition.context.sync_turns;
-        let is_wanted = partition.sync_now();
-        let keeps_turn = is_wanted && (!turns.is_crowded(directory) || partition.log.bypasses_journal());
+        let needs_another = partition.sync_now();
+
+        // In a crowded directory, a busy log gives up its turn and joins the journal's rounds.
+        let keeps_turn = needs_another && (!turns.is_crowded(directory) || partition.log.bypasses_journal());
         next = turns.end(directory, keeps_turn.then(|| partition.clone()));
-        if is_wanted && !keeps_turn {
+        if needs_another && !keeps_turn {
             schedule(partition.directory(), vec![partition]);
         }
     }
@@ -185,17 +184,19 @@ fn sync_in_rounds(context: &PartitionContext, mut round: Vec<Arc<Partition>>, di
             // A failure takes the directory offline, which reports it.
             tasks::spawn_blocking(move || drop(flush.run()));
         }
+
         let mut again = Vec::new();
         for (partition, is_durable) in round.into_iter().zip(result.is_durable) {
             if !is_durable {
                 sync_alone(partition, directory);
-            } else if partition.end_sync() {
+            } else if partition.finish_sync() {
                 again.push(partition);
             }
         }
+
         match context.sync_turns.end_round(directory, again, |partition| partition.log.prefers_journal()) {
             Next::Round(next) => round = next,
-            Next::Alone(rest) => return rest.into_iter().for_each(|partition| sync_alone(partition, directory)),
+            Next::Alone(rest) => return sync_each_alone(rest, directory),
             Next::Wait => return,
         }
     }

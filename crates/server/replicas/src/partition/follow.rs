@@ -7,17 +7,40 @@ use std::sync::atomic::Ordering;
 use batch::BatchView;
 use bytes::Bytes;
 use replication::{Position, truncation_offset};
-use storage::{LogDirectory, Room, StorageError};
+use storage::{GapLimits, LogDirectory, Purged, Room, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
 use wire::fetch_response;
 
 use super::role::Role;
-use super::{AppendError, LogStart, Partition, compacted_copy};
+use super::{AppendError, LogStart, Partition, compacted_copy, gaps};
+
+/// What a leader's response says about its log, with Vltava's private tagged fields decoded.
+struct LeaderLog {
+    high_watermark: Offset,
+    start: LogStart,
+    purged: Purged,
+    /// Apache Kafka and earlier versions send none.
+    gap_limits: Option<GapLimits>,
+}
+
+impl LeaderLog {
+    fn decode(fetched: &fetch_response::Partition, epoch: LeaderEpoch) -> LeaderLog {
+        let tags = &fetched.unknown_tags;
+        let deletion = LogStart::decode(tags).and_then(|start| start.deletion);
+        LeaderLog {
+            high_watermark: fetched.high_watermark,
+            start: LogStart { offset: fetched.log_start_offset, deletion },
+            purged: compacted_copy::decode(tags, epoch),
+            gap_limits: gaps::decode(tags),
+        }
+    }
+}
 
 impl Partition {
     /// Where this replica's log ends, for a fetch in this leader epoch.
     pub fn position(&self, leader_epoch: LeaderEpoch) -> Position {
-        let (log_start, fetch_offset) = (self.stored_log_start(), self.log_end());
+        let log_start = self.stored_log_start();
+        let fetch_offset = self.log_end();
         let last_fetched_epoch = self.log.latest_epoch().filter(|_| fetch_offset > 0).unwrap_or(NO_EPOCH);
         Position { leader_epoch, fetch_offset, last_fetched_epoch, log_start }
     }
@@ -30,33 +53,26 @@ impl Partition {
         records: &Bytes,
         fetched: &fetch_response::Partition,
     ) -> Result<(), AppendError> {
-        let (leader_start, high_watermark) = (fetched.log_start_offset, fetched.high_watermark);
-        let purged = compacted_copy::decode(&fetched.unknown_tags, epoch);
-        let deletion = LogStart::decode(&fetched.unknown_tags).and_then(|it| it.deletion);
-        let (before, space) = ((self.high_watermark(), self.log_start()), self.check_free_space(directory));
+        let leader = LeaderLog::decode(fetched, epoch);
+        let before = (self.high_watermark(), self.log_start());
+        // A full disk stops the records, but not the log start offset, whose move can free it.
+        let space = if records.is_empty() { Ok(()) } else { self.check_free_space(directory) };
+
         let appended = self.as_follower(epoch, || {
             self.checkpoint_truncation()?;
             if !records.is_empty() && space.is_ok() {
-                if !self.follow_purged_offset(directory, leader_start, purged)? {
+                if !self.follow_purged_offset(directory, leader.start.offset, leader.purged)? {
                     return Ok(());
                 }
-                // DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole.
-                let end = self.log_end();
-                if let Ok(first) = BatchView::parse_stored(records)
-                    && (0..end).contains(&first.base_offset())
-                    && self.log.size() == 0
-                    && !self.is_remote(self.log_start())
-                {
-                    first.check_crc()?;
-                    self.restart_log(directory, first.base_offset())?;
-                    self.checkpoint_truncation()?;
-                }
-                self.append_from_leader(epoch, records, fetched)?;
+                self.restart_at_first_batch(directory, records)?;
+                self.append_from_leader(epoch, records, leader.gap_limits, leader.high_watermark)?;
                 self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
             }
-            self.log.advance_high_watermark(high_watermark);
-            self.follow_log_start(LogStart { offset: leader_start, deletion })
+            self.log.advance_high_watermark(leader.high_watermark);
+            self.follow_log_start(leader.start)
         });
+
+        // Also after an error, because consumers may read from this follower.
         if (self.high_watermark(), self.log_start()) != before {
             self.context.activity.high_watermarks.raise();
             self.waiters.wake();
@@ -64,9 +80,25 @@ impl Partition {
                 self.commits.wake_up_to(self.high_watermark());
             }
         }
+
         appended?;
         self.note_fetched();
-        if records.is_empty() { Ok(()) } else { Ok(space?) }
+        Ok(space?)
+    }
+
+    /// DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole. An empty log then
+    /// restarts at that batch.
+    fn restart_at_first_batch(&self, directory: &Arc<LogDirectory>, records: &Bytes) -> Result<(), StorageError> {
+        if let Ok(first) = BatchView::parse_stored(records)
+            && (0..self.log_end()).contains(&first.base_offset())
+            && self.log.size() == 0
+            && !self.is_remote(self.log_start())
+        {
+            first.check_crc()?;
+            self.restart_log(directory, first.base_offset())?;
+            self.checkpoint_truncation()?;
+        }
+        Ok(())
     }
 
     /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.

@@ -6,8 +6,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use storage::{GapLimits, Log, LogDirectory, StorageError};
 use types::{LeaderEpoch, Offset};
+use wire::UnknownTags;
 use wire::tags::GAP_LIMITS_TAG;
-use wire::{UnknownTags, fetch_response};
 
 use super::Partition;
 
@@ -53,11 +53,12 @@ impl Partition {
         &self,
         epoch: LeaderEpoch,
         records: &Bytes,
-        fetched: &fetch_response::Partition,
+        leader_limits: Option<GapLimits>,
+        high_watermark: Offset,
     ) -> Result<(), StorageError> {
         let mut unexplained = None;
         self.log.append_with_gaps(records, epoch, |gap| {
-            let limits = decode(&fetched.unknown_tags).or_else(|| self.assumed_limits(&gap, fetched.high_watermark))?;
+            let limits = leader_limits.or_else(|| self.assumed_limits(&gap, high_watermark))?;
             if gap.end > limits.known {
                 unexplained.get_or_insert(gap.start);
             }

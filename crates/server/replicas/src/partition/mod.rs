@@ -18,7 +18,6 @@
 mod ack_lease;
 mod acknowledge;
 mod activity;
-mod commit_waiters;
 mod compacted_copy;
 mod durability;
 mod errors;
@@ -36,7 +35,6 @@ mod read_data;
 mod registry;
 mod replica_fetches;
 mod role;
-mod sync_turns;
 mod truncation;
 mod waiters;
 
@@ -45,24 +43,25 @@ pub use activity::Activity;
 pub use durability::Durability;
 pub use errors::{AppendError, ReadError};
 pub use features::{Diskless, Mirrored, RemoteRead, RemoteReads, StoreContext, Tier, TierRules, Tiered, Uploads};
+pub use handover::{Precedence, SyncTurns, Waiter, Waiters};
 pub use integrity::Awaited;
 pub use lease::Lease;
 pub use log_start::{LaterStart, LogStart};
 pub use lookups::Found;
-pub use produce::{ProduceFrom, QueuedBatch, TopicRules};
+pub use produce::{Appended, ProduceFrom, QueuedBatch, TopicRules};
 pub use read::{Isolation, Read, ReadRequest};
 pub use read_data::ReadData;
-pub use registry::{Partitions, Topic};
+pub use registry::{LocalReplicas, Partitions, Topic};
 pub use replica_fetches::{ChangedSlots, Subscription};
 pub use role::{Replicas, Term};
-pub use sync_turns::SyncTurns;
-pub use waiters::{Precedence, Waiter, Waiters, Watch};
+pub use waiters::Watch;
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
+use handover::{OffsetWaiters, SyncRequests};
 use parking_lot::Mutex;
 use runtime::Clock;
 use storage::Log;
@@ -101,11 +100,11 @@ pub struct Partition {
     features: features::Features,
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
-    commits: commit_waiters::CommitWaiters,
+    /// Produce requests that wait for the high watermark. They check it under `role`.
+    commits: OffsetWaiters,
     /// The end of the records that this process has acknowledged with `acks=1`.
     acks_1_end: AtomicI64,
-    syncing: durability::Syncing,
-    sync_failed: AtomicBool,
+    syncs: SyncRequests,
     damaged: AtomicBool,
     integrity: Mutex<integrity::Integrity>,
     truncations: truncation::Truncations,
@@ -148,10 +147,9 @@ impl Partition {
             features: features::Features::default(),
             replica_fetches: replica_fetches::Subscribers::default(),
             waiters: Waiters::default(),
-            commits: commit_waiters::CommitWaiters::default(),
+            commits: OffsetWaiters::default(),
             acks_1_end: AtomicI64::new(0),
-            syncing: durability::Syncing::default(),
-            sync_failed: AtomicBool::new(false),
+            syncs: SyncRequests::default(),
             damaged: AtomicBool::new(false),
             integrity: Mutex::default(),
         }

@@ -1,11 +1,12 @@
-//! Appending: what a producer sends, and what this node's own coordinators write.
+//! A leader's appends: the batches of producers, and those of this broker's coordinators.
 //!
-//! Batches are queued first and written by `write_queued`: requests that arrive together on a connection cost one write a partition.
+//! [`Partition::queue`] validates a batch, checks the role and assigns offsets. [`Partition::write_queued`] then writes
+//! all queued batches, so the requests that arrive together on a connection cost one write for each partition.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use batch::{BatchError, BatchView, Compression, ProduceRules, ValidatedBatch, validate_produce_streaming};
+use batch::{BatchError, BatchView, Compression, Header, ProduceRules, ValidatedBatch, validate_produce_streaming};
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use replication::Leader;
@@ -41,12 +42,12 @@ pub struct ProduceFrom {
 pub struct Appended {
     pub term: Term,
     pub base_offset: Offset,
-    /// Behind the last record.
+    /// The offset after the last record.
     pub end_offset: Offset,
     pub log_append_time_ms: TimestampMs,
     pub log_start_offset: Offset,
     pub records: i32,
-    /// The records were packed anew, for the topic's compression.
+    /// The records were recompressed, for the topic's `compression.type`.
     pub repacked: bool,
 }
 
@@ -63,16 +64,19 @@ pub struct QueuedBatch {
 
 impl QueuedBatch {
     /// The memory that it holds beside the request's until it is written.
+    #[inline]
     pub fn own_bytes(&self) -> usize {
         if self.repacked { self.size } else { 0 }
     }
 
-    /// What it cost to pack the records anew, where the topic has a compression of its own.
+    /// What the recompression cost, if the topic has its own `compression.type`.
+    #[inline]
     pub fn conversion(&self) -> Option<Conversion> {
         self.conversion
     }
 
     /// Where it is, after [`Partition::write_queued`].
+    #[inline]
     pub fn written(self) -> Result<Appended, AppendError> {
         let info = self.queued.written()?;
         Ok(Appended {
@@ -88,7 +92,7 @@ impl QueuedBatch {
 }
 
 impl Partition {
-    /// Takes in what a client sent; [`Partition::write_queued`] must follow. The first batch of a transaction needs a guard.
+    /// Queues a producer's batch. [`Partition::write_queued`] must follow. A transaction's first batch needs a guard.
     pub fn queue(
         &self,
         records: &Bytes,
@@ -97,37 +101,58 @@ impl Partition {
         guard: Option<VerificationGuard>,
     ) -> Result<QueuedBatch, AppendError> {
         let needs_isr = from.acks == -1;
-        // The role is checked under the write gate. An earlier check only spares a long validation, and goes before its errors.
-        let check_role = || self.term_to_append(None, needs_isr).inspect_err(|_| self.note_rejected(records));
+        // The check that counts is under the write gate. This one only spares a long validation.
         if records.len() > SMALL_BATCH_BYTES {
-            check_role()?;
+            self.check_role_early(records, needs_isr)?;
         }
+
         let rules = self.rules.load();
-        // Others are packed anew only where their producer has counted wrongly: for those nobody looks at the clock.
+        // Without a `compression.type`, only a batch with wrong offsets is recompressed, which is not worth the clock.
         let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
-        let validate = |max_unpacked_bytes| {
-            let rules = ProduceRules { allow_zstd: from.allows_zstd, max_unpacked_bytes, ..rules.produce.clone() };
-            validate_produce_streaming(records, &rules, from.now_ms, work.large().unpacked())
-        };
-        let batch = match validate(work.usual().unpacked()) {
+        let batch = match validate(records, &rules, from, work, work.usual().unpacked()) {
             Ok(batch) => batch,
-            Err(BatchError::UnpacksTooLarge { limit }) if limit == work.usual().unpacked() => {
-                check_role()?;
-                work.in_turn(|| validate(work.large().unpacked()))?
-            }
-            Err(error) => return check_role().and(Err(error.into())),
+            Err(error) => self.validate_again(error, records, &rules, from, work)?,
         };
         let conversion = began.filter(|_| batch.is_repacked()).map(|began| Conversion {
             took: self.context.clock.monotonic().saturating_sub(began),
             bytes: batch.size(),
         });
-        let queued =
-            self.queue_batch(None, needs_isr, Append { guard, ..Append::from_client(batch, types::NO_EPOCH) })?;
-        Ok(QueuedBatch { conversion, ..queued })
+
+        let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin: Origin::Client, guard };
+        self.queue_batch(None, needs_isr, &mut append, conversion)
     }
 
-    /// Begins to verify that a producer's transaction includes this partition; `None` where it is open here already. `adds`
-    /// says that the client speaks version 2 of transactions, where the question adds the partition.
+    /// Follows a failed validation. A batch that decompresses to more than the usual limit gets a second one.
+    #[cold]
+    fn validate_again(
+        &self,
+        error: BatchError,
+        records: &Bytes,
+        rules: &TopicRules,
+        from: &ProduceFrom,
+        work: &Work,
+    ) -> Result<ValidatedBatch, AppendError> {
+        // An error of the role goes before an error of the batch.
+        self.check_role_early(records, from.acks == -1)?;
+
+        match error {
+            BatchError::UnpacksTooLarge { limit } if limit == work.usual().unpacked() => {
+                Ok(work.in_turn(|| validate(records, rules, from, work, work.large().unpacked()))?)
+            }
+            error => Err(error.into()),
+        }
+    }
+
+    fn check_role_early(&self, records: &Bytes, needs_isr: bool) -> Result<(), AppendError> {
+        let Err(error) = self.term_to_append(None, needs_isr) else { return Ok(()) };
+        if let Ok(batch) = BatchView::parse(records) {
+            self.note_rejected(batch.header());
+        }
+        Err(error)
+    }
+
+    /// Starts to verify that a producer's transaction includes this partition; `None` if it is already open here.
+    /// With `adds`, the client uses version 2 of transactions, in which the verification also adds the partition.
     pub fn begin_verification(
         &self,
         producer: (i64, i16),
@@ -135,52 +160,80 @@ impl Partition {
         adds: bool,
     ) -> Result<Option<VerificationGuard>, ErrorCode> {
         self.check_leader(types::NO_EPOCH)?;
-        // Without verification nobody is asked, except where asking is what adds the partition.
         if !adds && !self.log.options().transaction_verification {
             return Ok(None);
         }
+
         let begun = self.block_if_slow(|| self.log.begin_verification(producer.0, producer.1, base_sequence, adds));
         begun.map_err(|error| error.code())
     }
 
     /// Keeps the later batches of a new producer from overtaking this rejected one, which the producer will retry.
-    fn note_rejected(&self, records: &Bytes) {
-        if let Ok(batch) = BatchView::parse(records) {
-            self.log.note_rejected_batch(batch.producer_id(), batch.base_sequence());
-        }
+    #[cold]
+    fn note_rejected(&self, header: &Header) {
+        self.log.note_rejected_batch(header.producer_id(), header.base_sequence());
     }
 
     /// Queues a batch in the current leader epoch, if this broker leads in the given term, or in any.
-    fn queue_batch(&self, term: Option<Term>, needs_isr: bool, mut append: Append) -> Result<QueuedBatch, AppendError> {
-        let (header, repacked, size) = (*append.batch.header(), append.batch.is_repacked(), append.batch.size());
-        // The batch would wait for a disk that hangs, and its producer would not look for the new leader.
-        if self.context.activity.is_replaced.load(Ordering::Relaxed) && self.log.is_slow() {
-            self.log.note_rejected_batch(header.producer_id(), header.base_sequence());
+    fn queue_batch(
+        &self,
+        term: Option<Term>,
+        needs_isr: bool,
+        append: &mut Append,
+        conversion: Option<Conversion>,
+    ) -> Result<QueuedBatch, AppendError> {
+        let (term, queued) = if !self.log.is_slow() {
+            self.queue_as_leader(term, needs_isr, append)?
+        } else if self.context.activity.is_replaced.load(Ordering::Relaxed) {
+            // The batch would wait for a disk that hangs, and its producer would not look for the new leader.
+            self.note_rejected(append.batch.header());
             return Err(AppendError::NotLeader);
-        }
-        self.block_if_slow(|| {
-            let _gate = self.lock_write_gate();
-            let led = self.term_to_append(term, needs_isr).and_then(|led| self.admit_bytes(size).map(|()| led));
-            let (term, epoch) =
-                led.inspect_err(|_| self.log.note_rejected_batch(header.producer_id(), header.base_sequence()))?;
-            self.check_writable(header.is_control())?;
-            append.leader_epoch = epoch;
-            let queued = self.log.queue(&append)?;
-            Ok(QueuedBatch { term, queued, records: header.count(), repacked, size, conversion: None })
+        } else {
+            tasks::block_in_place(|| self.queue_as_leader(term, needs_isr, append))?
+        };
+
+        let batch = &append.batch;
+        Ok(QueuedBatch {
+            term,
+            queued,
+            records: batch.header().count(),
+            repacked: batch.is_repacked(),
+            size: batch.size(),
+            conversion,
         })
     }
 
-    /// Writes what is queued, whoever queued it; the high watermark may move, and those who wait for that go first.
+    #[inline]
+    fn queue_as_leader(
+        &self,
+        term: Option<Term>,
+        needs_isr: bool,
+        append: &mut Append,
+    ) -> Result<(Term, Queued), AppendError> {
+        // A change of role takes the gate too, so the role holds until the batch is queued.
+        let _gate = self.lock_write_gate();
+        let header = append.batch.header();
+        let (term, epoch) = self.term_to_append(term, needs_isr).inspect_err(|_| self.note_rejected(header))?;
+        self.admit_bytes(append.batch.size()).inspect_err(|_| self.note_rejected(header))?;
+        self.check_writable(header.is_control())?;
+
+        append.leader_epoch = epoch;
+        Ok((term, self.log.queue(append)?))
+    }
+
+    /// Writes the queued batches of all connections. If the high watermark moves, `readers` counts the woken fetches.
     pub fn write_queued(&self, readers: &Precedence) {
         self.write_log();
         self.log_has_grown(readers);
     }
 
-    /// The write alone; [`Partition::log_has_grown`] must follow.
+    /// The write alone. [`Partition::log_has_grown`] must follow.
     pub fn write_log(&self) {
-        // A large batch was written when it was queued: no second thread is woken for nothing.
-        if !(self.log.is_slow() && self.log.is_written()) {
-            self.block_if_slow(|| self.log.write_queued());
+        if !self.log.is_slow() {
+            self.log.write_queued();
+        } else if !self.log.is_written() {
+            // Handing off the worker wakes a thread, which a large batch does not need: it was written when queued.
+            tasks::block_in_place(|| self.log.write_queued());
         }
     }
 
@@ -191,6 +244,7 @@ impl Partition {
     }
 
     /// The gate's holder may be waiting for the disk, so a worker hands off its other tasks before it waits long.
+    #[inline]
     pub fn lock_write_gate(&self) -> MutexGuard<'_, ()> {
         self.write_gate
             .try_lock_for(Duration::from_millis(1))
@@ -211,8 +265,10 @@ impl Partition {
         origin: Origin,
         guard: Option<VerificationGuard>,
     ) -> Result<Appended, AppendError> {
-        let append = Append { batch: ValidatedBatch::trusted(batch)?, leader_epoch: types::NO_EPOCH, origin, guard };
-        let queued = self.queue_batch(term, true, append)?;
+        let batch = ValidatedBatch::trusted(batch)?;
+        let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin, guard };
+
+        let queued = self.queue_batch(term, true, &mut append, None)?;
         self.write_queued(&Precedence::default());
         queued.written()
     }
@@ -229,6 +285,19 @@ impl Partition {
             Role::Leader(current, leader) => Ok((*current, leader.epoch())),
         }
     }
+}
+
+/// Validates a batch by the rules of its topic and its request, and decompresses at most this many bytes into memory.
+#[inline]
+fn validate(
+    records: &Bytes,
+    rules: &TopicRules,
+    from: &ProduceFrom,
+    work: &Work,
+    max_unpacked_bytes: u64,
+) -> Result<ValidatedBatch, BatchError> {
+    let rules = ProduceRules { allow_zstd: from.allows_zstd, max_unpacked_bytes, ..rules.produce.clone() };
+    validate_produce_streaming(records, &rules, from.now_ms, work.large().unpacked())
 }
 
 fn not_enough(leader: &Leader) -> AppendError {

@@ -1,8 +1,9 @@
 //! The partitions of this node, by topic name and by topic id.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use machine::SharedMap;
 use parking_lot::Mutex;
 use types::{Str, Uuid};
@@ -19,6 +20,16 @@ pub struct Topic {
     counts: TopicCounts,
 }
 
+/// A topic's partitions on this node at one moment, by number.
+pub struct LocalReplicas(Guard<Arc<Vec<Option<Arc<Partition>>>>>);
+
+impl LocalReplicas {
+    #[inline]
+    pub fn get(&self, number: i32) -> Option<&Arc<Partition>> {
+        self.0.get(usize::try_from(number).ok()?)?.as_ref()
+    }
+}
+
 impl Topic {
     pub fn name(&self) -> &str {
         &self.name
@@ -29,7 +40,12 @@ impl Topic {
     }
 
     pub fn partition(&self, number: i32) -> Option<Arc<Partition>> {
-        self.partitions.load().get(usize::try_from(number).ok()?)?.clone()
+        self.replicas().get(number).cloned()
+    }
+
+    /// For a request that looks up several partitions.
+    pub fn replicas(&self) -> LocalReplicas {
+        LocalReplicas(self.partitions.load())
     }
 
     /// Is `flush.ms` or `flush.messages` set for it?
@@ -69,6 +85,7 @@ pub struct Partitions {
     index: ArcSwap<Index>,
     /// Held while the index is replaced. Requests read it without a lock.
     changing: Mutex<()>,
+    version: AtomicU64,
     /// What belongs to topics that are gone, or never were here.
     elsewhere: TopicCounts,
     activity: Arc<Activity>,
@@ -84,6 +101,12 @@ impl Partitions {
     /// What has happened in any partition.
     pub fn activity(&self) -> &Arc<Activity> {
         &self.activity
+    }
+
+    /// Grows after a topic was added or removed.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
@@ -148,7 +171,7 @@ impl Partitions {
             all[place] = Some(partition);
         }
         topic.partitions.store(Arc::new(all));
-        self.index.store(Arc::new(index));
+        self.publish(index);
     }
 
     /// A topic is gone; its partitions, for whoever removes their files.
@@ -159,8 +182,13 @@ impl Partitions {
         if index.by_name.get(topic.name()).is_some_and(|named| named.id == id) {
             index.by_name.remove(topic.name());
         }
-        self.index.store(Arc::new(index));
+        self.publish(index);
         self.elsewhere.add(&topic.counts);
         Some(topic)
+    }
+
+    fn publish(&self, index: Index) {
+        self.index.store(Arc::new(index));
+        self.version.fetch_add(1, Ordering::Release);
     }
 }

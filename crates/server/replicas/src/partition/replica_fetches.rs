@@ -3,7 +3,6 @@
 //! A fetch session subscribes to its partitions once. An append marks its partition in each session, so that the work
 //! of a fetch follows the partitions that changed.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,10 +25,18 @@ struct LastFetch {
     counts_until: Duration,
 }
 
+/// The slots that were marked since the session last took them.
+#[derive(Debug, Default)]
+struct Marks {
+    slots: Vec<u64>,
+    /// How often the session has taken them. A subscriber adds its slot once in each round, which limits the list.
+    round: u64,
+}
+
 /// The slots of one fetch session whose partitions have changed.
 #[derive(Debug, Default)]
 pub struct ChangedSlots {
-    slots: Mutex<BTreeSet<u64>>,
+    marks: Mutex<Marks>,
     notify: Notify,
     last_fetch: Mutex<Option<LastFetch>>,
 }
@@ -43,13 +50,52 @@ impl ChangedSlots {
         *last = Some(LastFetch { follower, at: now, counts_until });
     }
 
-    pub fn take(&self) -> BTreeSet<u64> {
-        std::mem::take(&mut self.slots.lock())
+    /// Exchanges the marked slots for an empty list, so that neither side allocates. They are in ascending order.
+    pub fn take(&self, slots: &mut Vec<u64>) {
+        debug_assert!(slots.is_empty(), "the previous marks were not used");
+        let mut marks = self.marks.lock();
+        std::mem::swap(&mut marks.slots, slots);
+        marks.round += 1;
+        drop(marks);
+
+        slots.sort_unstable();
     }
 
-    /// Returns when a slot has been marked since the last return.
+    /// Returns when a slot is marked.
     pub async fn marked(&self) {
-        self.notify.notified().await;
+        // A notification can be left over from marks that an earlier read has taken.
+        while self.is_empty() {
+            self.notify.notified().await;
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.marks.lock().slots.is_empty()
+    }
+}
+
+/// A partition's slot in one fetch session.
+#[derive(Debug)]
+struct Subscriber {
+    session: Arc<ChangedSlots>,
+    slot: u64,
+    marked_in_round: Option<u64>,
+}
+
+impl Subscriber {
+    fn mark(&mut self) {
+        let mut marks = self.session.marks.lock();
+        if self.marked_in_round == Some(marks.round) {
+            return;
+        }
+        self.marked_in_round = Some(marks.round);
+        marks.slots.push(self.slot);
+        let is_first = marks.slots.len() == 1;
+        drop(marks);
+
+        if is_first {
+            self.session.notify.notify_one();
+        }
     }
 }
 
@@ -60,14 +106,14 @@ pub(super) struct Subscribers {
     has_any: AtomicBool,
     /// Consumers may read from the followers, which therefore need each new high watermark at once.
     wants_high_watermark: AtomicBool,
-    sessions: Mutex<Vec<(Arc<ChangedSlots>, u64)>>,
+    sessions: Mutex<Vec<Subscriber>>,
 }
 
 impl Subscribers {
     /// Is the partition in a session in which this follower has fetched recently?
     pub(super) fn is_fetched_by(&self, follower: NodeId, now: Duration) -> bool {
         let counts = |fetch: LastFetch| fetch.follower == follower && now < fetch.counts_until;
-        self.sessions.lock().iter().any(|(session, _)| session.last_fetch.lock().is_some_and(counts))
+        self.sessions.lock().iter().any(|subscriber| subscriber.session.last_fetch.lock().is_some_and(counts))
     }
 
     pub(super) fn mark_high_watermark(&self) {
@@ -80,13 +126,8 @@ impl Subscribers {
         if !self.has_any.load(Ordering::SeqCst) {
             return;
         }
-        for (session, slot) in &*self.sessions.lock() {
-            let mut slots = session.slots.lock();
-            let is_first = slots.insert(*slot) && slots.len() == 1;
-            drop(slots);
-            if is_first {
-                session.notify.notify_one();
-            }
+        for subscriber in self.sessions.lock().iter_mut() {
+            subscriber.mark();
         }
     }
 }
@@ -103,7 +144,7 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let subscribers = &self.partition.replica_fetches;
         let mut sessions = subscribers.sessions.lock();
-        sessions.retain(|(session, slot)| !(Arc::ptr_eq(session, &self.session) && *slot == self.slot));
+        sessions.retain(|other| !(Arc::ptr_eq(&other.session, &self.session) && other.slot == self.slot));
         subscribers.has_any.store(!sessions.is_empty(), Ordering::SeqCst);
     }
 }
@@ -118,41 +159,87 @@ impl Partition {
     ) -> Subscription {
         self.replica_fetches.wants_high_watermark.store(wants_high_watermark, Ordering::Relaxed);
         let mut sessions = self.replica_fetches.sessions.lock();
-        sessions.push((session.clone(), slot));
+        sessions.push(Subscriber { session: session.clone(), slot, marked_in_round: None });
         self.replica_fetches.has_any.store(true, Ordering::SeqCst);
         drop(sessions);
         Subscription { partition: self, session: session.clone(), slot }
     }
 
-    /// Checks a follower's position and counts it towards the high watermark and the ISR. Returns whether the follower
-    /// is in the ISR.
+    /// Counts a follower's fetch offset towards the high watermark and the ISR. Returns whether the follower is in the ISR.
     pub fn follower_fetched(
         self: &Arc<Partition>,
         fetch: &FollowerFetch,
         leader_epoch: LeaderEpoch,
         last_fetched_epoch: LeaderEpoch,
+        now: Duration,
     ) -> Result<bool, ReadError> {
-        let is_replica = self.role.lock().leader_in(leader_epoch)?.followers().iter().any(|it| it.node == fetch.node);
-        match leader_epoch {
-            NO_EPOCH => return Err(ErrorCode::NotLeaderOrFollower.into()),
-            // The follower's metadata may be ahead of this broker's.
-            _ if !is_replica => return Err(ErrorCode::UnknownLeaderEpoch.into()),
-            _ => self.check_divergence(fetch.offset, last_fetched_epoch)?,
-        }
-        if !(self.log_start()..=self.log_end()).contains(&fetch.offset) {
-            return Err(ErrorCode::OffsetOutOfRange.into());
-        }
-        let (now, mut is_in_sync) = (self.context.clock.monotonic(), false);
+        self.check_follower_position(fetch, leader_epoch, last_fetched_epoch)?;
+
+        // The closure returns the new high watermark. `change_leader` publishes it, and wakes the consumers and the
+        // Produce requests that wait for it.
+        let mut is_in_sync = false;
         self.change_leader(|leader| {
+            // The role was not locked during the check.
             if leader.epoch() != leader_epoch {
                 return None;
             }
             is_in_sync = leader.in_sync().contains(&fetch.node);
+
             let low_watermark = leader.low_watermark();
-            let committed = leader.fetched(fetch, now);
+            let high_watermark = leader.fetched(fetch, now);
             // DeleteRecords waits for the low watermark, so its change wakes the waiters too.
-            committed.or((leader.low_watermark() != low_watermark).then(|| leader.high_watermark()))
+            high_watermark.or_else(|| (leader.low_watermark() != low_watermark).then(|| leader.high_watermark()))
         });
         Ok(is_in_sync)
+    }
+
+    /// A fetch offset counts only if it is from a replica in this leader epoch, whose log is a prefix of this one.
+    fn check_follower_position(
+        &self,
+        fetch: &FollowerFetch,
+        leader_epoch: LeaderEpoch,
+        last_fetched_epoch: LeaderEpoch,
+    ) -> Result<(), ReadError> {
+        let is_replica = self.role.lock().leader_in(leader_epoch)?.followers().iter().any(|it| it.node == fetch.node);
+        if leader_epoch == NO_EPOCH {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
+        // The follower's metadata may be ahead of this broker's.
+        if !is_replica {
+            return Err(ErrorCode::UnknownLeaderEpoch.into());
+        }
+
+        self.check_divergence(fetch.offset, last_fetched_epoch)?;
+        if !(self.log_start()..=self.log_end()).contains(&fetch.offset) {
+            return Err(ErrorCode::OffsetOutOfRange.into());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn slot_is_marked_once_in_each_round_and_taken_marks_wake_no_fetch() {
+        let mut context = Context::from_waker(Waker::noop());
+        let session = Arc::new(ChangedSlots::default());
+        let mut subscribers = [7, 3].map(|slot| Subscriber { session: session.clone(), slot, marked_in_round: None });
+
+        for _ in 0..2 {
+            assert!(pin!(session.marked()).poll(&mut context).is_pending());
+            for index in [0, 1, 0, 1] {
+                subscribers[index].mark();
+            }
+            assert!(pin!(session.marked()).poll(&mut context).is_ready());
+
+            let mut slots = Vec::new();
+            session.take(&mut slots);
+            assert_eq!(slots, [3, 7]);
+        }
     }
 }

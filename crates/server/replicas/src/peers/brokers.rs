@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, key};
 use runtime::Random;
 use types::NodeId;
 use wire::Request;
@@ -31,7 +31,7 @@ impl BrokerClient {
             pool: Pool::new(peers, Role::Broker, MAX_IN_FLIGHT),
             cluster,
             listener: settings.listeners().inter_broker_name.clone(),
-            timeout: tasks::millis(settings.get_int("request.timeout.ms")),
+            timeout: tasks::millis(settings.get_int(key!("request.timeout.ms"))),
         }
     }
 

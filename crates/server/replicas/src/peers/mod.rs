@@ -25,7 +25,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::Settings;
+use config::{Settings, key};
 use metadata::ClusterImage;
 use runtime::Random;
 use tasks::BoxFuture;
@@ -37,7 +37,7 @@ pub const SOFTWARE_NAME: &str = "vltava-node";
 
 /// A connection whose peer acknowledges nothing for this long is replaced. `None` without failure detection.
 pub(crate) fn half_open_limit(settings: &Settings) -> Option<Duration> {
-    let timeout = tasks::millis(settings.get_int("vltava.failure.detection.timeout.ms"));
+    let timeout = tasks::millis(settings.get_int(key!("vltava.failure.detection.timeout.ms")));
     (!timeout.is_zero()).then(|| (timeout * 5).clamp(Duration::from_secs(4), Duration::from_secs(3_600)))
 }
 

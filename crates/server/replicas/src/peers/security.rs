@@ -1,7 +1,7 @@
 //! The client configuration with which a node connects to the others: the TLS and SASL settings of the inter-broker
 //! listener, or of the first controller listener.
 
-use config::{Settings, Value};
+use config::{Settings, Value, key};
 use vltava_client::{AdminConfig, ClientConfig};
 
 use super::{Role, client_id};
@@ -64,8 +64,8 @@ pub(super) fn listener(settings: &Settings, role: Role) -> &str {
 /// The key that chooses the SASL mechanism.
 pub(super) fn mechanism_key(role: Role) -> &'static str {
     match role {
-        Role::Broker => "sasl.mechanism.inter.broker.protocol",
-        Role::Controller => "sasl.mechanism.controller.protocol",
+        Role::Broker => key!("sasl.mechanism.inter.broker.protocol"),
+        Role::Controller => key!("sasl.mechanism.controller.protocol"),
     }
 }
 
@@ -83,7 +83,10 @@ pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, St
         ("security.protocol", protocol.to_string()),
         // The system adjusts the buffers by itself.
         ("send.buffer.bytes", "-1".to_owned()),
-        ("receive.buffer.bytes", settings.explicit("replica.socket.receive.buffer.bytes").unwrap_or("-1").to_owned()),
+        (
+            "receive.buffer.bytes",
+            settings.explicit(key!("replica.socket.receive.buffer.bytes")).unwrap_or("-1").to_owned(),
+        ),
     ];
     let value = |mechanism, key: &'static str| match settings.listener_value(name, mechanism, key) {
         Value::Text(text) => Some((key, text)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use config::Settings;
+use config::{Settings, key};
 use parking_lot::Mutex;
 use tasks::BoxFuture;
 use tokio::io::AsyncWriteExt;
@@ -57,7 +57,7 @@ impl Transport for Tcp {
     fn dial<'a>(&'a self, role: Role, address: &'a Address) -> BoxFuture<'a, Result<Dialed, PeerError>> {
         Box::pin(async move {
             let (dialer, settings) = self.dialer(role)?;
-            let setup_timeout = tasks::millis(settings.get_long("socket.connection.setup.timeout.ms"));
+            let setup_timeout = tasks::millis(settings.get_long(key!("socket.connection.setup.timeout.ms")));
             let raw = dialer.connect(&address.to_string(), setup_timeout).await.map_err(|error| {
                 if error.reason.is_final() {
                     // The operator may replace a key store, so the next attempt reads the files again.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use config::Settings;
+use config::{Settings, key};
 use net::Entrance;
 use observe::{Page, Recent};
 use parking_lot::Mutex;
@@ -100,7 +100,10 @@ pub struct Place {
 
 impl Connections {
     pub fn new(settings: &Settings, quotas: Arc<Quotas>) -> Connections {
-        let windows = Windows::new(settings.get_int("quota.window.num"), settings.get_int("quota.window.size.seconds"));
+        let windows = Windows::new(
+            settings.get_int(key!("quota.window.num")),
+            settings.get_int(key!("quota.window.size.seconds")),
+        );
         let from = Usage::new(windows, |_| IpAddr::from([0; 4]));
         let rules = ArcSwap::from_pointee(Rules::of(settings));
         Connections(Arc::new(Shared { quotas, windows, rules, open: Mutex::default(), from }))
@@ -131,14 +134,14 @@ impl Connections {
         if from_address >= per_address {
             // An override, or a limit of zero beside overrides, is meant to keep this address out.
             if per_address > 0 && !rules.of_address.contains_key(&address) {
-                *rejection = rejected("max.connections.per.ip", per_address, None);
+                *rejection = rejected(key!("max.connections.per.ip"), per_address, None);
             }
             return Entrance::Closed("of the address");
         } else if counts_for_node && node.open >= rules.node.at_once {
-            *rejection = rejected("max.connections", rules.node.at_once, None);
+            *rejection = rejected(key!("max.connections"), rules.node.at_once, None);
             return Entrance::Full;
         } else if on_listener.open >= bounds.at_once {
-            *rejection = rejected("max.connections", bounds.at_once, Some(listener.clone()));
+            *rejection = rejected(key!("max.connections"), bounds.at_once, Some(listener.clone()));
             return Entrance::Closed("of the listener");
         }
         on_listener.open += 1;
@@ -213,9 +216,9 @@ impl Count {
 impl Rules {
     fn of(settings: &Settings) -> Rules {
         let bounds = |value: &dyn Fn(&str) -> i32| Bounds {
-            at_once: usize::try_from(value("max.connections")).unwrap_or(0),
+            at_once: usize::try_from(value(key!("max.connections"))).unwrap_or(0),
             // A limit of zero a second is one connection in every round of windows: a pause must end.
-            per_second: f64::from(value("max.connection.creation.rate")).max(0.01),
+            per_second: f64::from(value(key!("max.connection.creation.rate"))).max(0.01),
         };
         let of_listener = |name: &str| bounds(&|key| settings.listener_value(name, None, key).int() as i32);
         let listeners = settings.listeners().all.iter();
@@ -224,7 +227,7 @@ impl Rules {
             protected: (of_brokers > 1).then(|| settings.listeners().inter_broker_name.clone()),
             node: bounds(&|key| settings.get_int(key)),
             listeners: listeners.map(|listener| (listener.name.clone(), of_listener(&listener.name))).collect(),
-            per_address: usize::try_from(settings.get_int("max.connections.per.ip")).unwrap_or(0),
+            per_address: usize::try_from(settings.get_int(key!("max.connections.per.ip"))).unwrap_or(0),
             of_address: settings.connections_of_addresses().into_iter().collect(),
         }
     }

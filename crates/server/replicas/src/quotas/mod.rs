@@ -14,10 +14,10 @@ mod replication;
 mod usage;
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, key};
 use metadata::image::QuotaKey;
 use metadata::{Changes, ClusterImage};
 use observe::Page;
@@ -49,7 +49,19 @@ pub struct Quotas {
     /// A bit for each key in which somebody is limited.
     limited: AtomicU8,
     limits: RwLock<Limits>,
+    version: AtomicU64,
     used: [Usage<Client>; 4],
+}
+
+/// The quota of one kind that applies to a client. It is valid until [`Quotas::version`] changes.
+#[derive(Clone, Debug)]
+pub struct Quota {
+    key: QuotaKey,
+    /// The key's index in `MEASURED`.
+    index: usize,
+    limit: f64,
+    /// The clients that share it.
+    shared: Client,
 }
 
 /// May a fetch be answered with what it found?
@@ -64,15 +76,16 @@ pub enum Fetched {
 impl Quotas {
     /// Nobody is limited yet.
     pub fn new(settings: &Settings) -> Quotas {
-        let windows = |prefix: &str| {
-            let value = |name: &str| settings.get_int(&format!("{prefix}quota.window.{name}"));
-            Windows::new(value("num"), value("size.seconds"))
-        };
+        let windows = |count: &str, seconds: &str| Windows::new(settings.get_int(count), settings.get_int(seconds));
+        let mutation_windows =
+            || windows(key!("controller.quota.window.num"), key!("controller.quota.window.size.seconds"));
+        let client_windows = || windows(key!("quota.window.num"), key!("quota.window.size.seconds"));
+
         let used = MEASURED.map(|(key, ..)| match key {
-            QuotaKey::ControllerMutationRate => Usage::new(windows("controller."), any_client_of_his),
-            _ => Usage::new(windows(""), any_client_of_his),
+            QuotaKey::ControllerMutationRate => Usage::new(mutation_windows(), any_client_of_his),
+            _ => Usage::new(client_windows(), any_client_of_his),
         });
-        Quotas { limited: AtomicU8::new(0), limits: RwLock::default(), used }
+        Quotas { limited: AtomicU8::new(0), limits: RwLock::default(), version: AtomicU64::new(0), used }
     }
 
     /// Quotas have changed. They hold from the next request on.
@@ -87,6 +100,13 @@ impl Quotas {
         let limited =
             QuotaKey::ALL.into_iter().filter(|key| limits.limit_any(*key)).fold(0, |bits, key| bits | bit(key));
         self.limited.store(limited, Ordering::Release);
+        self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Grows after each change of a quota.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     /// Is anybody limited in this?
@@ -99,35 +119,30 @@ impl Quotas {
         self.limited.load(Ordering::Acquire) & !bit(QuotaKey::ConnectionCreationRate) != 0
     }
 
-    /// Enters what a client used, and says how long he shall pause.
-    pub fn use_up(&self, key: QuotaKey, client: &Client, amount: f64, now: Duration) -> Duration {
-        let Some((usage, limit, shared)) = self.of(key, client) else { return Duration::ZERO };
-        usage.of(&shared, now, |used, windows| {
+    /// Records what a client has used, and returns its throttle time.
+    pub fn use_up(&self, quota: &Quota, amount: f64, now: Duration) -> Duration {
+        self.used[quota.index].of(&quota.shared, now, |used, windows| {
             used.rate.record(amount, now, windows);
-            let pause = used.rate.pause(limit, now, windows);
+            let pause = used.rate.pause(quota.limit, now, windows);
             // Time is used in small pieces: a client that used too much of it is asked again soon.
-            let pause = if key == QuotaKey::RequestPercentage { pause.min(windows.length()) } else { pause };
+            let pause = if quota.key == QuotaKey::RequestPercentage { pause.min(windows.length()) } else { pause };
             used.paused(pause, now, windows);
             pause
         })
     }
 
-    /// The most bytes that a fetch may find: more than this could never be told.
-    pub fn fetch_room(&self, client: &Client) -> u32 {
-        let found = self.of(QuotaKey::ConsumerByteRate, client);
-        found.map_or(u32::MAX, |(usage, limit, _)| usage.windows().burst(limit).min(f64::from(u32::MAX)) as u32)
+    /// The most bytes that a fetch may read. A larger response would always be withheld.
+    pub fn fetch_room(&self, quota: &Quota) -> u32 {
+        self.used[quota.index].windows().burst(quota.limit).min(f64::from(u32::MAX)) as u32
     }
 
-    /// A fetch has found so many bytes. What is withheld is not counted: the client asks for it again. A batch that is larger than all that
-    /// may come at once is told when nothing came before it, or it could never be read.
-    pub fn fetched(&self, client: &Client, bytes: usize, now: Duration) -> Fetched {
-        let Some((usage, limit, shared)) = self.of(QuotaKey::ConsumerByteRate, client) else {
-            return Fetched::Told(Duration::ZERO);
-        };
-        usage.of(&shared, now, |used, windows| {
+    /// A fetch has read so many bytes. Withheld bytes are not counted, because the client asks for them again. A batch that is larger than
+    /// the whole window allows is sent if nothing came before it, or it could never be read.
+    pub fn fetched(&self, quota: &Quota, bytes: usize, now: Duration) -> Fetched {
+        self.used[quota.index].of(&quota.shared, now, |used, windows| {
             let is_first = used.rate.sum(now, windows) <= 0.0;
             used.rate.record(bytes as f64, now, windows);
-            let pause = used.rate.pause(limit, now, windows);
+            let pause = used.rate.pause(quota.limit, now, windows);
             used.paused(pause, now, windows);
             if pause.is_zero() || bytes == 0 || is_first {
                 return Fetched::Told(pause);
@@ -142,8 +157,8 @@ impl Quotas {
         self.limit(QuotaKey::ConnectionCreationRate).then(|| self.limits.read().of_address(address)).flatten()
     }
 
-    /// What a client used of a quota, its limit, and who shares it; none if he has none.
-    fn of(&self, key: QuotaKey, client: &Client) -> Option<(&Usage<Client>, f64, Client)> {
+    /// The client's quota of this kind, if it has one.
+    pub fn of(&self, key: QuotaKey, client: &Client) -> Option<Quota> {
         if !self.limit(key) {
             return None;
         }
@@ -152,8 +167,8 @@ impl Quotas {
         if let Some((end, _)) = shared.client_id.char_indices().nth(MAX_CLIENT_ID_CHARS) {
             shared.client_id = Str::from(&shared.client_id[..end]);
         }
-        let place = MEASURED.iter().position(|(measured, ..)| *measured == key)?;
-        Some((&self.used[place], limit, shared))
+        let index = MEASURED.iter().position(|(measured, ..)| *measured == key)?;
+        Some(Quota { key, index, limit, shared })
     }
 
     /// Prints what is used, under Kafka's names.
@@ -197,10 +212,10 @@ impl Quotas {
         is_strict: bool,
         now: Duration,
     ) -> Result<Duration, Duration> {
-        let Some((usage, limit, shared)) = self.of(QuotaKey::ControllerMutationRate, client) else {
+        let Some(Quota { index, limit, shared, .. }) = self.of(QuotaKey::ControllerMutationRate, client) else {
             return Ok(Duration::ZERO);
         };
-        usage.of(&shared, now, |used, windows| {
+        self.used[index].of(&shared, now, |used, windows| {
             if is_strict && used.bucket.left(limit, now, windows) < 0.0 {
                 let pause = used.bucket.pause(limit, now, windows);
                 used.paused(pause, now, windows);
@@ -231,6 +246,10 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
+    fn use_up(quotas: &Quotas, key: QuotaKey, client: &Client, amount: f64, now: Duration) -> Duration {
+        quotas.of(key, client).map_or(Duration::ZERO, |quota| quotas.use_up(&quota, amount, now))
+    }
+
     /// Every user is limited in this.
     pub(super) fn limited(key: QuotaKey, value: f64) -> Quotas {
         let (settings, _) = Settings::from_properties(&Settings::zero_configuration_properties()).expect("valid");
@@ -248,22 +267,23 @@ mod tests {
         let quotas = limited(QuotaKey::ProducerByteRate, 100.0);
         assert!(quotas.limit(QuotaKey::ProducerByteRate) && !quotas.limit(QuotaKey::RequestPercentage));
         let (alice, now) = (client("alice", "c"), seconds(1));
-        assert_eq!(quotas.use_up(QuotaKey::RequestPercentage, &alice, 1e9, now), Duration::ZERO);
-        assert_eq!(quotas.use_up(QuotaKey::ProducerByteRate, &alice, 1_500.0, now), seconds(5));
-        assert_eq!(quotas.use_up(QuotaKey::ProducerByteRate, &client("alice", "d"), 0.0, now), seconds(5));
-        assert_eq!(quotas.use_up(QuotaKey::ProducerByteRate, &client("bob", "c"), 0.0, now), Duration::ZERO);
+        assert_eq!(use_up(&quotas, QuotaKey::RequestPercentage, &alice, 1e9, now), Duration::ZERO);
+        assert_eq!(use_up(&quotas, QuotaKey::ProducerByteRate, &alice, 1_500.0, now), seconds(5));
+        assert_eq!(use_up(&quotas, QuotaKey::ProducerByteRate, &client("alice", "d"), 0.0, now), seconds(5));
+        assert_eq!(use_up(&quotas, QuotaKey::ProducerByteRate, &client("bob", "c"), 0.0, now), Duration::ZERO);
     }
 
     #[test]
     fn time_makes_short_pauses_only() {
         let quotas = limited(QuotaKey::RequestPercentage, 1.0);
-        assert_eq!(quotas.use_up(QuotaKey::RequestPercentage, &client("a", ""), 1e6, seconds(1)), seconds(1));
+        assert_eq!(use_up(&quotas, QuotaKey::RequestPercentage, &client("a", ""), 1e6, seconds(1)), seconds(1));
     }
 
     #[test]
     fn a_fetch_over_the_quota_is_withheld_and_not_counted() {
         let quotas = limited(QuotaKey::ConsumerByteRate, 100.0);
-        let (alice, now) = (client("alice", ""), seconds(1));
+        let alice = quotas.of(QuotaKey::ConsumerByteRate, &client("alice", "")).unwrap();
+        let now = seconds(1);
         assert_eq!(quotas.fetch_room(&alice), 1_000);
         assert_eq!(quotas.fetched(&alice, 900, now), Fetched::Told(Duration::ZERO));
         assert_eq!(quotas.fetched(&alice, 300, now), Fetched::Withheld(seconds(2)));

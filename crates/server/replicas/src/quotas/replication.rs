@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, key};
 use parking_lot::Mutex;
 
 /// The default of both rates.
@@ -30,8 +30,8 @@ pub struct Throttles {
 
 impl Throttles {
     pub fn new(settings: &Settings) -> Throttles {
-        let seconds = f64::from(settings.get_int("replication.quota.window.size.seconds"));
-        let windows = f64::from(settings.get_int("replication.quota.window.num"));
+        let seconds = f64::from(settings.get_int(key!("replication.quota.window.size.seconds")));
+        let windows = f64::from(settings.get_int(key!("replication.quota.window.num")));
         let new = || Throttle::new(seconds, windows);
         let throttles = Throttles { leader: new(), follower: new(), remote_copy: new(), remote_fetch: new() };
         throttles.reconfigure(settings);
@@ -40,10 +40,10 @@ impl Throttles {
 
     /// Applies the rates in these settings.
     pub fn reconfigure(&self, settings: &Settings) {
-        self.leader.set_rate(settings.get_long("leader.replication.throttled.rate").max(0) as u64);
-        self.follower.set_rate(settings.get_long("follower.replication.throttled.rate").max(0) as u64);
-        self.remote_copy.set_rate(settings.get_long("remote.log.manager.copy.max.bytes.per.second") as u64);
-        self.remote_fetch.set_rate(settings.get_long("remote.log.manager.fetch.max.bytes.per.second") as u64);
+        self.leader.set_rate(settings.get_long(key!("leader.replication.throttled.rate")).max(0) as u64);
+        self.follower.set_rate(settings.get_long(key!("follower.replication.throttled.rate")).max(0) as u64);
+        self.remote_copy.set_rate(settings.get_long(key!("remote.log.manager.copy.max.bytes.per.second")) as u64);
+        self.remote_fetch.set_rate(settings.get_long(key!("remote.log.manager.fetch.max.bytes.per.second")) as u64);
     }
 }
 

@@ -5,7 +5,9 @@
 
 use std::any::Any;
 use std::future::{poll_fn, ready};
+use std::marker::PhantomData;
 use std::ops::RangeInclusive;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -13,16 +15,17 @@ use broker_state::node::Node;
 use machine::limits;
 use net::{Answer, Reply};
 use observe::Seldom;
+use pin_project_lite::pin_project;
 use replicas::memory::NAMED_BYTES;
-use wire::{Api, DecodeError, Reader};
+use wire::{Api, DecodeError, Message, Reader};
 
-use crate::request::{Context, Outcome, Session};
+use crate::request::{Context, Finish, Outcome, Session};
 
-/// So many things may one request name, all its lists together, and `NAMED_PER_PARTITION` for each partition that there is: a thing takes a few bytes
-/// here, and many times as much in the work on it and in the answer. The largest request to create topics has as many.
-const NAMED: usize = 500_000;
-/// A request may speak of every partition, and name its replicas.
-const NAMED_PER_PARTITION: usize = 8;
+/// The limit on the elements of all arrays of a request. An element takes a few bytes on the wire, and many times as
+/// much in its handler and in the response. The largest valid CreateTopics request has this many.
+const MAX_ELEMENTS: usize = 500_000;
+/// Added to that limit for each partition of the cluster, so that a request can list them all with their replicas.
+const MAX_ELEMENTS_PER_PARTITION: usize = 8;
 
 /// Calls [`Undecoded::start`] with the handler of one API.
 pub type Start = fn(Undecoded) -> Result<Reply, Box<NotStarted>>;
@@ -54,8 +57,8 @@ impl Row {
         Row { response_bytes: Some(estimate), ..self }
     }
 
-    /// The versions that are told to clients. Produce is told from 0, as Kafka does (KAFKA-18659): librdkafka reads features
-    /// from the range; versions below 3 are not served.
+    /// The versions in ApiVersions. Produce is advertised from 0 as in Kafka (KAFKA-18659), because librdkafka derives
+    /// features from the range. Versions below 3 are not supported.
     pub fn advertised(&self) -> RangeInclusive<i16> {
         let served = self.api.stable_versions();
         if self.api == Api::Produce { 0..=*served.end() } else { served }
@@ -67,16 +70,17 @@ impl Row {
         exclusive(exclusive_on, self.start_usual(context, body))
     }
 
+    /// Starts the request at once, unless it turns out to be large.
     fn start_usual(&'static self, context: Context, body: Reader) -> Reply {
         let usual = context.node.memory.work.usual();
-        let max_elements = usual.named().min(NAMED);
+        let max_elements = usual.named().min(MAX_ELEMENTS);
         let max_bytes = usual.bytes();
 
         match self.start_within(context, body.clone(), max_elements, max_bytes) {
             Ok(reply) => reply,
             Err(rejected) => match rejected.error {
                 None | Some(DecodeError::TooManyElements(_)) => self.start_large(rejected.context, body),
-                Some(error) => Box::pin(ready(unreadable(&rejected.context, &error))),
+                Some(error) => Box::pin(ready(close_invalid_body(&rejected.context, &error))),
             },
         }
     }
@@ -85,7 +89,7 @@ impl Row {
     fn start_large(&'static self, context: Context, body: Reader) -> Reply {
         let node = context.node.clone();
         let session = context.session.clone();
-        let max_elements = NAMED + NAMED_PER_PARTITION * node.cluster.image().partition_count();
+        let max_elements = MAX_ELEMENTS + MAX_ELEMENTS_PER_PARTITION * node.cluster.image().partition_count();
         let by_memory = node.memory.work.large().named();
         let limit = if by_memory < max_elements { &limits::WORK_MEMORY } else { &limits::REQUEST_ENTRIES };
         let max_elements = max_elements.min(by_memory);
@@ -98,7 +102,7 @@ impl Row {
                     if matches!(error, DecodeError::TooManyElements(_)) {
                         rejected.context.node.surveyed.rejections.note(limit);
                     }
-                    unreadable(&rejected.context, &error)
+                    close_invalid_body(&rejected.context, &error)
                 }
             }
         });
@@ -152,18 +156,10 @@ impl Undecoded {
             return Err(self.not_started(None));
         }
 
-        let mut finish = self.context.finish();
+        let finish = self.context.finish();
         let exclusive_on = finish.blocks_later_requests().then(|| self.context.session.clone());
-        let mut handling = Box::pin(handler(self.context, request));
-        let reply = poll_fn(move |task| {
-            let began = finish.begin_work();
-            let polled = handling.as_mut().poll(task);
-            finish.end_work(began, polled.is_pending());
-            match polled {
-                Poll::Ready(outcome) => Poll::Ready(finish.answer(outcome.into())),
-                Poll::Pending => Poll::Pending,
-            }
-        });
+        let reply =
+            Handling { handler: handler(self.context, request), finish, response: PhantomData::<fn() -> R::Response> };
         Ok(exclusive(exclusive_on, Box::pin(reply)))
     }
 
@@ -182,6 +178,32 @@ impl Undecoded {
     }
 }
 
+pin_project! {
+    /// A request in its handler. It measures the handler's work, and encodes the response.
+    struct Handling<F, M> {
+        #[pin]
+        handler: F,
+        finish: Finish,
+        response: PhantomData<fn() -> M>,
+    }
+}
+
+impl<F: Future<Output: Into<Outcome<M>>>, M: Message> Future for Handling<F, M> {
+    type Output = Answer;
+
+    fn poll(self: Pin<&mut Self>, task: &mut std::task::Context<'_>) -> Poll<Answer> {
+        let this = self.project();
+        let began = this.finish.begin_work();
+        let polled = this.handler.poll(task);
+        this.finish.end_work(began, polled.is_pending());
+
+        match polled {
+            Poll::Ready(outcome) => Poll::Ready(this.finish.answer::<M>(outcome.into())),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+}
+
 /// With a session, no later request of that connection starts before the reply is complete.
 fn exclusive(session: Option<Arc<Session>>, reply: Reply) -> Reply {
     let Some(session) = session else { return reply };
@@ -195,21 +217,25 @@ fn exclusive(session: Option<Arc<Session>>, reply: Reply) -> Reply {
 async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) -> Answer {
     let postponed = session.postpone();
     let first_in_queue = node.memory.work.queue_up(session.peer().is_peer()).await;
+    // The node is closing connections to free memory. Their tasks run first.
     while node.memory.connections.is_crowded() {
         tokio::task::yield_now().await;
     }
+
     let mut step = |task: &mut std::task::Context<'_>| node.memory.work.in_turn(|| request.as_mut().poll(task));
     let begun = poll_fn(|task| Poll::Ready(step(task))).await;
-    drop((first_in_queue, postponed));
+    drop(first_in_queue);
+    drop(postponed);
+
     match begun {
-        Poll::Ready(answer) => answer,
-        // At once: it may wait for no more than the write of what it has queued, which is done by now.
+        Poll::Ready(response) => response,
+        // Polled again at once: dropping `postponed` has written its batches, and that wakes no task.
         Poll::Pending => poll_fn(step).await,
     }
 }
 
-/// A body that cannot be read ends the connection, as in Kafka: what follows it cannot be trusted.
-fn unreadable(context: &Context, error: &DecodeError) -> Answer {
+/// An invalid body closes the connection, as in Kafka, because the bytes after it cannot be trusted.
+fn close_invalid_body(context: &Context, error: &DecodeError) -> Answer {
     static LINE: Seldom = Seldom::new();
     LINE.say(context.node.clock.monotonic(), |left_out| {
         let connection = context.session.id();

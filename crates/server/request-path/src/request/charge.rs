@@ -1,62 +1,64 @@
-//! What a request used up, and the pause that follows from it.
+//! `Charge`: counts a request against its client's quotas, and works out the throttle time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::node::Node;
-use metadata::image::QuotaKey;
-use replicas::quotas::{Client, client};
 use wire::Api;
 
-use super::{Context, Session};
+use super::{ClientQuotas, Context, Session};
 
-/// What a request uses up, counted from its beginning. Nothing is counted while nobody is limited.
+/// What one request has used of its quotas.
 pub struct Charge {
-    client: Client,
-    session: Arc<Session>,
+    quotas: Arc<ClientQuotas>,
     /// The throttle time for a Produce request's bytes. They count when the request starts, so that the requests behind
     /// it can be stopped in time.
-    produce_pause: Duration,
-    busy: Duration,
+    produce_throttle: Duration,
+    work_time: Duration,
 }
 
 impl Charge {
-    /// The charge of a request, if anybody is limited in anything.
+    /// `None` if quotas do not apply to the request.
     pub fn of(context: &Context) -> Option<Charge> {
-        if !context.node.quotas.limit_requests() || (context.session.peer().is_peer() && context.api != Api::Produce) {
+        let is_produce = context.api == Api::Produce;
+        if context.session.peer().is_peer() && !is_produce {
             return None;
         }
-        let client = client(context.principal()?.name(), context.client_id());
-        let mut produce_pause = Duration::ZERO;
-        if context.api == Api::Produce {
-            let (bytes, now) = (context.bytes() as f64, context.node.clock.monotonic());
-            produce_pause = context.node.quotas.use_up(QuotaKey::ProducerByteRate, &client, bytes, now);
+        let quotas = context.quotas()?;
+
+        let mut produce_throttle = Duration::ZERO;
+        if let Some(quota) = quotas.produce_bytes.as_ref().filter(|_| is_produce) {
+            let now = context.node.clock.monotonic();
+            produce_throttle = context.node.quotas.use_up(quota, context.bytes() as f64, now);
         }
-        Some(Charge { client, session: context.session.clone(), produce_pause, busy: Duration::ZERO })
+        Some(Charge { quotas, produce_throttle, work_time: Duration::ZERO })
     }
 
     /// Will the response be throttled, or was the connection's last one? Request time is known only afterwards.
-    pub(crate) fn expects_pause(&self) -> bool {
-        !self.produce_pause.is_zero() || self.session.was_throttled()
+    pub(crate) fn expects_throttle(&self, session: &Session) -> bool {
+        !self.produce_throttle.is_zero() || session.was_throttled()
     }
 
     /// Counts a piece of the request's work against `request_percentage`.
     pub(crate) fn add_work(&mut self, took: Duration) {
-        self.busy += took;
+        self.work_time += took;
     }
 
-    /// The request is about to be answered: how long the client shall pause then. What a fetch found is the handler's to judge. Time without an
-    /// answer is free, as in Kafka.
-    pub fn settle(&self, node: &Node, api: Api, is_answered: bool) -> Duration {
-        let (quotas, now) = (&node.quotas, node.clock.monotonic());
-        let mut pause = self.produce_pause;
-        let is_free = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::WriteTxnMarkers);
-        if is_answered && !is_free {
-            // What was written for several requests together is paid by the first of them that is answered.
-            let percent = 100.0 * (self.busy + self.session.take_write_time()).as_secs_f64();
-            pause = pause.max(quotas.use_up(QuotaKey::RequestPercentage, &self.client, percent, now));
+    /// Records the request's time, and returns the throttle time of its response. Fetch handlers record their bytes
+    /// themselves. As in Kafka, the time of a request without a response is not counted.
+    pub(crate) fn record(&self, node: &Node, session: &Session, api: Api, has_response: bool) -> Duration {
+        let mut throttle = self.produce_throttle;
+
+        let is_exempt = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::WriteTxnMarkers);
+        if has_response && !is_exempt {
+            // The first response pays for a write that several requests shared.
+            let percent = 100.0 * (self.work_time + session.take_write_time()).as_secs_f64();
+            if let Some(quota) = &self.quotas.request_time {
+                throttle = throttle.max(node.quotas.use_up(quota, percent, node.clock.monotonic()));
+            }
         }
-        self.session.note_throttled(!pause.is_zero());
-        pause
+
+        session.note_throttled(!throttle.is_zero());
+        throttle
     }
 }

@@ -1,5 +1,6 @@
 //! What a handler is given: the request's `Context` and its connection's `Session`.
 
+mod cache;
 mod charge;
 mod forward;
 pub(crate) mod limits;
@@ -7,15 +8,17 @@ mod mutations;
 mod node_ref;
 mod outcome;
 mod peer;
+mod pending_writes;
 pub mod rejected_batches;
 mod session;
 mod topic_traffic;
 
+pub use cache::{ClientQuotas, TopicKey, Unavailable};
 pub use forward::Forwarded;
 pub use mutations::Mutations;
 pub use node_ref::{NodeRef, NodeRefs};
-pub use outcome::Outcome;
-pub use session::Session;
+pub use outcome::{Finish, Outcome};
+pub use session::{Postponed, Session};
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -151,17 +154,22 @@ impl Context {
     fn ask(&self, operation: Operation, resource: Resource<'_>, times: usize, asked: Asked) -> bool {
         let Some(principal) = self.principal() else { return false };
         let question = Question { principal, host: self.host(), operation, resource, times, api: self.api };
-        // The cache belongs to the connection's principal, and the forwarded requests of many clients share a connection.
-        let is_own = self.forwarded.is_none() || types::canary::planted("forwarded-requests-share-permissions");
-        // A request that was delayed across a re-authentication must not fill it for the new groups.
-        let has_same_groups = self.member.as_ref().map(Arc::as_ptr) == self.session.member().as_ref().map(Arc::as_ptr);
         let node = &self.node;
-        let cache = (is_own && has_same_groups).then(|| self.session.decisions());
+        let cache = self.has_connections_identity().then(|| self.session.decisions());
         let allowed = node.authorization.allows(&question, asked, cache, &self.audit);
         if !allowed && asked == Asked::ToDo && self.denials.fetch_add(1, Ordering::Relaxed) < MAX_KEPT_DENIALS {
             node.activity.denials.add(&question, &node.authorization.now(), node.clock.now_ms());
         }
         allowed
+    }
+
+    /// The connection's caches are valid only for its own principal, with the groups of its latest login.
+    fn has_connections_identity(&self) -> bool {
+        // The forwarded requests of many clients share a connection.
+        let is_own = self.forwarded.is_none() || types::canary::planted("forwarded-requests-share-permissions");
+        // A request can be delayed across a re-authentication.
+        let has_same_groups = self.member.as_ref().map(Arc::as_ptr) == self.session.member().as_ref().map(Arc::as_ptr);
+        is_own && has_same_groups
     }
 
     /// May the connection's user do this to any resource of a kind?

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::image::QuotaKey;
-use net::{Answer, Segment};
+use net::{Answer, Segment, Segments};
 use observe::Seldom;
 use replicas::metrics::Answered;
 use runtime::FileSlice;
@@ -23,18 +23,18 @@ pub enum Outcome<M> {
     RespondAs(M, i16),
     /// The response, and then the connection ends.
     RespondLast(M),
-    /// This, and then the client pauses: it has used up a quota.
+    /// This outcome, and then the connection is throttled for this time, because the client has exceeded a quota.
     Pause(Box<Outcome<M>>, Duration),
-    /// The client does not want to hear anything.
+    /// No response, as with `acks=0`.
     Nothing,
     /// The connection must end.
     Close,
 }
 
 impl<M> Outcome<M> {
-    /// The same, and then the client pauses for so long, if it must.
-    pub fn and_pause(self, pause: Duration) -> Outcome<M> {
-        if pause.is_zero() { self } else { Outcome::Pause(Box::new(self), pause) }
+    /// Adds a throttle time, unless it is zero.
+    pub fn and_pause(self, throttle: Duration) -> Outcome<M> {
+        if throttle.is_zero() { self } else { Outcome::Pause(Box::new(self), throttle) }
     }
 }
 
@@ -52,7 +52,7 @@ impl<M: Message> Outcome<M> {
             Outcome::RespondWith(response, slices) => Outcome::RespondWith(response, std::mem::take(slices)),
             Outcome::RespondAs(response, version) => Outcome::RespondAs(response, *version),
             Outcome::RespondLast(response) => Outcome::RespondLast(response),
-            Outcome::Pause(outcome, pause) => Outcome::Pause(Box::new(outcome.as_any()), *pause),
+            Outcome::Pause(outcome, throttle) => Outcome::Pause(Box::new(outcome.as_any()), *throttle),
             Outcome::Nothing => Outcome::Nothing,
             Outcome::Close => Outcome::Close,
         }
@@ -80,7 +80,7 @@ impl<M: Message> AnyResponse for M {
     }
 }
 
-/// Turns an outcome into an answer.
+/// Completes a request: applies its quotas, encodes the response and records the metrics.
 pub struct Finish {
     node: NodeRef,
     session: Arc<Session>,
@@ -88,12 +88,11 @@ pub struct Finish {
     version: i16,
     correlation_id: i32,
     bytes: usize,
-    /// The most bytes of its answer.
-    longest: usize,
+    max_response_bytes: usize,
     started: Duration,
-    /// Its first wait is for the write that it shares with others of its connection ([`Session::settled`]): that is work.
+    /// Its first wait is for the connection's shared write ([`Session::settled`]), which counts as local time.
     writes_with_others: bool,
-    /// How long it took until the request first waited, if it has.
+    /// The time until the request first waited, if it has: Kafka's local time.
     worked: Option<Duration>,
     charge: Option<Charge>,
 }
@@ -102,10 +101,12 @@ impl Finish {
     /// Must the connection's later requests wait for this one? Pipelined writes would otherwise start before the
     /// throttle time of its response begins. Fetches and heartbeats are parked, so they must not block the connection.
     pub(crate) fn blocks_later_requests(&self) -> bool {
-        matches!(self.api, Api::Produce | Api::OffsetCommit) && self.charge.as_ref().is_some_and(Charge::expects_pause)
+        let Some(charge) = &self.charge else { return false };
+        matches!(self.api, Api::Produce | Api::OffsetCommit) && charge.expects_throttle(&self.session)
     }
 
     /// Begins a piece of the request's work, which ends where the request is done or waits. Returns the time if a quota needs it.
+    #[inline]
     pub(crate) fn begin_work(&self) -> Option<Duration> {
         let is_timed = self.charge.is_some() && self.node.quotas.limit(QuotaKey::RequestPercentage);
         is_timed.then(|| self.node.clock.monotonic())
@@ -115,68 +116,88 @@ impl Finish {
         if let (Some(charge), Some(began)) = (&mut self.charge, began) {
             charge.add_work(self.node.clock.monotonic().saturating_sub(began));
         }
-        if waits && self.worked.is_none() && !std::mem::take(&mut self.writes_with_others) {
+
+        if !waits || self.worked.is_some() {
+            return;
+        }
+        if self.writes_with_others {
+            self.writes_with_others = false;
+        } else {
             self.worked = Some(self.node.clock.monotonic().saturating_sub(self.started));
         }
     }
 
     pub fn answer<M: Message>(&self, mut outcome: Outcome<M>) -> Answer {
-        self.answer_any(outcome.as_any())
+        self.respond(outcome.as_any())
     }
 
-    fn answer_any(&self, outcome: Outcome<&mut dyn AnyResponse>) -> Answer {
-        let (outcome, mut pause) = match outcome {
-            Outcome::Pause(outcome, pause) => (*outcome, pause),
+    fn respond(&self, outcome: Outcome<&mut dyn AnyResponse>) -> Answer {
+        let (outcome, mut throttle) = match outcome {
+            Outcome::Pause(outcome, throttle) => (*outcome, throttle),
             outcome => (outcome, Duration::ZERO),
         };
         if let Some(charge) = &self.charge {
-            pause = pause.max(charge.settle(&self.node, self.api, !matches!(outcome, Outcome::Nothing)));
+            let has_response = !matches!(outcome, Outcome::Nothing);
+            throttle = throttle.max(charge.record(&self.node, &self.session, self.api, has_response));
         }
-        match pause.is_zero() {
-            true => self.encode(outcome, pause),
-            false => {
-                self.session.usage().add_throttle(pause, self.node.clock.now_ms());
-                Answer::Pause(Box::new(self.encode(outcome, pause)), pause)
-            }
+
+        if throttle.is_zero() {
+            return self.encode(outcome, throttle);
         }
+        self.session.usage().add_throttle(throttle, self.node.clock.now_ms());
+        Answer::Pause(Box::new(self.encode(outcome, throttle)), throttle)
     }
 
-    fn encode(&self, outcome: Outcome<&mut dyn AnyResponse>, pause: Duration) -> Answer {
+    fn encode(&self, outcome: Outcome<&mut dyn AnyResponse>, throttle: Duration) -> Answer {
         let is_last = matches!(outcome, Outcome::RespondLast(_));
         let (response, slices, version) = match outcome {
             Outcome::Respond(response) | Outcome::RespondLast(response) => (response, Vec::new(), self.version),
             Outcome::RespondWith(response, slices) => (response, slices, self.version),
             Outcome::RespondAs(response, version) => (response, Vec::new(), version),
             Outcome::Nothing => {
-                self.measure(pause);
+                self.record_metrics(throttle);
                 return Answer::Nothing;
             }
             Outcome::Close | Outcome::Pause(..) => return Answer::Close,
         };
-        if !pause.is_zero() {
-            response.set_throttle_time_ms(pause.as_millis() as i32);
+
+        if !throttle.is_zero() {
+            response.set_throttle_time_ms(throttle.as_millis() as i32);
         }
         if self.is_counted() {
             self.node.metrics.requests.count_errors(self.api, |see| response.each_error(see));
         }
-        let body = |writer: &mut Writer| response.encode(writer, version);
-        match wire::frame::response_frame_around(self.longest, self.correlation_id, self.api, version, &body) {
-            Ok(encoded) => {
-                self.measure(pause);
-                let segments = encoded.pieces.into_iter().filter_map(|piece| segment(piece, &slices)).collect();
-                if is_last { Answer::Last(segments) } else { Answer::Send(segments) }
-            }
-            Err(error) => {
-                if matches!(error, EncodeError::OverLimit(_)) {
-                    self.node.surveyed.rejections.note(&machine::limits::RESPONSE_SIZE);
-                }
-                static LINE: Seldom = Seldom::new();
-                LINE.say(self.node.clock.monotonic(), |left_out| {
-                    tracing::error!(api = %self.api, version, %error, left_out, "cannot encode a response");
-                });
-                Answer::Close
-            }
+
+        let segments = match self.frame(response, version, &slices) {
+            Ok(segments) => segments,
+            Err(error) => return self.close_unencodable(&error, version),
+        };
+        self.record_metrics(throttle);
+        if is_last { Answer::Last(segments) } else { Answer::Send(segments) }
+    }
+
+    #[cold]
+    fn close_unencodable(&self, error: &EncodeError, version: i16) -> Answer {
+        if matches!(error, EncodeError::OverLimit(_)) {
+            self.node.surveyed.rejections.note(&machine::limits::RESPONSE_SIZE);
         }
+
+        static LINE: Seldom = Seldom::new();
+        LINE.say(self.node.clock.monotonic(), |left_out| {
+            tracing::error!(api = %self.api, version, %error, left_out, "cannot encode a response");
+        });
+        Answer::Close
+    }
+
+    fn frame(&self, response: &dyn AnyResponse, version: i16, slices: &[FileSlice]) -> Result<Segments, EncodeError> {
+        let mut writer = wire::frame::begin_response(self.max_response_bytes, self.correlation_id, self.api, version)?;
+        response.encode(&mut writer, version)?;
+        writer.fill_length()?;
+
+        if writer.is_contiguous() {
+            return Ok(Segments::from_buf([Segment::Bytes(writer.into_bytes()?)]));
+        }
+        Ok(writer.into_encoded().pieces.into_iter().filter_map(|piece| segment(piece, slices)).collect())
     }
 
     /// The probes between nodes would hide the ApiVersions requests of clients.
@@ -184,12 +205,13 @@ impl Finish {
         self.api != Api::ApiVersions || !self.session.peer().is_peer()
     }
 
-    fn measure(&self, pause: Duration) {
+    fn record_metrics(&self, throttle: Duration) {
         if !self.is_counted() {
             return;
         }
         let took = self.node.clock.monotonic().saturating_sub(self.started);
-        let answered = Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause };
+        let answered =
+            Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause: throttle };
         self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api, &answered);
     }
 }
@@ -202,7 +224,7 @@ fn segment(piece: Piece, slices: &[FileSlice]) -> Option<Segment> {
 }
 
 impl Context {
-    /// What is needed to answer once the handler has taken the context.
+    /// Copies what the response needs, because the handler takes the context.
     pub fn finish(&self) -> Finish {
         Finish {
             node: self.node.share(),
@@ -211,7 +233,7 @@ impl Context {
             version: self.version(),
             correlation_id: self.header.correlation_id,
             bytes: self.bytes,
-            longest: self.node.memory.longest_answer.max(self.memory),
+            max_response_bytes: self.node.memory.longest_answer.max(self.memory),
             started: self.started,
             writes_with_others: self.api == Api::Produce,
             worked: None,

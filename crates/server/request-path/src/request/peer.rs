@@ -39,13 +39,13 @@ impl PeerState {
         self.follower.get().copied()
     }
 
-    pub(crate) fn take_replica_session(&self) -> Option<ReplicaSession> {
-        self.replica_session.lock().take().map(|session| *session)
+    pub(crate) fn take_replica_session(&self) -> Option<Box<ReplicaSession>> {
+        self.replica_session.lock().take()
     }
 
-    pub(crate) fn keep_replica_session(&self, session: ReplicaSession) {
+    pub(crate) fn keep_replica_session(&self, session: Box<ReplicaSession>) {
         self.replica_session_bytes.store(session.memory(), Ordering::Relaxed);
-        *self.replica_session.lock() = Some(Box::new(session));
+        *self.replica_session.lock() = Some(session);
     }
 
     pub fn memory(&self) -> usize {

@@ -23,7 +23,9 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use wire::describe_activity_response::Client;
 
+use super::cache::ConnectionCache;
 use super::peer::PeerState;
+use super::pending_writes::PendingWrites;
 use super::rejected_batches::RejectedBatches;
 
 /// About how much memory a group takes beside its name.
@@ -33,7 +35,7 @@ const GROUP_BYTES: usize = 64;
 #[derive(Debug)]
 pub struct Session {
     info: ConnectionInfo,
-    /// The listener is for controllers and those who administer them.
+    /// The listener is a controller listener.
     for_controllers: bool,
     door: Arc<Door>,
     authentication: Authentication,
@@ -42,19 +44,22 @@ pub struct Session {
     /// About how much memory those groups take.
     group_bytes: AtomicUsize,
     decisions: Mutex<DecisionCache>,
+    cache: Mutex<ConnectionCache>,
     /// What the client says it is, from its ApiVersions request.
     software: OnceLock<Introduced>,
-    /// Partitions with records that requests of this connection have queued: [`Session::settle`] writes them.
-    queued: Mutex<Vec<Arc<Partition>>>,
-    /// How long it took to write them, in nanoseconds, where somebody has a quota for it; the next answer pays.
+    /// [`Session::settle`] writes them.
+    pending_writes: Mutex<PendingWrites>,
+    /// The nanoseconds that writing them took, if a request quota exists. The next response is charged with them.
     write_time: AtomicU64,
-    /// Those who wait for what this connection writes go before its answers.
+    /// The consumers and followers that this connection's writes have woken. They run before its responses.
     readers: Precedence,
-    /// Requests that have arrived, so that a held answer can give way to those behind it.
+    /// The number of requests so far. A parked request completes early when another arrives behind it.
     arrivals: AtomicU64,
     arrived: Notify,
+    /// A request has waited for `arrived`. None does on a producer's connection, which saves a lock for each request.
+    watches_arrivals: AtomicBool,
     fetches_released: Notify,
-    /// For how many reasons a request has not begun yet, and so none behind it may.
+    /// The number of [`Postponed`] guards.
     postponed: AtomicU8,
     /// The last response was throttled for produced bytes or request time.
     was_throttled: AtomicBool,
@@ -69,12 +74,12 @@ pub struct Session {
     _registration: Registration,
 }
 
-/// A request that begins later than the connection has started it. Dropped when it has begun.
+/// While this guard lives, the connection starts no further request.
 pub struct Postponed<'s>(&'s Session);
 
 impl Drop for Postponed<'_> {
     fn drop(&mut self) {
-        // The connection has settled what the requests before it had queued, and does not come by again.
+        // The connection's own call of `settle` may be over, so the batches that were queued since are written here.
         self.0.settle();
         self.0.postponed.fetch_sub(1, Ordering::Relaxed);
     }
@@ -92,12 +97,14 @@ impl Session {
             member: ArcSwapOption::empty(),
             group_bytes: AtomicUsize::new(0),
             decisions: Mutex::default(),
+            cache: Mutex::default(),
             software: OnceLock::new(),
-            queued: Mutex::default(),
+            pending_writes: Mutex::default(),
             write_time: AtomicU64::new(0),
             readers: Precedence::default(),
             arrivals: AtomicU64::new(0),
             arrived: Notify::new(),
+            watches_arrivals: AtomicBool::new(false),
             fetches_released: Notify::new(),
             postponed: AtomicU8::new(0),
             was_throttled: AtomicBool::new(false),
@@ -128,9 +135,20 @@ impl Session {
         self.was_throttled.store(is_throttled, Ordering::Relaxed);
     }
 
-    /// What its user may do, as far as requests have wanted it.
+    /// The cached authorization decisions of the connection's principal.
     pub fn decisions(&self) -> &Mutex<DecisionCache> {
         &self.decisions
+    }
+
+    pub(super) fn cache(&self) -> &Mutex<ConnectionCache> {
+        &self.cache
+    }
+
+    /// The memory of the connection's groups and caches.
+    pub(crate) fn cached_bytes(&self) -> usize {
+        let decisions = self.decisions.lock().bytes();
+        let cache = self.cache.lock().bytes();
+        self.group_bytes() + decisions + cache
     }
 
     /// The principal with its groups, or `None` if it has no groups.
@@ -139,7 +157,7 @@ impl Session {
         (self.group_bytes() > 0).then(|| self.member.load_full()).flatten()
     }
 
-    pub(crate) fn group_bytes(&self) -> usize {
+    fn group_bytes(&self) -> usize {
         self.group_bytes.load(Ordering::Acquire)
     }
 
@@ -149,6 +167,7 @@ impl Session {
         self.member.store(principal.map(|principal| Arc::new(principal.clone().with_groups(names))));
         self.group_bytes.store(names.iter().map(|name| GROUP_BYTES + name.len()).sum(), Ordering::Release);
         *self.decisions.lock() = DecisionCache::default();
+        *self.cache.lock() = ConnectionCache::default();
     }
 
     /// The timer for requests that wait in the connection's task.
@@ -180,12 +199,12 @@ impl Session {
         self.info.id
     }
 
-    /// The name of the listener: answers carry the addresses of the same listener.
+    /// The name of the listener: responses carry the addresses of the same listener.
     pub fn listener(&self) -> &str {
         &self.info.listener
     }
 
-    /// The client has said what it is; what it says first counts.
+    /// Records the client's software name and version. Only the first call counts.
     pub fn introduce(&self, clients: &Software, name: &str, version: &str) {
         self.software.get_or_init(|| clients.introduce(&self.info.listener, name, version));
     }
@@ -220,14 +239,18 @@ impl Session {
     /// Returns whether this is the connection's first request.
     pub(crate) fn note_arrival(&self) -> bool {
         let earlier = self.arrivals.fetch_add(1, Ordering::SeqCst);
-        self.arrived.notify_waiters();
+        if self.watches_arrivals.load(Ordering::SeqCst) {
+            self.arrived.notify_waiters();
+        }
         earlier == 0
     }
 
     /// Returns when more than `seen` requests have arrived.
     pub async fn another_after(&self, seen: u64) {
-        // Listens before it looks, so that none is missed.
+        // Both come before the check, so an arrival that the check misses sees the flag and notifies this waiter.
         let arrived = self.arrived.notified();
+        self.watches_arrivals.store(true, Ordering::SeqCst);
+
         if self.arrivals() <= seen {
             arrived.await;
         }
@@ -245,57 +268,62 @@ impl Session {
 
     /// A request has queued records on these partitions. It must wait for [`Session::settled`] before it looks at the result.
     pub(crate) fn has_queued_on<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
-        let mut queued = self.queued.lock();
-        // A pipelined request usually names the same partitions in the same order as the first one.
-        for (index, partition) in partitions.enumerate() {
-            if queued.get(index).is_none_or(|known| !Arc::ptr_eq(known, partition)) {
-                queued.push(partition.clone());
-            }
-        }
+        self.pending_writes.lock().add(partitions);
     }
 
-    /// Writes what the requests so far have queued.
+    /// Writes the batches that the connection's requests have queued.
     pub fn settle(&self) {
-        let mut queued = std::mem::take(&mut *self.queued.lock());
-        // Requests that arrive together mostly name the same partitions.
-        let mut seen = foldhash::HashSet::default();
-        if queued.len() > 1 {
-            seen.reserve(queued.len());
-            queued.retain(|partition| seen.insert(Arc::as_ptr(partition)));
-        }
-        // Followers and consumers wake up after all writes, and so get them in one response.
-        queued.iter().for_each(|partition| partition.write_log());
-        queued.iter().for_each(|partition| partition.log_has_grown(&self.readers));
+        // A write can wait for the disk, so the list leaves its lock meanwhile. Only this connection's task adds to it.
+        let mut writes = match &mut *self.pending_writes.lock() {
+            writes if writes.is_empty() => return,
+            writes => std::mem::take(writes),
+        };
+        writes.write(&self.readers);
+
+        let added_meanwhile = std::mem::replace(&mut *self.pending_writes.lock(), writes);
+        debug_assert!(added_meanwhile.is_empty(), "no request starts during the write");
     }
 
-    /// Returns when what this request queued is written. The connection does that, and polls again, once it has started all
-    /// requests that are at hand ([`net::Service::settle`]): nobody has to be woken.
+    /// Waits until the batches that this request has queued are written.
+    ///
+    /// It checks nothing and registers no waker. It only returns `Pending` once, which lets the connection start the
+    /// other requests that it has read. The connection then writes the batches of all ([`net::Service::settle`]) and
+    /// polls each request again, so the second poll always comes after the write.
+    ///
+    /// This works only in a request's first poll. A request that has already waited must write its batches itself.
     pub async fn settled(&self) {
-        let mut started = false;
-        poll_fn(|_| if std::mem::replace(&mut started, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+        let mut has_yielded = false;
+        poll_fn(|_| {
+            if has_yielded {
+                return Poll::Ready(());
+            }
+            has_yielded = true;
+            Poll::Pending
+        })
+        .await;
     }
 
-    /// Those who wait for what this connection writes go before its answers.
+    /// The consumers and followers that this connection's writes have woken.
     pub(crate) fn readers(&self) -> &Precedence {
         &self.readers
     }
 
-    /// It took so long to write what was queued.
+    /// Adds the time of a shared write.
     pub(crate) fn add_write_time(&self, took: Duration) {
         self.write_time.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    /// How long it took to write what was queued, since this was asked last.
+    /// The time of the shared writes since the last call.
     pub(crate) fn take_write_time(&self) -> Duration {
         Duration::from_nanos(self.write_time.swap(0, Ordering::Relaxed))
     }
 
-    /// What the listener asks of those who connect.
+    /// The listener's security settings.
     pub fn door(&self) -> &Door {
         &self.door
     }
 
-    /// How far the connection has come in showing who it is.
+    /// The connection's authentication state.
     pub fn authentication(&self) -> &Authentication {
         &self.authentication
     }
@@ -305,7 +333,7 @@ impl Session {
         self.for_controllers
     }
 
-    /// From where.
+    /// The client's address.
     pub fn host(&self) -> IpAddr {
         self.info.peer.ip()
     }
@@ -332,7 +360,7 @@ impl Connected for Session {
 }
 
 impl Drop for Session {
-    /// The connection ended in the middle of a request, by a panic: what was queued is in the way of others until it is written.
+    /// After a panic in a request, batches may still be queued. They block other producers until they are written.
     fn drop(&mut self) {
         self.settle();
     }

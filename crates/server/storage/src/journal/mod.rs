@@ -338,6 +338,7 @@ impl Files {
 
     fn rotate(&mut self) {
         debug_assert!(!self.is_spare_in_use, "logs depend on the file that would be overwritten");
+        debug_assert_eq!(self.spare.position(), 0, "the spare file was not freed");
         std::mem::swap(&mut self.current, &mut self.spare);
         self.is_spare_in_use = true;
         self.started = self.clock.monotonic();
@@ -380,6 +381,7 @@ impl Files {
             }
             let began = self.clock.monotonic();
             self.current.write(&self.disk, health, frame, self.max_length)?;
+            debug_assert!(self.current.position() <= self.max_length, "a round exceeds the journal's limit");
             health.synced_within(self.clock.monotonic().saturating_sub(began));
             health.journal.fsyncs.fetch_add(1, Ordering::Relaxed);
 

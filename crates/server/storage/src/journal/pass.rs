@@ -12,7 +12,7 @@ use runtime::{Disk, File, Open};
 use types::{Offset, TopicPartition};
 
 use crate::error::StorageError;
-use crate::format::journal::{Frame, free_sector};
+use crate::format::journal::{ALIGNMENT, Frame, free_sector};
 use crate::format::padding;
 use crate::log::{Log, Unsynced};
 use crate::names;
@@ -136,6 +136,8 @@ impl Pass {
         written.map_err(|error| self.failed(health, "write", error))?;
         self.sync(health, file.sync_data())?;
         self.position = end;
+        debug_assert!(self.position.is_multiple_of(ALIGNMENT), "the next frame would share a sector with this one");
+        debug_assert!(self.position <= self.length, "a frame ends beyond the journal file");
         Ok(())
     }
 

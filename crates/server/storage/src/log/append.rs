@@ -1,42 +1,64 @@
-//! Appends: a leader's, which get their offsets here, and those of followers and of the metadata log, which carry them.
+//! A leader's appends. [`Log::queue`] checks a batch and assigns its offsets, [`Log::write_queued`] writes all queued
+//! batches (`group`), and [`Queued::written`] has the result. Batches that already have offsets take `replicate`.
 
-use std::ops::Range;
-use std::sync::Arc;
-
-use batch::{BatchError, Batches, Header, TimestampType};
-use bytes::Bytes;
+use batch::{Header, TimestampType};
+use handover::{Outcome, Ticket};
 use types::{LeaderEpoch, NO_TIMESTAMP, Offset};
 
-use super::group::{Group, Outcome};
 use super::writer::OpenLog;
-use super::{Append, AppendInfo, GapLimits, Log, LogOptions, Origin};
+use super::{Append, AppendInfo, Log, LogOptions, Origin};
 use crate::error::StorageError;
 
-/// A batch that has its place in the log and waits for its write.
+/// A batch that has its offsets and waits for its write.
 #[derive(Debug)]
 #[must_use]
 pub struct Queued {
     info: AppendInfo,
-    /// None: it was in the log before.
-    outcome: Option<Arc<Outcome>>,
+    /// `None` for a duplicate of a batch that is written.
+    ticket: Option<Ticket<StorageError>>,
 }
 
 impl Queued {
     /// Where the batch is, once [`Log::write_queued`] has returned.
     #[inline]
     pub fn written(self) -> Result<AppendInfo, StorageError> {
-        match self.outcome.as_ref().map(|outcome| outcome.get()) {
-            None | Some(Some(Ok(()))) => Ok(self.info),
-            Some(Some(Err(error))) => Err(error.clone()),
-            Some(None) => {
-                let reason = format!("the batch at offset {} was never written", self.info.base_offset).into();
-                Err(StorageError::Offline { reason })
-            }
-        }
+        let reason = match self.ticket.as_ref().map(Ticket::outcome) {
+            None | Some(Outcome::Written) => return Ok(self.info),
+            Some(Outcome::Failed(error)) => return Err(error),
+            Some(Outcome::Abandoned) => "the log was closed before the batch was written".into(),
+            Some(Outcome::Pending) => format!("the batch at offset {} was never written", self.info.base_offset).into(),
+        };
+        Err(StorageError::Offline { reason })
     }
 }
 
 impl Log {
+    /// Assigns offsets to a batch and queues it. The caller must call [`Log::write_queued`] soon, which writes it
+    /// together with all other batches that are queued by then.
+    pub fn queue(&self, append: &Append) -> Result<Queued, StorageError> {
+        let mut writer = self.lock_writer();
+        let opened = self.opened_for(&mut writer, append.origin);
+        let queued = opened.and_then(|(open, options)| self.queue_batch(open, append, options));
+
+        // Still under the lock, so that the producer's next batch cannot overtake this one.
+        if let Err(error) = &queued {
+            self.note_refused_batch(append.batch.header(), error);
+        }
+        queued
+    }
+
+    /// Writes the queued batches. [`Queued::written`] has the results.
+    pub fn write_queued(&self) {
+        if let Some((open, options)) = self.lock_writer().opened_with_options() {
+            self.write_queue(open, options);
+        }
+    }
+
+    /// Is the queue empty? Also false if another thread holds the writer's lock.
+    pub fn is_written(&self) -> bool {
+        self.writer.try_lock().is_some_and(|mut writer| writer.opened().is_none_or(|open| open.queue.is_empty()))
+    }
+
     /// Appends one batch.
     pub fn append(&self, append: Append) -> Result<AppendInfo, StorageError> {
         match self.append_all(std::slice::from_ref(&append)).pop() {
@@ -45,137 +67,104 @@ impl Log {
         }
     }
 
-    /// Appends batches in order, in one write where they fit in one segment. Each has its own result: a batch that is refused
-    /// does not keep the others out, a write that fails fails for all that it held.
+    /// Appends batches in order, in one write if they fit into one segment. Each has its own result: a rejected batch
+    /// does not keep the others out, and a failed write fails all of its batches.
     pub fn append_all(&self, appends: &[Append]) -> Vec<Result<AppendInfo, StorageError>> {
         let mut writer = self.lock_writer();
-        let refused = |append: &Append, error: StorageError| {
+        let reject = |append: &Append, error: StorageError| {
             self.note_refused_batch(append.batch.header(), &error);
             error
         };
-        let open = match self.opened(&mut writer) {
-            Ok(open) => open,
-            Err(error) => return appends.iter().map(|append| Err(refused(append, error.clone()))).collect(),
+        let (open, options) = match self.opened_and_written(&mut writer) {
+            Ok(opened) => opened,
+            Err(error) => return appends.iter().map(|append| Err(reject(append, error.clone()))).collect(),
         };
-        let queue = |append: &Append| {
-            let queued = self.check_room_for(append.origin).and_then(|()| self.queue_in(open, append));
-            queued.map_err(|error| refused(append, error))
-        };
-        let queued: Vec<_> = appends.iter().map(queue).collect();
-        self.write_queue(open);
-        queued.into_iter().map(|queued| queued.and_then(Queued::written)).collect()
-    }
 
-    /// Gives a batch its place in the log. It is not in the log yet: that comes with the next [`Log::write_queued`], in one write
-    /// with all others that were queued by then. Whoever queues must call that, and soon.
-    pub fn queue(&self, append: &Append) -> Result<Queued, StorageError> {
-        let mut writer = self.lock_writer();
-        let queued = self.opened_for(&mut writer, append.origin).and_then(|open| self.queue_in(open, append));
-        queued.inspect_err(|error| self.note_refused_batch(append.batch.header(), error))
-    }
-
-    /// Writes what is queued; [`Queued::written`] has the results.
-    pub fn write_queued(&self) {
-        let mut writer = self.lock_writer();
-        if let Some(open) = writer.opened() {
-            self.write_queue(open);
+        let mut results = Vec::with_capacity(appends.len());
+        for append in appends {
+            let queued = self.check_room_for(append.origin).and_then(|()| self.queue_batch(open, append, options));
+            results.push(queued.map_err(|error| reject(append, error)));
         }
+
+        self.write_queue(open, options);
+        results.into_iter().map(|queued| queued.and_then(Queued::written)).collect()
     }
 
-    /// Is everything written that was queued? False also where that cannot be told without waiting.
-    pub fn is_written(&self) -> bool {
-        self.writer.try_lock().is_some_and(|mut writer| writer.opened().is_none_or(|open| open.queue.is_none()))
-    }
-
-    /// Writes what is queued. Those who queued it get to know what became of it.
-    pub(super) fn write_queue(&self, open: &mut OpenLog) {
-        let Some(group) = open.queue.take() else { return };
-        match self.home.check() {
-            Ok(()) => drop(self.write_group(open, group, &self.options.load())),
-            // The directory went offline since it was queued: nothing more is written to it.
-            Err(error) => group.refuse(open, error),
-        }
-    }
-
-    fn queue_in(&self, open: &mut OpenLog, append: &Append) -> Result<Queued, StorageError> {
-        let options = self.options.load();
+    fn queue_batch(&self, open: &mut OpenLog, append: &Append, options: &LogOptions) -> Result<Queued, StorageError> {
         let size = append.batch.size();
         if size > options.segment_bytes as usize {
             return Err(StorageError::BatchTooLarge { size, segment_bytes: options.segment_bytes });
         }
-        if let Some(info) = self.duplicate(open, append) {
-            // What it repeats may itself be waiting for its write.
-            return Ok(Queued { info, outcome: open.queue.as_mut().map(Group::outcome) });
+        if let Some(info) = self.find_duplicate(open, append) {
+            // The original may itself be queued.
+            let ticket = (!open.queue.is_empty()).then(|| open.queue.ticket());
+            return Ok(Queued { info, ticket });
         }
-        if append.origin != Origin::RaftLeader {
-            self.check_leadership(open, append.leader_epoch)?;
+
+        let (next_offset, latest_epoch) = match open.queue.batches().last() {
+            Some(last) => (last.header.next_offset(), Some(last.header.leader_epoch())),
+            None => (self.log_end_offset(), self.latest_epoch()),
+        };
+        check_not_deposed(append, latest_epoch)?;
+        let mut header = assign_offsets(append, next_offset)?;
+        if self.must_roll(open, options, &header, open.next_position()) {
+            header = self.roll_for(open, append, options)?;
         }
-        let header = self.begin_group_for(open, append, &options)?;
-        // Only now: a new segment has the queue written, and where that failed, its producers are not known any more.
-        if append.origin == Origin::Client && header.has_producer_id() {
-            self.admit_producer(open, &options.memory, header.producer_id(), header.base_sequence())?;
+
+        // This follows the roll, which writes the queue. If that write failed, its new producers are unknown again.
+        if header.has_producer_id() {
+            self.check_producer(open, &header, append, options)?;
         }
-        if options.transaction_verification
-            && header.has_producer_id()
-            && matches!(append.origin, Origin::Client | Origin::Coordinator { .. })
-        {
-            open.producers.check_verified(&header, append.guard)?;
+        open.enqueue(&header, append.batch.body().clone(), append.origin, options)?;
+
+        let queued = Queued { info: self.append_info(&header), ticket: Some(open.queue.ticket()) };
+        if open.is_queue_full() {
+            // The ticket gets the error.
+            let _ = self.write_group(open, options);
         }
-        let mut group = open.queue.take().unwrap_or_else(|| Group::new(header.base_offset(), open));
-        let added = group.add(open, header, append.batch.body().clone(), append.origin, &options);
-        let queued = added.map(|()| Queued { info: self.info(&header), outcome: Some(group.outcome()) });
-        if group.is_large(open) {
-            let _ = self.write_group(open, group, &options);
-        } else if !group.is_empty() {
-            open.queue = Some(group);
-        }
-        queued
+        Ok(queued)
     }
 
-    /// Rejects a batch of an older epoch than the latest. The leader may have changed between the
-    /// moment when it took the batch in and its turn to write.
-    fn check_leadership(&self, open: &OpenLog, epoch: LeaderEpoch) -> Result<(), StorageError> {
-        let latest = open.queue.as_ref().and_then(Group::leader_epoch).or_else(|| self.latest_epoch());
-        match latest {
-            Some(latest) if epoch < latest => Err(StorageError::StaleLeaderEpoch { epoch, latest }),
-            _ => Ok(()),
-        }
-    }
-
-    /// Where the batch is already, if the producer sends it again.
-    fn duplicate(&self, open: &OpenLog, append: &Append) -> Option<AppendInfo> {
+    /// Where the batch already is, if this is an idempotent producer's retry.
+    fn find_duplicate(&self, open: &OpenLog, append: &Append) -> Option<AppendInfo> {
         if append.origin != Origin::Client || !append.batch.header().has_producer_id() {
             return None;
         }
-        let known = open.producers.duplicate(append.batch.header())?;
+        let original = open.producers.duplicate(append.batch.header())?;
         Some(AppendInfo {
-            base_offset: known.first_offset(),
-            last_offset: known.last_offset,
-            log_append_time_ms: known.timestamp,
+            base_offset: original.first_offset(),
+            last_offset: original.last_offset,
+            log_append_time_ms: original.timestamp,
             log_start_offset: self.log_start_offset(),
             duplicate: true,
         })
     }
 
-    /// The header that the batch gets in the log. Where a new segment must begin with it, the queue is written and the segment made.
-    fn begin_group_for(
+    /// Rejects a new producer that the log cannot admit, and a transaction that its coordinator has not verified.
+    fn check_producer(
         &self,
-        open: &mut OpenLog,
+        open: &OpenLog,
+        header: &Header,
         append: &Append,
         options: &LogOptions,
-    ) -> Result<Header, StorageError> {
-        let (next_offset, position) = match &open.queue {
-            Some(group) => (group.next_offset, group.position),
-            None => (self.log_end_offset(), open.active.size),
-        };
-        let header = place(append, next_offset)?;
-        if !self.must_roll(open, options, &header, position) {
-            return Ok(header);
+    ) -> Result<(), StorageError> {
+        if append.origin == Origin::Client {
+            self.admit_producer(open, &options.memory, header.producer_id(), header.base_sequence())?;
         }
-        self.write_queue(open);
-        // After a failed write the offsets are free again.
+        if options.transaction_verification && matches!(append.origin, Origin::Client | Origin::Coordinator { .. }) {
+            open.producers.check_verified(header, append.guard)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the queue and rolls a segment. Returns the header with which the batch starts the new one.
+    #[cold]
+    fn roll_for(&self, open: &mut OpenLog, append: &Append, options: &LogOptions) -> Result<Header, StorageError> {
+        self.write_queue(open, options);
+
+        // A failed write has freed its offsets, and may have left the segment empty.
         let next_offset = self.log_end_offset();
-        let header = place(append, next_offset)?;
+        let header = assign_offsets(append, next_offset)?;
         if open.active.size > 0 || open.active.is_beyond_reach(&header) {
             self.home.check()?;
             self.roll_at(open, next_offset)?;
@@ -184,7 +173,7 @@ impl Log {
     }
 
     #[inline]
-    fn info(&self, header: &Header) -> AppendInfo {
+    pub(super) fn append_info(&self, header: &Header) -> AppendInfo {
         AppendInfo {
             base_offset: header.base_offset(),
             last_offset: header.last_offset(),
@@ -196,145 +185,43 @@ impl Log {
             duplicate: false,
         }
     }
+}
 
-    /// Appends what a follower fetched: whole batches with their offsets. What lies behind the last whole batch is ignored, and
-    /// so is everything from the first batch on whose epoch is above `leader_epoch`: it belongs to a leader that this follower
-    /// has not met yet. `None` where nothing was appended. The caller vouches for any gaps, and the log records them.
-    pub fn append_as_follower(
-        &self,
-        records: &Bytes,
-        leader_epoch: LeaderEpoch,
-    ) -> Result<Option<AppendInfo>, StorageError> {
-        self.append_with_gaps(records, leader_epoch, |gap| Some(GapLimits { known: gap.end, inherited: 0 }))
-    }
-
-    /// Like [`Log::append_as_follower`], but `explain` gets each gap. It returns limits that cover the gap, or `None`
-    /// to reject the batches.
-    pub fn append_with_gaps(
-        &self,
-        records: &Bytes,
-        leader_epoch: LeaderEpoch,
-        explain: impl FnMut(Range<Offset>) -> Option<GapLimits>,
-    ) -> Result<Option<AppendInfo>, StorageError> {
-        self.append_placed(records, Origin::Replication, leader_epoch, explain)
-    }
-
-    /// Appends what the leader of the metadata log made: whole batches that continue the log without a gap, all of this epoch.
-    pub fn append_metadata(&self, records: &Bytes, epoch: LeaderEpoch) -> Result<Option<AppendInfo>, StorageError> {
-        self.append_placed(records, Origin::RaftLeader, epoch, |_| None)
-    }
-
-    fn append_placed(
-        &self,
-        records: &Bytes,
-        origin: Origin,
-        epoch: LeaderEpoch,
-        explain: impl FnMut(Range<Offset>) -> Option<GapLimits>,
-    ) -> Result<Option<AppendInfo>, StorageError> {
-        let batches = check_placed(records, origin, epoch)?;
-        let (Some((first, _)), Some((last, _))) = (batches.first(), batches.last()) else { return Ok(None) };
-        let info = AppendInfo { last_offset: last.last_offset(), ..self.info(first) };
-        let mut writer = self.lock_writer();
-        let open = self.opened(&mut writer)?;
-        let mut group = Group::new(self.log_end_offset(), open);
-        let log_end = group.next_offset;
-        if info.base_offset < log_end {
-            return Err(StorageError::UnexpectedOffset { first: info.base_offset, last: info.last_offset, log_end });
+/// The leader may have changed between accepting the batch and taking the writer's lock.
+#[inline]
+fn check_not_deposed(append: &Append, latest: Option<LeaderEpoch>) -> Result<(), StorageError> {
+    let epoch = append.leader_epoch;
+    match latest {
+        Some(latest) if epoch < latest && append.origin != Origin::RaftLeader => {
+            Err(StorageError::StaleLeaderEpoch { epoch, latest })
         }
-        if let Some(limits) = limits_for_gaps(&batches, log_end, explain)? {
-            self.raise_gap_limits(limits)?;
-        }
-        let options = self.options.load();
-        for (header, body) in batches {
-            if self.must_roll(open, &options, &header, group.position) {
-                self.write_group(open, group, &options)?;
-                self.roll_at(open, segment_base_for(&header, self.log_end_offset()))?;
-                group = Group::new(self.log_end_offset(), open);
-            }
-            if let Err(error) = group.add(open, header, body, origin, &options) {
-                group.refuse(open, error.clone());
-                return Err(error);
-            }
-        }
-        self.write_group(open, group, &options)?;
-        Ok(Some(info))
+        _ => Ok(()),
     }
 }
 
 /// The header that the batch gets in the log.
-fn place(append: &Append, next_offset: Offset) -> Result<Header, StorageError> {
+#[inline]
+fn assign_offsets(append: &Append, next_offset: Offset) -> Result<Header, StorageError> {
     let mut header = *append.batch.header();
-    if append.origin == Origin::RaftLeader {
-        check_epoch(&header, append.leader_epoch)?;
-        if header.base_offset() != next_offset {
-            return Err(StorageError::UnexpectedOffset {
-                first: header.base_offset(),
-                last: header.last_offset(),
-                log_end: next_offset,
-            });
-        }
+    if append.origin != Origin::RaftLeader {
+        header.set_base_offset(next_offset);
+        header.set_leader_epoch(append.leader_epoch);
         return Ok(header);
     }
-    header.set_base_offset(next_offset);
-    header.set_leader_epoch(append.leader_epoch);
+
+    // The quorum assigns offsets itself.
+    check_epoch(&header, append.leader_epoch)?;
+    if header.base_offset() != next_offset {
+        return Err(unexpected_offset(&header, next_offset));
+    }
     Ok(header)
 }
 
-/// The base offset of a segment that starts with this replicated batch. The header of a compressed message of format 0
-/// or 1 has only the last offset, so its segment starts at the log end, as in Kafka.
-fn segment_base_for(header: &Header, log_end: Offset) -> Offset {
-    if header.is_legacy() { log_end.max(header.last_offset() - i64::from(i32::MAX)) } else { header.base_offset() }
-}
-
-fn check_epoch(header: &Header, expected: LeaderEpoch) -> Result<(), StorageError> {
+pub(super) fn check_epoch(header: &Header, expected: LeaderEpoch) -> Result<(), StorageError> {
     let batch = header.leader_epoch();
     if batch == expected { Ok(()) } else { Err(StorageError::UnexpectedEpoch { batch, expected }) }
 }
 
-/// The limits that a log needs before it takes these batches; `None` if they continue it without a gap.
-fn limits_for_gaps(
-    batches: &[(Header, Bytes)],
-    mut log_end: Offset,
-    mut explain: impl FnMut(Range<Offset>) -> Option<GapLimits>,
-) -> Result<Option<GapLimits>, StorageError> {
-    let mut limits: Option<GapLimits> = None;
-    for (header, _) in batches {
-        let (first, last) = (header.base_offset(), header.last_offset());
-        // A compressed message of format 0 or 1 names only its last offset.
-        if first > log_end && !header.is_legacy() {
-            let needed = explain(log_end..first).filter(|limits| first <= limits.end());
-            let needed = needed.ok_or(StorageError::UnexpectedOffset { first, last, log_end })?;
-            limits = Some(needed.merge(limits.unwrap_or_default()));
-        }
-        log_end = header.next_offset();
-    }
-    Ok(limits)
-}
-
-/// The batches in these bytes, checked one by one and against each other.
-fn check_placed(records: &Bytes, origin: Origin, epoch: LeaderEpoch) -> Result<Vec<(Header, Bytes)>, StorageError> {
-    let mut placed: Vec<(Header, Bytes)> = Vec::new();
-    let batches = if origin == Origin::Replication { Batches::stored(records) } else { Batches::new(records) };
-    for batch in batches {
-        let batch = match batch {
-            Ok(batch) => batch,
-            Err(BatchError::Incomplete { .. }) if origin == Origin::Replication => break,
-            Err(error) => return Err(error.into()),
-        };
-        batch.check_crc()?;
-        if origin == Origin::RaftLeader {
-            check_epoch(&batch, epoch)?;
-        } else if batch.leader_epoch() > epoch {
-            break;
-        }
-        let log_end = placed.last().map_or(0, |(before, _)| before.next_offset());
-        // The CRC does not cover the base offset, and `next_offset` saturates.
-        let overflows = batch.next_offset() == Offset::MAX;
-        if batch.base_offset() < log_end || batch.last_offset_delta() < 0 || overflows {
-            let (first, last) = (batch.base_offset(), batch.last_offset());
-            return Err(StorageError::UnexpectedOffset { first, last, log_end });
-        }
-        placed.push((*batch.header(), records.slice_ref(batch.body())));
-    }
-    Ok(placed)
+pub(super) fn unexpected_offset(header: &Header, log_end: Offset) -> StorageError {
+    StorageError::UnexpectedOffset { first: header.base_offset(), last: header.last_offset(), log_end }
 }

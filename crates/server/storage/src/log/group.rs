@@ -1,15 +1,15 @@
-//! Batches on their way to the file: everything that is queued goes in one write, and counts only when all of it is written.
+//! Group commit: all queued batches go to the segment in one write, and become visible only when all are written.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 
 use batch::{EndTransactionMarker, Header, first_record};
 use bytes::Bytes;
-use types::{LeaderEpoch, Offset, canary};
+use runtime::File;
+use types::{Offset, canary};
 
 use super::memory::Counted;
-use super::state::{BatchEnd, Place, Transactions};
+use super::state::{BatchEnd, Mark, Place, Transactions};
 use super::tail::{MAX_CACHED_WRITE, Tail};
 use super::writer::OpenLog;
 use super::{Log, Origin};
@@ -18,139 +18,316 @@ use crate::format::journal::BatchId;
 use crate::format::padding;
 use crate::format::txn_index::AbortedTransaction;
 use crate::options::LogOptions;
-use crate::producers::{Applied, CompletedTransaction, Undo};
+use crate::producers::{Applied, Undo};
 
-/// A batch that passed its checks.
+/// A queue of this size is written at once, while the validated bytes are still in the CPU cache.
+const MAX_QUEUED_BYTES: u64 = 128 * 1024;
+/// A queue of this many batches is written at once, because one system call takes no more pieces.
+const MAX_QUEUED_BATCHES: usize = 512;
+/// A write of up to this many batches lists its pieces on the stack.
+const FEW_BATCHES: usize = 8;
+
+/// The batches of the next write to the active segment.
+pub(super) type WriteQueue = handover::WriteQueue<PendingBatch, StorageError>;
+
+/// A batch that has its offsets and is in the producer state, but not in the segment.
 #[derive(Debug)]
-struct Planned {
-    header: Header,
+pub(super) struct PendingBatch {
+    pub header: Header,
     body: Bytes,
     position: u64,
     applied: Applied,
-    /// Where the last stable offset is once it has ended a transaction: the batches behind it in the group do not count.
+    /// For a transaction marker: the last stable offset after it, without the batches that are queued later.
     last_stable: Option<Offset>,
     undo: Option<Undo>,
 }
 
-impl Planned {
+impl PendingBatch {
     /// The bytes to write. The body of a message of format 0 or 1 is the whole message.
+    #[inline]
     fn pieces(&self) -> [&[u8]; 2] {
         [if self.header.is_legacy() { &[] } else { self.header.as_bytes() }, &self.body]
     }
+
+    #[inline]
+    fn end_position(&self) -> u64 {
+        self.position + self.header.size() as u64
+    }
 }
 
-/// What became of a write; unknown until it is over.
-pub(super) type Outcome = OnceLock<Result<(), StorageError>>;
-
-/// A queue of so many bytes is written at once: what was just checked is still in the processor's cache.
-const QUEUE_BYTES: u64 = 128 * 1024;
-/// A queue of so many batches is written at once: one system call takes no more pieces.
-const QUEUE_BATCHES: usize = 512;
-
-/// The batches of one write to one segment.
-#[derive(Debug)]
-pub(crate) struct Group {
-    planned: Vec<Planned>,
-    /// Offset after the last batch.
-    pub(super) next_offset: Offset,
-    /// Position after the last batch.
-    pub(super) position: u64,
-    /// `None` until a caller waits for it.
-    outcome: Option<Arc<Outcome>>,
-}
-
-impl Group {
-    pub(super) fn new(next_offset: Offset, open: &OpenLog) -> Group {
-        Group { planned: Vec::with_capacity(1), next_offset, position: open.active.size, outcome: None }
+impl OpenLog {
+    /// Where the next batch goes in the active segment.
+    #[inline]
+    pub(super) fn next_position(&self) -> u64 {
+        self.queue.batches().last().map_or(self.active.size, PendingBatch::end_position)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.planned.is_empty()
+    /// Should the queue be written without waiting for more?
+    #[inline]
+    pub(super) fn is_queue_full(&self) -> bool {
+        self.next_position() - self.active.size >= MAX_QUEUED_BYTES || self.queue.batches().len() >= MAX_QUEUED_BATCHES
     }
 
-    /// Should it be written rather than wait for more?
-    pub(super) fn is_large(&self, open: &OpenLog) -> bool {
-        self.position - open.active.size >= QUEUE_BYTES || self.planned.len() >= QUEUE_BATCHES
-    }
-
-    /// Will say what became of the write.
-    pub(super) fn outcome(&mut self) -> Arc<Outcome> {
-        self.outcome.get_or_insert_default().clone()
-    }
-
-    fn finish(&mut self, result: Result<(), StorageError>) {
-        if let Some(outcome) = self.outcome.take() {
-            let _ = outcome.set(result);
-        }
-    }
-
-    /// Checks the batch's producer and takes the batch in; its offsets are final.
-    pub(super) fn add(
+    /// Applies a batch with its final offsets to the producer state, which checks its sequence, and queues it.
+    #[inline]
+    pub(super) fn enqueue(
         &mut self,
-        open: &mut OpenLog,
-        header: Header,
+        header: &Header,
         body: Bytes,
         origin: Origin,
         options: &LogOptions,
     ) -> Result<(), StorageError> {
-        let (applied, undo) = if open.remembers(options, &header, origin) {
-            let marker = end_marker(&header, &body)?;
-            let (applied, undo) = open.producers.apply(&header, marker, origin)?;
+        let (applied, undo) = if self.remembers(options, header, origin) {
+            let marker = end_marker(header, &body)?;
+            let (applied, undo) = self.producers.apply(header, marker, origin)?;
             (applied, Some(undo))
         } else {
             (Applied::Plain, None)
         };
         let last_stable = match &applied {
-            Applied::Completed(completed) => Some(open.producers.last_stable_after(completed)),
-            _ => None,
+            Applied::Completed(completed) => Some(self.producers.last_stable_after(completed)),
+            Applied::Plain | Applied::Started => None,
         };
-        let position = self.position;
-        self.position += header.size() as u64;
-        self.next_offset = header.next_offset();
-        self.planned.push(Planned { header, body, position, applied, last_stable, undo });
+
+        let position = self.next_position();
+        self.queue.push(PendingBatch { header: *header, body, position, applied, last_stable, undo });
         Ok(())
     }
 
-    /// The epoch of the last batch.
-    pub(super) fn leader_epoch(&self) -> Option<LeaderEpoch> {
-        self.planned.last().map(|planned| planned.header.leader_epoch())
-    }
-
-    /// All of it in one piece.
-    fn bytes(&self) -> Bytes {
-        let pieces = self.planned.iter().flat_map(Planned::pieces);
-        let mut bytes = Vec::with_capacity(pieces.clone().map(<[u8]>::len).sum());
-        pieces.for_each(|piece| bytes.extend_from_slice(piece));
-        bytes.into()
-    }
-
-    /// It will not be written, for this reason.
-    pub(super) fn refuse(mut self, open: &mut OpenLog, error: StorageError) {
-        self.undo(open);
-        self.finish(Err(error));
-    }
-
-    /// The write failed, or will not be tried: nothing of it happened.
-    fn undo(&mut self, open: &mut OpenLog) {
-        for planned in self.planned.drain(..).rev() {
-            if let Some(undo) = planned.undo {
-                open.producers.undo(undo);
+    /// Fails the queued batches, and takes them out of the producer state.
+    #[cold]
+    pub(super) fn reject_queue(&mut self, error: StorageError) {
+        for batch in self.queue.fail(error).into_iter().rev() {
+            if let Some(undo) = batch.undo {
+                self.producers.undo(undo);
             }
         }
     }
 }
 
-impl Drop for Group {
-    /// The log was closed or deleted under what was queued: whoever waits for it must hear of it.
-    fn drop(&mut self) {
-        if !self.planned.is_empty() {
-            let reason = "the log was closed before the batch was written".into();
-            self.finish(Err(StorageError::Offline { reason }));
+impl Log {
+    /// Writes the queued batches, unless the log directory has gone offline. Their tickets get the outcome.
+    #[inline]
+    pub(super) fn write_queue(&self, open: &mut OpenLog, options: &LogOptions) {
+        if open.queue.is_empty() {
+            return;
         }
+        match self.home.check() {
+            Ok(()) => drop(self.write_group(open, options)),
+            Err(error) => open.reject_queue(error),
+        }
+    }
+
+    /// Writes the queued batches and publishes them. After a failed write, the log is as if they had not been queued.
+    pub(super) fn write_group(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
+        if open.queue.is_empty() {
+            return Ok(());
+        }
+
+        let cached = self.copy_for_tail_cache(open);
+        if let Err(error) = self.write_to_segment(open, cached.as_ref(), options) {
+            for batch in open.queue.batches() {
+                self.note_refused_batch(&batch.header, &error);
+            }
+            open.reject_queue(error.clone());
+            return Err(error);
+        }
+
+        // From here on the batches are part of the log, even if a file beside the segment fails.
+        let result = self.update_epochs_and_aborts(open);
+        self.publish_written(open, cached, options);
+        match &result {
+            Ok(()) => open.queue.succeed(),
+            Err(error) => drop(open.queue.fail(error.clone())),
+        }
+        result
+    }
+
+    /// The queued batches in one piece, if they are small and readers follow the log end.
+    fn copy_for_tail_cache(&self, open: &OpenLog) -> Option<Bytes> {
+        // A race with a reader that raises the count costs at most a read of the file.
+        let writes_left = self.writes_to_cache.load(Ordering::Relaxed).checked_sub(1)?;
+        self.writes_to_cache.store(writes_left, Ordering::Relaxed);
+
+        let length = open.next_position() - open.active.size;
+        if length > MAX_CACHED_WRITE {
+            return None;
+        }
+        let mut bytes = Vec::with_capacity(length as usize);
+        for batch in open.queue.batches() {
+            let [header, body] = batch.pieces();
+            bytes.extend_from_slice(header);
+            bytes.extend_from_slice(body);
+        }
+        Some(bytes.into())
+    }
+
+    fn write_to_segment(
+        &self,
+        open: &mut OpenLog,
+        cached: Option<&Bytes>,
+        options: &LogOptions,
+    ) -> Result<(), StorageError> {
+        let start = open.active.size;
+        let end = open.next_position();
+        let began = self.clock.monotonic();
+        let zeros = self.make_headroom(&mut open.active, end, began, options)?;
+
+        let file = &open.active.file;
+        let written = match cached {
+            Some(bytes) if zeros == 0 => file.write_all_at(&[IoSlice::new(bytes)], start),
+            _ => write_batches(file, open.queue.batches(), zeros, start),
+        };
+        if let Err(error) = written {
+            return Err(self.truncate_failed_write(open, error));
+        }
+
+        self.note_write(began, end - start + zeros);
+        Ok(())
+    }
+
+    /// A failed write may have left a part of its bytes in the file.
+    #[cold]
+    fn truncate_failed_write(&self, open: &mut OpenLog, error: io::Error) -> StorageError {
+        if let Err(error) = open.active.file.set_len(open.active.size) {
+            // The content of the file is unknown now.
+            let error = open.active.segment.failed("truncate", error);
+            self.home.health().fail(&error);
+        }
+        open.active.headroom.forget();
+        let error = open.active.segment.failed("append to", error);
+
+        // Only an fsync of the segment keeps those bytes from coming back. Its failure takes the directory offline.
+        let _ = self.blocking(|| self.stop_journaling());
+        error
+    }
+
+    /// Updates the leader epochs and the index of aborted transactions. A failure takes the log directory offline.
+    fn update_epochs_and_aborts(&self, open: &OpenLog) -> Result<(), StorageError> {
+        let batches = open.queue.batches();
+        let latest = self.latest_epoch();
+        let is_ordinary =
+            |batch: &PendingBatch| Some(batch.header.leader_epoch()) == latest && batch.last_stable.is_none();
+        if batches.iter().all(is_ordinary) {
+            return Ok(());
+        }
+
+        let assigned = self.assign_epochs(batches);
+        let indexed = index_aborted_transactions(open);
+        assigned.and(indexed).inspect_err(|error| self.home.health().fail(error))
+    }
+
+    fn assign_epochs(&self, batches: &[PendingBatch]) -> Result<(), StorageError> {
+        let latest = self.latest_epoch();
+        if batches.iter().all(|batch| Some(batch.header.leader_epoch()) == latest) {
+            return Ok(());
+        }
+
+        self.change_epochs(|epochs| {
+            let mut has_changed = false;
+            for batch in batches {
+                has_changed |= epochs.assign(batch.header.leader_epoch(), batch.header.base_offset());
+            }
+            ((), has_changed)
+        })?;
+        self.write_epochs_if_room()
+    }
+
+    /// Indexes the batches that were just written, and shows them to readers.
+    fn publish_written(&self, open: &mut OpenLog, cached: Option<Bytes>, options: &LogOptions) {
+        let batches = open.queue.batches();
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
+        let active = &mut open.active;
+        let start = Place { segment: active.segment.base_offset, position: active.size };
+        let end = Place { position: last.end_position(), ..start };
+        let end_offset = last.header.next_offset();
+        debug_assert_eq!(first.position, start.position, "the segment has changed under its queue");
+
+        if start.position == 0 {
+            active.first_timestamp = Some(first.header.max_timestamp()).filter(|&timestamp| timestamp >= 0);
+        }
+        active.size = end.position;
+        open.producers.set_end(end_offset);
+        self.producer_count.store(open.producers.len(), Ordering::Relaxed);
+
+        let positions = batches.iter().map(|batch| (batch.position, &batch.header));
+        let (index_entries, index_memory) = active.segment.index_batches(positions, options.index_interval_bytes);
+        active.index_entries = index_entries;
+
+        let segment_count = self.publish(|state, transactions| {
+            debug_assert!(first.header.base_offset() >= state.end.offset, "an append overlaps the log");
+            debug_assert!(state.end.place.is_none_or(|place| place == start), "an append is not at the log end");
+
+            if state.tail.is_empty() {
+                state.tail = Tail::at(state.end.offset, start.position);
+            }
+            for batch in batches {
+                track_transaction(transactions, batch, start.segment);
+            }
+
+            active.segment.set_size(end.position);
+            state.end = Mark { offset: end_offset, place: Some(end) };
+            state.last_append = Some(BatchEnd { place: end, batch: BatchId::of(&last.header) });
+            state.tail.push((end_offset, end.position), cached, state.high_watermark.offset, &options.memory);
+            state.segments.len()
+        });
+        Counted::update(&mut open.counted, &options.memory, &open.producers, index_memory, segment_count);
     }
 }
 
-/// The transaction marker in a control batch, and its time. Compaction may have emptied the batch.
+/// Writes the batches, and this many zeros behind them, with one system call.
+fn write_batches(file: &File, batches: &[PendingBatch], zeros: u64, position: u64) -> io::Result<()> {
+    if let ([only], 0) = (batches, zeros) {
+        return file.write_all_at(&only.pieces().map(IoSlice::new), position);
+    }
+
+    let pieces = batches.iter().flat_map(PendingBatch::pieces).map(IoSlice::new);
+    if batches.len() <= FEW_BATCHES && zeros == 0 {
+        let mut list = [IoSlice::new(&[]); 2 * FEW_BATCHES];
+        for (slot, piece) in list.iter_mut().zip(pieces) {
+            *slot = piece;
+        }
+        return file.write_all_at(&list[..2 * batches.len()], position);
+    }
+
+    let mut list = Vec::with_capacity(2 * batches.len());
+    list.extend(pieces);
+    list.extend(padding::zeros(zeros));
+    file.write_all_at(&list, position)
+}
+
+fn index_aborted_transactions(open: &OpenLog) -> Result<(), StorageError> {
+    if canary::planted("aborted-entry-skipped") {
+        return Ok(());
+    }
+    for batch in open.queue.batches() {
+        if let Applied::Completed(completed) = batch.applied
+            && completed.aborted
+            && let Some(last_stable_offset) = batch.last_stable
+        {
+            open.active.segment.add_aborted(AbortedTransaction {
+                producer_id: completed.producer_id,
+                first_offset: completed.first_offset,
+                last_offset: completed.last_offset,
+                last_stable_offset,
+            })?;
+        }
+    }
+    Ok(())
+}
+
+fn track_transaction(transactions: &mut Transactions, batch: &PendingBatch, segment: Offset) {
+    match batch.applied {
+        Applied::Plain => {}
+        Applied::Started => {
+            transactions.begin(batch.header.base_offset(), Some(Place { segment, position: batch.position }));
+        }
+        Applied::Completed(completed) => transactions.end(completed.first_offset, completed.last_offset),
+    }
+}
+
+/// The transaction marker in a control batch, and its timestamp. Compaction may have emptied the batch.
+#[inline]
 pub(super) fn end_marker(header: &Header, body: &[u8]) -> Result<Option<(EndTransactionMarker, i64)>, StorageError> {
     if !header.is_control() || header.count() == 0 {
         return Ok(None);
@@ -158,154 +335,4 @@ pub(super) fn end_marker(header: &Header, body: &[u8]) -> Result<Option<(EndTran
     let record = first_record(header, body)?;
     let marker = EndTransactionMarker::parse(record.key, record.value)?;
     Ok(marker.map(|marker| (marker, record.timestamp(header))))
-}
-
-impl Log {
-    /// Writes the group and publishes what it changes. After an error the log is as if the group had never been there.
-    pub(super) fn write_group(
-        &self,
-        open: &mut OpenLog,
-        mut group: Group,
-        options: &LogOptions,
-    ) -> Result<(), StorageError> {
-        if group.is_empty() {
-            return Ok(());
-        }
-        let written = self.write_and_take_in(open, &mut group, options);
-        if let Err(error) = &written {
-            group.planned.iter().for_each(|planned| self.note_refused_batch(&planned.header, error));
-            group.undo(open);
-        }
-        group.finish(written.clone());
-        written
-    }
-
-    /// What is still planned afterwards is not in the log.
-    fn write_and_take_in(
-        &self,
-        open: &mut OpenLog,
-        group: &mut Group,
-        options: &LogOptions,
-    ) -> Result<(), StorageError> {
-        let (start, began) = (open.active.size, self.clock.monotonic());
-        let zeros = self.make_headroom(&mut open.active, group.position, began, options)?;
-        let to_cache = self.writes_to_cache.load(Ordering::Relaxed);
-        self.writes_to_cache.store(to_cache.saturating_sub(1), Ordering::Relaxed);
-        let bytes = (to_cache > 0 && group.position - start <= MAX_CACHED_WRITE).then(|| group.bytes());
-        let file = &open.active.file;
-        let written = match (&bytes, &group.planned[..], zeros) {
-            (Some(bytes), _, 0) => file.write_all_at(&[IoSlice::new(bytes)], start),
-            (None, [only], 0) => file.write_all_at(&only.pieces().map(IoSlice::new), start),
-            _ => {
-                let mut pieces = Vec::with_capacity(group.planned.len() * 2);
-                pieces.extend(group.planned.iter().flat_map(Planned::pieces).map(IoSlice::new));
-                pieces.extend(padding::zeros(zeros));
-                file.write_all_at(&pieces, start)
-            }
-        };
-        if let Err(error) = written {
-            // Part of it may be in the file. If that cannot be cut off again, nobody can tell what the file holds.
-            if let Err(error) = open.active.file.set_len(start) {
-                let error = open.active.segment.failed("truncate", error);
-                self.home.health().fail(&error);
-            }
-            open.active.headroom.forget();
-            let error = open.active.segment.failed("append to", error);
-            // Only an fsync of the segment keeps those bytes from coming back. A failure takes the directory offline.
-            let _ = self.blocking(|| self.stop_journaling());
-            return Err(error);
-        }
-        self.note_write(began, group.position - start + zeros);
-        self.take_in(open, group, bytes, options)
-    }
-
-    /// The group is in the file: indexes, epochs, transactions and readers get to know it.
-    fn take_in(
-        &self,
-        open: &mut OpenLog,
-        group: &mut Group,
-        bytes: Option<Bytes>,
-        options: &LogOptions,
-    ) -> Result<(), StorageError> {
-        let (base_offset, start) = (open.active.segment.base_offset, open.active.size);
-        if open.active.size == 0
-            && let Some(first) = group.planned.first()
-        {
-            open.active.first_timestamp = Some(first.header.max_timestamp()).filter(|&timestamp| timestamp >= 0);
-        }
-        open.active.size = group.position;
-        open.producers.set_end(group.next_offset);
-        self.producer_count.store(open.producers.len(), Ordering::Relaxed);
-        // From here on the batches are part of the log, whatever becomes of the files beside it.
-        let beside = self.assign_epochs(group).and(self.note_aborted(open, group));
-        if let Err(error) = &beside {
-            self.home.health().fail(error);
-        }
-        let batches = group.planned.iter().map(|planned| (planned.position, &planned.header));
-        let (index_entries, index_memory) = open.active.segment.index_batches(batches, options.index_interval_bytes);
-        open.active.index_entries = index_entries;
-        let segments = self.publish(|state, transactions| {
-            if state.tail.is_empty() {
-                state.tail = Tail::at(state.end.offset, start);
-            }
-            for planned in &group.planned {
-                let place = Place { segment: base_offset, position: planned.position };
-                note_transaction(transactions, planned, place);
-            }
-            open.active.segment.set_size(group.position);
-            let place = Place { segment: base_offset, position: group.position };
-            state.end.offset = group.next_offset;
-            state.end.place = Some(place);
-            state.last_append = group.planned.last().map(|last| BatchEnd { place, batch: BatchId::of(&last.header) });
-            state.tail.push((group.next_offset, group.position), bytes, state.high_watermark.offset, &options.memory);
-            state.segments.len()
-        });
-        group.planned.clear();
-        Counted::update(&mut open.counted, &options.memory, &open.producers, index_memory, segments);
-        beside
-    }
-
-    fn assign_epochs(&self, group: &Group) -> Result<(), StorageError> {
-        let latest = self.latest_epoch();
-        if group.planned.iter().all(|planned| Some(planned.header.leader_epoch()) == latest) {
-            return Ok(());
-        }
-        self.change_epochs(|epochs| {
-            let mut news = false;
-            for planned in &group.planned {
-                news |= epochs.assign(planned.header.leader_epoch(), planned.header.base_offset());
-            }
-            ((), news)
-        })?;
-        self.write_epochs_if_room()
-    }
-
-    fn note_aborted(&self, open: &OpenLog, group: &Group) -> Result<(), StorageError> {
-        if canary::planted("aborted-entry-skipped") {
-            return Ok(());
-        }
-        for planned in &group.planned {
-            if let (
-                Applied::Completed(completed @ CompletedTransaction { aborted: true, .. }),
-                Some(last_stable_offset),
-            ) = (planned.applied, planned.last_stable)
-            {
-                open.active.segment.add_aborted(AbortedTransaction {
-                    producer_id: completed.producer_id,
-                    first_offset: completed.first_offset,
-                    last_offset: completed.last_offset,
-                    last_stable_offset,
-                })?;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn note_transaction(transactions: &mut Transactions, planned: &Planned, place: Place) {
-    match planned.applied {
-        Applied::Plain => {}
-        Applied::Started => transactions.begin(planned.header.base_offset(), Some(place)),
-        Applied::Completed(completed) => transactions.end(completed.first_offset, completed.last_offset),
-    }
 }

@@ -39,6 +39,8 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(crate) struct Headroom {
     /// Up to here the file system has put blocks aside.
     reserved: u64,
+    /// Blocks were preallocated, and have not been freed.
+    has_reserve: bool,
     /// Up to here zeros were written.
     padded: u64,
     /// Writes from `since` on, which is on the clock's monotonic scale.
@@ -124,17 +126,18 @@ impl Log {
                 u64::MAX
             }
         };
-        self.has_reserve.store(true, Ordering::Release);
+        active.headroom.has_reserve = true;
         Ok(())
     }
 
     /// The log has not grown for a while: what was put aside for it is free for others.
     pub(super) fn give_back_reserve(&self) -> Result<(), StorageError> {
-        if self.has_reserve.swap(false, Ordering::AcqRel) {
-            let mut writer = self.writer.lock();
-            if let Some(open) = writer.opened() {
-                open.active.give_back()?;
-            }
+        // If another thread holds the lock, the next checkpoint tries again.
+        if let Some(mut writer) = self.writer.try_lock()
+            && let Some(open) = writer.opened()
+            && open.active.headroom.has_reserve
+        {
+            open.active.give_back()?;
         }
         Ok(())
     }

@@ -125,6 +125,8 @@ impl Log {
     pub(crate) fn note_journaled(&self, part: &Unsynced) -> bool {
         match &mut *self.journaled.membership.lock() {
             Membership::In { token, durable } if *token == part.token => {
+                debug_assert!(part.after.place.position <= durable.place.position, "the journal skips bytes of a log");
+                debug_assert!(part.after.place.position <= part.end.place.position, "an entry ends before its start");
                 advance(durable, part.end);
                 self.last_sync_ms.store(self.clock.now_ms(), Ordering::Release);
                 self.journaled.end.fetch_max(part.end_offset, Ordering::AcqRel);
@@ -248,7 +250,7 @@ impl Log {
 
 /// A round and a direct fsync can end in either order.
 fn advance(durable: &mut BatchEnd, end: BatchEnd) {
-    debug_assert_eq!(durable.place.segment, end.place.segment);
+    debug_assert_eq!(durable.place.segment, end.place.segment, "a token stands for one segment");
     if end.place.position > durable.place.position {
         *durable = end;
     }

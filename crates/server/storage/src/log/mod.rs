@@ -6,8 +6,11 @@
 //!    deleted     │  read_committed      │ consumers    │ followers     │ next append
 //! ```
 //!
-//! One writer at a time (`append`, `truncate`, `retention`), readers beside it (`read`, `timestamps`), syncs beside both
-//! (`sync`). `relocate` moves it to another log directory. `recovery` brings a directory into order before it is opened.
+//! One writer at a time (`append`, `replicate`, `truncate`, `retention`), readers beside it (`read`, `timestamps`), fsyncs
+//! beside both (`sync`). `relocate` moves it to another log directory. `recovery` brings a directory into order before it is
+//! opened.
+//!
+//! Every change asserts the order of these offsets. The synced offset is at most the log end, and has no order with the others.
 
 mod abort_replay;
 mod admission;
@@ -33,7 +36,9 @@ mod recovery;
 mod relocate;
 mod repair;
 mod replay;
+mod replicate;
 mod retention;
+mod roll;
 mod seams;
 mod stalls;
 mod start;
@@ -46,6 +51,7 @@ mod timestamps;
 mod truncate;
 mod trusted;
 mod txn_index_check;
+mod unread;
 mod verify;
 mod writer;
 
@@ -164,7 +170,7 @@ pub struct AppendInfo {
 pub struct Log {
     home: Arc<Home>,
     clock: Clock,
-    options: ArcSwap<LogOptions>,
+    options: Arc<ArcSwap<LogOptions>>,
     writer: Mutex<Writer>,
     /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
     slow_until: AtomicU64,
@@ -204,9 +210,7 @@ pub struct Log {
     /// Segments that were begun before everything in front of them was synced.
     seams: Mutex<seams::Seams>,
     last_sync_ms: AtomicI64,
-    /// Blocks are put aside for the active segment.
-    has_reserve: AtomicBool,
-    /// It may end in zeros.
+    /// The active segment may end in zeros.
     is_padded: AtomicBool,
     bookmarks: bookmarks::Bookmarks,
     purged: compaction::PurgedFile,
@@ -275,17 +279,20 @@ impl Log {
         };
         state.high_watermark = Mark::somewhere(state.local_start());
         state.last_stable = transactions.last_stable(&state);
+
         let now = clock.now_ms();
+        let has_flush_rule = options.has_flush_rule();
+        let options = Arc::new(ArcSwap::new(options));
         Log {
             home,
             topic_id: summary.topic_id,
             clock,
-            has_flush_rule: options.has_flush_rule().into(),
-            options: ArcSwap::new(options),
+            has_flush_rule: has_flush_rule.into(),
+            options: options.clone(),
             state: Published::new(state, transactions),
             latest_epoch: summary.latest_epoch.map_or(i64::MIN, i64::from).into(),
             epochs: RwLock::new(EpochsOnDemand::Latest(summary.latest_epoch)),
-            writer: Mutex::new(Writer::default()),
+            writer: Mutex::new(Writer::new(options)),
             synced: AtomicI64::new(summary.recovery_point),
             journaled: journaled::Journaled::default(),
             recovery_point: AtomicI64::new(summary.recovery_point),
@@ -296,7 +303,6 @@ impl Log {
             recorded_end: AtomicI64::new(0),
             recorded_segments: AtomicUsize::new(0),
             listed: Default::default(),
-            has_reserve: AtomicBool::new(false),
             is_padded: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             writes_to_cache: AtomicU8::new(0),
@@ -375,23 +381,25 @@ impl Log {
     /// First offset that counts.
     #[inline]
     pub fn log_start_offset(&self) -> Offset {
-        self.state.log_start.load(Ordering::SeqCst)
+        self.state.offsets().log_start()
     }
 
     /// Offset of the next record.
     #[inline]
     pub fn log_end_offset(&self) -> Offset {
-        self.state.end.load(Ordering::SeqCst)
+        self.state.offsets().log_end()
     }
 
     /// Offset up to which all in-sync replicas have the log.
+    #[inline]
     pub fn high_watermark(&self) -> Offset {
-        self.state.high_watermark.load(Ordering::SeqCst)
+        self.state.offsets().high_watermark()
     }
 
     /// Offset below which every transaction is decided and replicated.
+    #[inline]
     pub fn last_stable_offset(&self) -> Offset {
-        self.state.last_stable.load(Ordering::SeqCst)
+        self.state.offsets().last_stable()
     }
 
     /// Bytes of all segments.
@@ -431,8 +439,14 @@ impl Log {
     }
 
     /// Changes the published state. Short, and without touching the disk: readers wait for it.
+    #[inline]
     fn publish<T>(&self, change: impl FnOnce(&mut LogState, &mut Transactions) -> T) -> T {
-        self.state.change(change)
+        self.state.change(|state, transactions| {
+            let result = change(state, transactions);
+            // A truncation lowers the synced offset before it publishes the new log end.
+            debug_assert!(self.synced_offset() <= state.end.offset, "the synced offset is above the log end");
+            result
+        })
     }
 
     /// The producers, for DescribeProducers.

@@ -53,6 +53,17 @@ pub struct ReadResult {
     pub last_stable_offset: Offset,
 }
 
+/// A read that the tail cache cannot serve.
+#[derive(Clone, Copy)]
+struct Search {
+    from: Offset,
+    limit: Mark,
+    max_bytes: u32,
+    min_one_batch: bool,
+    isolation: Isolation,
+    checks_headers: bool,
+}
+
 /// The part of a segment that a reader may see, and where it begins to read.
 struct Found {
     index: usize,
@@ -129,7 +140,7 @@ impl Log {
         isolation: Isolation,
         checks_headers: bool,
     ) -> Result<ReadResult, StorageError> {
-        let (mut result, limit, rest) = self.state.peek(|state| {
+        let (result, limit, rest) = self.state.peek(|state| {
             if from < state.log_start || from > state.end.offset || (self.is_tiered() && from < state.local_start()) {
                 let (log_start, log_end) = (state.log_start, state.end.offset);
                 return Err(StorageError::OffsetOutOfRange { offset: from, log_start, log_end });
@@ -157,16 +168,31 @@ impl Log {
             };
             Ok((result, limit, rest))
         })?;
-        let state = match rest {
-            ControlFlow::Break(None) => return Ok(result),
-            ControlFlow::Break(slice) => return Ok(ReadResult { slice, next_offset: limit.offset, ..result }),
-            ControlFlow::Continue(state) => state,
-        };
+
+        match rest {
+            ControlFlow::Break(None) => Ok(result),
+            ControlFlow::Break(slice) => Ok(ReadResult { slice, next_offset: limit.offset, ..result }),
+            ControlFlow::Continue(state) => {
+                let search = Search { from, limit, max_bytes, min_one_batch, isolation, checks_headers };
+                self.read_by_search(&state, search, result)
+            }
+        }
+    }
+
+    /// Finds the batches through the offset index and their headers, and adds them to `result`.
+    fn read_by_search(
+        &self,
+        state: &LogState,
+        search: Search,
+        mut result: ReadResult,
+    ) -> Result<ReadResult, StorageError> {
+        let Search { from, limit, max_bytes, min_one_batch, isolation, checks_headers } = search;
+
         let span = match state.search(from, limit, max_bytes, min_one_batch) {
             Ok(Some(span)) if span.length == 0 && !min_one_batch => return Ok(result),
             Ok(Some(span)) if span.length > 0 && span.next_offset > from => {
                 if checks_headers {
-                    self.checked_span(&state, span, from..limit.offset)?
+                    self.checked_span(state, span, from..limit.offset)?
                 } else {
                     Some(span)
                 }
@@ -175,15 +201,17 @@ impl Log {
             Ok(_) | Err(StorageError::Damaged { .. }) => None,
             Err(error) => return Err(error),
         };
+
         let verified = match span {
             Some(_) => None,
             None => self.verified_span(from..limit.offset, max_bytes, min_one_batch)?,
         };
         let (state, span) = match (span, &verified) {
-            (Some(span), _) => (&*state, span),
+            (Some(span), _) => (state, span),
             (None, Some((state, span))) => (&**state, *span),
             (None, None) => return Ok(result),
         };
+
         let Span { index, position, length, next_offset } = span;
         debug_assert!(from < next_offset);
         let segment = &state.segments[index];
@@ -195,6 +223,7 @@ impl Log {
                 false => Ok(false),
             })?;
         }
+
         result.slice = Some(slice);
         result.next_offset = next_offset;
         if isolation == Isolation::LastStable {
@@ -329,7 +358,7 @@ impl LogState {
     }
 
     /// The aborted transactions that may have records in these offsets.
-    fn aborted(&self, first: usize, from: Offset, to: Offset) -> Result<Vec<(i64, Offset)>, StorageError> {
+    pub(super) fn aborted(&self, first: usize, from: Offset, to: Offset) -> Result<Vec<(i64, Offset)>, StorageError> {
         let mut aborted = Vec::new();
         'segments: for segment in &self.segments[first..] {
             let all = segment.aborted()?;

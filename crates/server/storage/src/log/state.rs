@@ -2,63 +2,53 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
-use parking_lot::RwLock;
+use handover::Offsets;
 use types::{Offset, canary};
 
 use super::tail::Tail;
 use crate::format::journal::BatchId;
 use crate::segment::Segment;
 
-/// The state that readers get now. Its lock is held while a few marks move, never across a write. An `ArcSwap` would visit a slot of every
-/// thread of the process at each append.
+/// The state that readers get now.
 #[derive(Debug)]
-#[repr(C)]
-pub(crate) struct Published {
-    /// Copies of the state's offsets, for reading without the lock.
-    pub(super) end: AtomicI64,
-    pub(super) high_watermark: AtomicI64,
-    pub(super) last_stable: AtomicI64,
-    pub(super) log_start: AtomicI64,
-    state: RwLock<(LogState, Transactions)>,
-}
+pub(crate) struct Published(handover::Published<(LogState, Transactions)>);
 
 impl Published {
     pub(crate) fn new(state: LogState, transactions: Transactions) -> Published {
-        Published {
-            end: state.end.offset.into(),
-            high_watermark: state.high_watermark.offset.into(),
-            last_stable: state.last_stable.offset.into(),
-            log_start: state.log_start.into(),
-            state: RwLock::new((state, transactions)),
-        }
+        let offsets = state.offsets();
+        Published(handover::Published::new((state, transactions), offsets))
     }
 
+    /// The offsets, each of which can be read without the lock.
+    #[inline]
+    pub(super) fn offsets(&self) -> &handover::Published<(LogState, Transactions)> {
+        &self.0
+    }
+
+    /// A copy, for work that may wait for the disk.
     pub(crate) fn load(&self) -> Arc<LogState> {
         Arc::new(self.peek(LogState::without_tail))
     }
 
     pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
-        self.state.read().1.first_open()
+        self.0.read(|(_, transactions)| transactions.first_open())
     }
 
-    /// A look that is over at once.
+    /// Reads the state under its lock. `look` must not wait.
+    #[inline]
     pub(crate) fn peek<T>(&self, look: impl FnOnce(&LogState) -> T) -> T {
-        look(&self.state.read().0)
+        self.0.read(|(state, _)| look(state))
     }
 
+    /// Changes the state, and derives the last stable offset. This asserts the order of the offsets.
+    #[inline]
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut LogState, &mut Transactions) -> T) -> T {
-        let mut guard = self.state.write();
-        let (state, transactions) = &mut *guard;
-        let result = change(state, transactions);
-        state.last_stable = transactions.last_stable(state);
-        // The highest first: a reader that sees one offset rise also sees those that must not be below it.
-        self.end.store(state.end.offset, Ordering::Release);
-        self.high_watermark.store(state.high_watermark.offset, Ordering::Release);
-        self.last_stable.store(state.last_stable.offset, Ordering::Release);
-        self.log_start.store(state.log_start, Ordering::Release);
-        result
+        self.0.change(|(state, transactions)| {
+            let result = change(state, transactions);
+            state.last_stable = transactions.last_stable(state);
+            (state.offsets(), result)
+        })
     }
 }
 
@@ -106,6 +96,16 @@ pub(crate) struct LogState {
 }
 
 impl LogState {
+    #[inline]
+    fn offsets(&self) -> Offsets {
+        Offsets {
+            log_start: self.log_start,
+            last_stable: self.last_stable.offset,
+            high_watermark: self.high_watermark.offset,
+            log_end: self.end.offset,
+        }
+    }
+
     /// A copy for work that may wait for the disk.
     pub(super) fn without_tail(&self) -> LogState {
         LogState { segments: self.segments.clone(), tail: Tail::default(), ..*self }
@@ -174,12 +174,15 @@ impl Transactions {
     }
 
     /// The offset below which every transaction is decided and replicated.
+    #[inline]
     pub(crate) fn last_stable(&mut self, state: &LogState) -> Mark {
+        if self.open.is_empty() && self.ended.is_empty() { state.high_watermark } else { self.first_unstable(state) }
+    }
+
+    fn first_unstable(&mut self, state: &LogState) -> Mark {
         let high_watermark = state.high_watermark;
-        if self.open.is_empty() && self.ended.is_empty() {
-            return high_watermark;
-        }
         self.ended.retain(|_, (marker, _)| *marker >= high_watermark.offset);
+
         let open = self.open.first_key_value().map(|(&offset, &place)| Mark { offset, place });
         let ended = self.ended.first_key_value().map(|(&offset, &(_, place))| Mark { offset, place });
         let first = open.into_iter().chain(ended).min_by_key(|mark| mark.offset);

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use types::{LeaderEpoch, Offset, TimestampMs, canary};
 
 use super::replay::load_producers;
+use super::state::LogState;
 use super::writer::OpenLog;
 use super::{EpochsOnDemand, Log};
 use crate::error::StorageError;
@@ -24,29 +25,24 @@ impl Log {
     /// Syncs the log at least up to this offset; returns the offset up to which it is durable. Waits for the disk, so it does
     /// not belong on a thread that others wait for.
     pub fn sync_up_to(&self, offset: Offset) -> Result<Offset, StorageError> {
-        let synced = self.synced.load(Ordering::Acquire);
-        if synced >= offset {
-            return Ok(synced);
+        let flushed = self.flushed_offset();
+        if flushed >= offset {
+            return Ok(flushed);
         }
+
+        // The fsync that had the turn before may have covered this offset.
         let _turn = self.sync_turn.lock();
-        let synced = self.synced.load(Ordering::Acquire);
-        if synced >= offset {
-            return Ok(synced);
+        let flushed = self.flushed_offset();
+        if flushed >= offset {
+            return Ok(flushed);
         }
         self.home.check()?;
+
         let state = self.state.load();
-        let end = state.end.offset;
-        let first = state.floor(synced).unwrap_or(0);
-        let segments = &state.segments[first.min(state.segments.len())..];
         let began = self.clock.monotonic();
-        let sealed = self.seal_before(synced);
-        let synced = if canary::planted("sync-skips-old-segments") { segments.len().saturating_sub(1) } else { 0 };
-        let written = sealed.and_then(|()| segments[synced..].iter().try_for_each(|segment| segment.sync()));
-        let marked = written.and_then(|()| self.unmark_seams_if_possible(end));
-        let marked = marked.and_then(|()| self.note_flushed(&state));
-        if let Err(error) = marked.and_then(|()| self.home.sync_names()) {
-            // After a failed sync nobody can tell what is on disk, a full disk included: the pages may be marked clean. But the
-            // files of a deleted log may be gone, and the disk is well.
+        if let Err(error) = self.sync_files(&state, flushed) {
+            // After a failed fsync the disk's content is unknown, on a full disk too: the pages may be marked clean. But
+            // the files of a deleted log may be gone from a healthy disk.
             if !matches!(error, StorageError::Deleted { .. }) {
                 self.home.health().fail(&error);
             }
@@ -54,9 +50,29 @@ impl Log {
         }
         self.last_sync_ms.store(self.clock.now_ms(), Ordering::Release);
         self.home.health().synced_within(self.clock.monotonic().saturating_sub(began));
-        // Truncations wait for their turn, so that what was synced is still there.
+
+        // A truncation needs `sync_turn`, so the fsynced records are still in the log.
+        let end = state.end.offset;
+        debug_assert!(end <= self.state.peek(|state| state.end.offset), "the log was truncated during its fsync");
         self.synced.fetch_max(end, Ordering::AcqRel);
         Ok(end)
+    }
+
+    /// Fsyncs the segments of this state that have records from `flushed` on, and then the partition directory.
+    fn sync_files(&self, state: &LogState, flushed: Offset) -> Result<(), StorageError> {
+        self.seal_before(flushed)?;
+
+        let mut first = state.floor(flushed).unwrap_or(0);
+        if canary::planted("sync-skips-old-segments") {
+            first = state.segments.len().saturating_sub(1);
+        }
+        for segment in &state.segments[first..] {
+            segment.sync()?;
+        }
+
+        self.unmark_seams_if_possible(state.end.offset)?;
+        self.note_flushed(state)?;
+        self.home.sync_names()
     }
 
     /// Where a segment begins at this offset, syncs the one before it. Its batches are synced, but that it ends with them may not be: padding
@@ -142,7 +158,7 @@ impl Log {
             return Ok(false);
         };
         let is_idle = |open: &&mut OpenLog| {
-            open.queue.is_none() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
+            open.queue.is_empty() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
         };
         let Some(open) = writer.opened().filter(is_idle) else { return Ok(false) };
         let finished = self.finish_writing(open);
@@ -158,7 +174,7 @@ impl Log {
 
     /// Leaves the files as the next writer wants to find them, in this process or another.
     fn finish_writing(&self, open: &mut OpenLog) -> Result<(), StorageError> {
-        self.write_queue(open);
+        self.write_queue(open, &self.options.load());
         self.home.check()?;
         open.active.give_back()?;
         open.producers.set_end(self.log_end_offset());

@@ -24,7 +24,7 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
     if let Some(start) = LogStart::decode(&request.unknown_tags) {
         return adopt_log_start(&context, partition, start).await.unwrap_or_else(failed);
     }
-    let durability = Durability::named(context.node.settings.get_str("vltava.durability"));
+    let durability = Durability::named(context.node.settings.get_str(config::key!("vltava.durability")));
     let directory = context.node.directories.at(partition.directory()).cloned();
     let result = tasks::blocking(move || {
         if request.start_offset < 0 {

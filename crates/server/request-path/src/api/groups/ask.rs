@@ -40,6 +40,6 @@ pub const STREAMS_DISABLED: &str = "Streams groups are disabled. They need the f
                                            `streams` in group.coordinator.rebalance.protocols.";
 
 fn serves(context: &Context, feature: &str, name: &str) -> bool {
-    let protocols = context.node.settings.get_list("group.coordinator.rebalance.protocols");
+    let protocols = context.node.settings.get_list(config::key!("group.coordinator.rebalance.protocols"));
     context.node.cluster.image().feature_level(feature) >= 1 && protocols.iter().any(|protocol| protocol == name)
 }

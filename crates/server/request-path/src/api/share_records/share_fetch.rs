@@ -12,9 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinators::share_partitions::{Attachment, Delivery, FetchLimits, Fetched, PartitionId, ShareSession};
-use metadata::image::QuotaKey;
 use replicas::partition::{ReadData, Waiter};
-use replicas::quotas::client;
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::share_fetch_response::{AcquiredRecord, CurrentLeader, NodeEndpoint, Partition, Response};
@@ -57,9 +55,9 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
             return ShareFetchResponse { error_code: code.code(), error_message, ..Default::default() }.into();
         }
     };
-    let limited = context.principal().filter(|_| node.quotas.limit(QuotaKey::ConsumerByteRate));
-    let limited = limited.map(|principal| client(principal.name(), context.client_id()));
-    let max_bytes = limited.as_ref().map_or(u32::MAX, |it| node.quotas.fetch_room(it)).min(fetch.limits.max_bytes);
+    let quotas = context.quotas();
+    let quota = quotas.as_ref().and_then(|quotas| quotas.fetch_bytes.as_ref());
+    let max_bytes = quota.map_or(u32::MAX, |quota| node.quotas.fetch_room(quota)).min(fetch.limits.max_bytes);
     (fetch.limits.max_bytes, fetch.min_bytes) = (max_bytes, fetch.min_bytes.min(max_bytes));
 
     let failures = applied.failures(&context).await;
@@ -74,7 +72,7 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
         }
     }
     let bytes: f64 = results.values().flatten().flatten().map(|it| f64::from(it.data.length())).sum();
-    let pause = limited.map(|it| node.quotas.use_up(QuotaKey::ConsumerByteRate, &it, bytes, node.clock.monotonic()));
+    let pause = quota.map(|quota| node.quotas.use_up(quota, bytes, node.clock.monotonic()));
     respond(&context, &fetch.session, results, failures).and_pause(pause.unwrap_or_default())
 }
 

@@ -302,6 +302,17 @@ fn long_queue_is_written_before_anybody_asks() {
 }
 
 #[test]
+fn new_options_apply_to_the_next_append() {
+    let bench = Bench::new(LogOptions::default());
+    let log = bench.log();
+    bench.append(1, 2_000);
+
+    log.update_options(Arc::new(LogOptions { segment_bytes: 1_000, ..LogOptions::default() }));
+    let rejected = log.queue(&Append::from_client(plain(1, 2_000, 1), 0));
+    assert!(matches!(rejected, Err(StorageError::BatchTooLarge { segment_bytes: 1_000, .. })));
+}
+
+#[test]
 fn queue_of_a_deleted_log_is_refused() {
     let bench = Bench::new(LogOptions::default());
     let queued = bench.log().queue(&Append::from_client(plain(1, 10, 1), 0)).unwrap();

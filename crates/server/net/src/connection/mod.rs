@@ -1,0 +1,187 @@
+//! One connection: a single task that reads frames, starts their requests, and sends the responses in the order of the
+//! requests. [`Connection::poll_serve`] lists the steps.
+//!
+//! ```text
+//!  socket ──▶ Frames ──▶ Service::call ──▶ Pipeline ──▶ Outbox ──▶ socket
+//!             └────── receive.rs ──────┘   └─────── send.rs ───────┘
+//! ```
+//!
+//! `memory.rs` decides whether another request may start, and `timeouts.rs` closes a connection that takes too long.
+
+mod memory;
+mod receive;
+mod send;
+mod timeouts;
+
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use runtime::{Budget, Permit};
+use tokio::time::{Instant, Sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::timeouts::Timeouts;
+use crate::backlog::Backlog;
+use crate::end::End;
+use crate::frames::Frames;
+use crate::holdings::Holding;
+use crate::outbox::Outbox;
+use crate::pipeline::Pipeline;
+use crate::transport::Transport;
+use crate::turn::Turn;
+use crate::unsent::Unsent;
+use crate::wake_filter::WakeFilter;
+use crate::{Admission, Service};
+
+/// The limits of one connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Bounds {
+    pub(crate) frame_bytes: usize,
+    /// The lower limits that apply until the client has authenticated.
+    pub(crate) admission: Admission,
+    pub(crate) in_flight_requests: usize,
+    /// No request starts while this many bytes wait to be sent, which stops a client that does not read its responses.
+    pub(crate) outbox_bytes: usize,
+    pub(crate) idle_timeout: Option<Duration>,
+    pub(crate) request_budget: Budget,
+    pub(crate) response_budget: Budget,
+}
+
+pub(crate) struct Connection<'h, S: Service> {
+    service: Arc<S>,
+    session: Arc<S::Session>,
+    stream: Transport,
+    bounds: Bounds,
+
+    frames: Frames,
+    in_flight: Pipeline,
+    outbox: Outbox,
+    unsent: Unsent,
+
+    /// This connection's entry in the node's memory accounting.
+    holding: &'h Holding,
+    backlog: Backlog,
+    /// The next frame waits for memory from the request budget.
+    memory_request: Option<Pin<Box<dyn Future<Output = Permit> + Send>>>,
+    /// The connection comes from another node, and uses the budgets of peers.
+    is_peer: bool,
+
+    timeouts: Timeouts,
+    /// The client has exceeded a quota. No request starts before this timer expires.
+    throttle: Option<Pin<Box<Sleep>>>,
+    /// No more requests are read. The connection ends for this reason when its responses are sent.
+    ending: Option<End>,
+}
+
+impl<'h, S: Service> Connection<'h, S> {
+    pub(crate) fn new(
+        service: Arc<S>,
+        session: Arc<S::Session>,
+        stream: Transport,
+        bounds: Bounds,
+        holding: &'h Holding,
+    ) -> Connection<'h, S> {
+        let is_authenticated = service.is_admitted(&session);
+        let frames = if is_authenticated {
+            holding.admit();
+            Frames::new(bounds.frame_bytes, bounds.request_budget.clone())
+        } else {
+            let frame_bytes = bounds.admission.frame_bytes.min(bounds.frame_bytes);
+            Frames::unauthenticated(frame_bytes, bounds.admission.budget.clone())
+        };
+
+        let authentication_timeout = (!is_authenticated).then_some(bounds.admission.patience);
+        let timeouts = Timeouts::new(Instant::now(), bounds.idle_timeout, authentication_timeout);
+        let backlog = Backlog::new(bounds.response_budget.clone());
+
+        Connection {
+            service,
+            session,
+            stream,
+            bounds,
+            frames,
+            in_flight: Pipeline::default(),
+            outbox: Outbox::default(),
+            unsent: Unsent::default(),
+            holding,
+            backlog,
+            memory_request: None,
+            is_peer: false,
+            timeouts,
+            throttle: None,
+            ending: None,
+        }
+    }
+
+    /// Serves the connection until it ends.
+    ///
+    /// After `stop`, it reads no more requests. After `cut`, it does not wait for those in flight either.
+    pub(crate) async fn serve(mut self, stop: CancellationToken, cut: CancellationToken) -> End {
+        let stopping = pin!(stop.cancelled());
+        let cutting = pin!(cut.cancelled());
+        let mut stopping = WakeFilter::new(stopping);
+        let mut cutting = WakeFilter::new(cutting);
+
+        let end = poll_fn(|context| {
+            if cutting.is_ready(context) {
+                return Poll::Ready(End::Stopping);
+            }
+            if self.ending.is_none() && stopping.is_ready(context) {
+                self.ending = Some(End::Stopping);
+                self.service.stopping(&self.session);
+            }
+            match self.poll_serve(context) {
+                Ok(()) => Poll::Pending,
+                Err(end) => Poll::Ready(end),
+            }
+        })
+        .await;
+
+        if !matches!(end, End::Io(_)) {
+            tokio::select! {
+                biased;
+                () = self.stream.close() => {}
+                // Other connections may be waiting for this one's memory.
+                () = cut.cancelled() => {}
+            }
+        } else if self.ending.is_none() {
+            self.service.closed(&self.session);
+        }
+
+        // Every complete frame was started before the end of the stream was read, so what is left is incomplete.
+        if matches!(end, End::Peer) && self.frames.is_partial() { End::Torn } else { end }
+    }
+
+    /// Does everything that is possible without waiting. `Ok` means that the task will be woken when there is more to
+    /// do, and `Err` that the connection has ended.
+    fn poll_serve(&mut self, context: &mut Context<'_>) -> Result<(), End> {
+        self.check_timeouts(context)?;
+        self.in_flight.poll(context);
+        self.poll_throttle(context);
+
+        let mut turn = Turn::default();
+        loop {
+            let sent = self.send_responses(context)?;
+            if sent.is_ready()
+                && self.in_flight.is_empty()
+                && let Some(end) = self.ending.take()
+            {
+                return Err(end);
+            }
+
+            // A response may just have started a throttle time, whose end must wake this task.
+            self.poll_throttle(context);
+            self.report_memory();
+
+            if !self.may_receive(&turn, context) {
+                return Ok(());
+            }
+            if self.receive_requests(&mut turn, context)?.is_pending() {
+                return Ok(());
+            }
+        }
+    }
+}

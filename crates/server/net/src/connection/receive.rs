@@ -1,0 +1,159 @@
+//! From the socket to the handlers: reads frames, and starts their requests in order.
+
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use runtime::heap::Meter;
+use tokio::time::Instant;
+
+use super::Connection;
+use crate::Service;
+use crate::end::End;
+use crate::frames::Cut;
+use crate::turn::Turn;
+
+/// When requests that arrived together have allocated this much, their memory is reported before another one starts.
+const MAX_UNREPORTED_BYTES: isize = 1024 * 1024;
+
+impl<S: Service> Connection<'_, S> {
+    /// May the connection read and start more requests now? If not, whatever changes that wakes the task.
+    pub(super) fn may_receive(&mut self, turn: &Turn, context: &mut Context<'_>) -> bool {
+        if self.ending.is_some() || !self.can_start_request() {
+            // This connection could not use the memory now, and would block the connections that are queued behind it.
+            self.memory_request = None;
+            return false;
+        }
+        if self.holding.is_crowded() {
+            // The node is closing connections to free memory. Their tasks run first.
+            context.waker().wake_by_ref();
+            return false;
+        }
+        turn.poll_go_on(context).is_ready()
+    }
+
+    /// Reads once, and starts the requests that are complete. `Pending` means that the connection waits for more bytes,
+    /// or for the memory of a frame.
+    pub(super) fn receive_requests(&mut self, turn: &mut Turn, context: &mut Context<'_>) -> Result<Poll<()>, End> {
+        let received = self.charging_new_requests(|connection| connection.poll_receive(turn, context));
+
+        match received {
+            Poll::Ready(Ok(())) => Ok(Poll::Ready(())),
+            // No response can reach the client any more.
+            Poll::Ready(Err(end @ End::Io(_))) => Err(end),
+            Poll::Ready(Err(end)) => {
+                self.linger(end, context)?;
+                Ok(Poll::Ready(()))
+            }
+            Poll::Pending => {
+                // Even without a new request, TLS may have its own messages to send, and a buffer may have grown.
+                if self.stream.plain().is_none() || self.frames.is_partial() {
+                    let _ = self.send_responses(context)?;
+                    self.report_memory();
+                }
+                Ok(Poll::Pending)
+            }
+        }
+    }
+
+    fn poll_receive(&mut self, turn: &mut Turn, context: &mut Context<'_>) -> Poll<Result<(), End>> {
+        if let Some(memory_request) = &mut self.memory_request {
+            let permit = ready!(memory_request.as_mut().poll(context));
+            self.memory_request = None;
+            self.frames.grant(permit);
+        }
+
+        // Frames that were read while the pipeline was full come first.
+        if self.frames.is_partial() && self.start_requests(context)? > 0 {
+            self.frames.release_if_empty();
+            // The next frame's timeout starts now: so far it has waited for the broker, not for the client.
+            self.timeouts.track_frame(self.frames.is_partial(), true, Instant::now());
+            return Poll::Ready(Ok(()));
+        }
+        if self.memory_request.is_some() {
+            // It is new, and the next round polls it.
+            return Poll::Ready(Ok(()));
+        }
+
+        let bytes = ready!(self.poll_read(context))?;
+        let now = Instant::now();
+        self.timeouts.last_active = now;
+        turn.note_read(bytes);
+        self.service.received(bytes);
+
+        let started = self.start_requests(context)?;
+        self.frames.release_if_empty();
+        self.timeouts.track_frame(self.frames.is_partial(), started > 0, now);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads at least one byte.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, End>> {
+        // An idle connection must not get a buffer.
+        ready!(self.stream.poll_read_ready(context))?;
+
+        match self.frames.read_with(|buffer| self.stream.poll_read(context, buffer)) {
+            Poll::Ready(Ok(0)) => Poll::Ready(Err(End::Peer)),
+            Poll::Ready(Ok(bytes)) => Poll::Ready(Ok(bytes)),
+            Poll::Ready(Err(error)) => Poll::Ready(Err(End::Io(error))),
+            Poll::Pending => {
+                self.frames.release_if_empty();
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Starts the requests whose frames are complete, as far as the limits allow, and returns their number.
+    fn start_requests(&mut self, context: &mut Context<'_>) -> Result<usize, End> {
+        let first_new = self.in_flight.len();
+        let meter = Meter::start();
+        let mut started = 0;
+        let mut invalid_frame = None;
+
+        while self.can_start_request() && meter.taken() < MAX_UNREPORTED_BYTES {
+            self.update_limits();
+            match self.frames.cut() {
+                Ok(Cut::Frame(frame)) => {
+                    started += 1;
+                    self.start_request(frame, context);
+                    if self.ending.is_some() {
+                        break;
+                    }
+                }
+                Ok(Cut::WantsBudget(bytes)) => {
+                    let budget = self.frames.budget().clone();
+                    self.memory_request = Some(Box::pin(async move { budget.acquire(bytes).await }));
+                    break;
+                }
+                Ok(Cut::Incomplete) => break,
+                Err(error) => {
+                    invalid_frame = Some(error);
+                    break;
+                }
+            }
+        }
+
+        // Produce requests have only queued their batches so far. They are written together, even if an invalid frame
+        // follows, and the second poll finds the results.
+        if started > 0 {
+            self.service.settle(&self.session);
+            self.in_flight.poll_new(first_new, context);
+        }
+
+        match invalid_frame {
+            Some(error) => Err(End::Frame(error)),
+            None => Ok(started),
+        }
+    }
+
+    /// Runs a request until it first waits. This part of all requests therefore runs in the order of their arrival.
+    fn start_request(&mut self, frame: Bytes, context: &mut Context<'_>) {
+        let api_key = self.service.kind(&frame);
+        let mut reply = self.service.call(&self.session, frame);
+
+        match reply.as_mut().poll(context) {
+            Poll::Ready(response) if self.in_flight.is_empty() => self.queue_response(api_key, response),
+            Poll::Ready(response) => self.in_flight.push_completed(api_key, response),
+            Poll::Pending => self.in_flight.push_running(api_key, reply),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! From the handlers to the socket: sends responses in the order of their requests, and applies their throttle time.
+
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use super::Connection;
+use crate::end::End;
+use crate::pipeline::Pipeline;
+use crate::{Answer, Segments, Service};
+
+impl<S: Service> Connection<'_, S> {
+    /// Sends the responses that are next in order, as far as the socket takes them. `Ready` means that it took all.
+    pub(super) fn send_responses(&mut self, context: &mut Context<'_>) -> Result<Poll<()>, End> {
+        while let Some((api_key, response)) = self.in_flight.pop_completed() {
+            self.queue_response(api_key, response);
+        }
+
+        let queued_bytes = self.outbox.bytes();
+        if queued_bytes == 0 {
+            // TLS may still hold encrypted bytes.
+            return Ok(self.stream.poll_flush(context)?);
+        }
+
+        let sent = self.outbox.poll_send(&mut self.stream, context);
+        let unsent_bytes = self.outbox.bytes();
+        if unsent_bytes < queued_bytes {
+            self.service.sent(queued_bytes - unsent_bytes);
+            self.note_response_read();
+        }
+        self.unsent.sent(unsent_bytes, Instant::now, |api_key, delay| self.service.sent_late(api_key, delay));
+        Ok(sent?)
+    }
+
+    /// Moves a response to the outbox. Those of all earlier requests are there already.
+    pub(super) fn queue_response(&mut self, api_key: i16, response: Answer) {
+        match response {
+            Answer::Send(segments) => self.queue_segments(api_key, segments),
+            Answer::Nothing => {}
+            Answer::Last(segments) => {
+                self.queue_segments(api_key, segments);
+                self.reject_later_requests();
+            }
+            Answer::Close => self.reject_later_requests(),
+            Answer::Pause(response, throttle_time) => {
+                self.queue_response(api_key, *response);
+                self.start_throttle(throttle_time);
+            }
+        }
+    }
+
+    fn queue_segments(&mut self, api_key: i16, segments: Segments) {
+        let bytes_before = self.outbox.bytes();
+        for segment in segments {
+            self.outbox.push(segment);
+        }
+        self.unsent.push(api_key, self.outbox.bytes() - bytes_before);
+    }
+
+    /// Drops the requests in flight. The connection ends when the outbox is empty.
+    fn reject_later_requests(&mut self) {
+        self.in_flight = Pipeline::default();
+        self.ending = Some(End::Rejected);
+    }
+
+    /// The response is not delayed, only the next request is (KIP-219).
+    fn start_throttle(&mut self, throttle_time: Duration) {
+        let deadline = Instant::now() + throttle_time;
+        if self.throttle.as_ref().is_none_or(|current| current.deadline() < deadline) {
+            self.throttle = Some(Box::pin(sleep_until(deadline)));
+        }
+    }
+
+    /// Ends a throttle time that has passed.
+    pub(super) fn poll_throttle(&mut self, context: &mut Context<'_>) {
+        if let Some(throttle) = &mut self.throttle
+            && throttle.as_mut().poll(context).is_ready()
+        {
+            self.throttle = None;
+            // The client could not complete its frame meanwhile.
+            self.timeouts.restart_frame(Instant::now());
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Closes a connection that is idle, does not authenticate, lingers, or stalls while it holds memory that others need.
+//!
+//! One timer serves all of these. Requests only note the time, and the deadlines are worked out when the timer expires,
+//! so a busy connection does not touch the timer.
+
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::Connection;
+use crate::Service;
+use crate::end::End;
+
+/// While others wait for memory, a client has this long to complete a frame, or to read some of its responses.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a connection is checked that has an incomplete frame or many unread responses, or that lingers.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A client that has closed its side has this long to read the remaining responses.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Keeps the timer from spinning when the idle timeout has passed, but a request is still in flight.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// For a connection without any deadline.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// The timer, and the times from which the deadlines follow.
+pub(super) struct Timeouts {
+    timer: Pin<Box<Sleep>>,
+    /// When the client last sent or read something.
+    pub(super) last_active: Instant,
+    /// `None` once the client has authenticated, or if it does not have to.
+    pub(super) authentication_deadline: Option<Instant>,
+    /// Since when the connection has waited for the rest of a frame.
+    incomplete_since: Option<Instant>,
+}
+
+impl Timeouts {
+    pub(super) fn new(now: Instant, idle: Option<Duration>, authentication: Option<Duration>) -> Timeouts {
+        let first_check = idle.into_iter().chain(authentication).min().unwrap_or(STALL_CHECK_INTERVAL);
+        Timeouts {
+            timer: Box::pin(sleep_until(now + first_check)),
+            last_active: now,
+            authentication_deadline: authentication.map(|timeout| now + timeout),
+            incomplete_since: None,
+        }
+    }
+
+    /// Starts or ends the timeout of the next frame. `is_new` means that a frame was completed since the last call.
+    pub(super) fn track_frame(&mut self, is_incomplete: bool, is_new: bool, now: Instant) {
+        if !is_incomplete {
+            self.incomplete_since = None;
+        } else if is_new || self.incomplete_since.is_none() {
+            self.incomplete_since = Some(now);
+            self.watch_for_stall(now);
+        }
+    }
+
+    /// Gives an incomplete frame its full timeout again.
+    pub(super) fn restart_frame(&mut self, now: Instant) {
+        if let Some(since) = &mut self.incomplete_since {
+            *since = now;
+        }
+    }
+
+    pub(super) fn watch_for_stall(&mut self, now: Instant) {
+        self.check_by(now + STALL_CHECK_INTERVAL);
+    }
+
+    fn check_by(&mut self, latest: Instant) {
+        if self.timer.deadline() > latest {
+            self.timer.as_mut().reset(latest);
+        }
+    }
+}
+
+impl<S: Service> Connection<'_, S> {
+    /// Fails if a timeout has expired.
+    pub(super) fn check_timeouts(&mut self, context: &mut Context<'_>) -> Result<(), End> {
+        while self.timeouts.timer.as_mut().poll(context).is_ready() {
+            let now = Instant::now();
+            if self.frame_waits_for_broker() {
+                self.timeouts.restart_frame(now);
+            }
+            self.backlog.note_sent(self.outbox.total_sent(), now);
+            // The client may have authenticated with its last request.
+            self.update_limits();
+
+            if let Some(end) = self.expired_timeout(now) {
+                return Err(end);
+            }
+            let next_check = self.next_check(now);
+            self.timeouts.timer.as_mut().reset(next_check);
+        }
+        Ok(())
+    }
+
+    /// Stops reading. The client still gets the responses to the requests in flight.
+    pub(super) fn linger(&mut self, end: End, context: &mut Context<'_>) -> Result<(), End> {
+        if matches!(end, End::Peer) {
+            self.service.closed(&self.session);
+        }
+        self.ending = Some(end);
+
+        let now = Instant::now();
+        self.timeouts.last_active = now;
+        self.timeouts.timer.as_mut().reset(now + LINGER_TIMEOUT);
+        // The poll makes the timer wake this task.
+        self.check_timeouts(context).map_err(|_| End::Peer)
+    }
+
+    /// A client that reads a response is not idle. Reading does not extend the linger time.
+    pub(super) fn note_response_read(&mut self) {
+        if self.ending.is_some() {
+            return;
+        }
+
+        let now = Instant::now();
+        self.timeouts.last_active = now;
+        // The request may have given the session a shorter idle timeout than the timer is set for.
+        if let Some(idle_timeout) = self.service.idle_timeout(&self.session) {
+            self.timeouts.check_by(now + idle_timeout);
+        }
+    }
+
+    /// The time for which the broker does not read is not held against the client. The exception is a client that
+    /// causes this by not reading its responses, while its frame holds memory.
+    fn frame_waits_for_broker(&self) -> bool {
+        let is_client_at_fault = self.outbox.bytes() > 0 && self.frames.holds_budget();
+        self.memory_request.is_some() || (!self.can_start_request() && !is_client_at_fault)
+    }
+
+    fn expired_timeout(&self, now: Instant) -> Option<End> {
+        let is_stalled = |since: Option<Instant>| since.is_some_and(|since| now - since > STALL_TIMEOUT);
+        let inactive = now - self.timeouts.last_active;
+
+        if self.is_half_closed() && inactive >= LINGER_TIMEOUT {
+            Some(End::Peer)
+        } else if is_stalled(self.timeouts.incomplete_since) && self.frames.budget().is_contended() {
+            Some(End::Stalled)
+        } else if is_stalled(self.backlog.unread_since()) && self.bounds.response_budget.is_contended() {
+            Some(End::UnreadResponses)
+        } else if self.timeouts.authentication_deadline.is_some_and(|deadline| now >= deadline) {
+            Some(End::AuthenticationTimeout)
+        } else if self.in_flight.is_empty() && self.idle_timeout().is_some_and(|timeout| inactive >= timeout) {
+            Some(End::Idle)
+        } else {
+            None
+        }
+    }
+
+    fn next_check(&self, now: Instant) -> Instant {
+        let may_stall = self.timeouts.incomplete_since.is_some() || self.backlog.is_large();
+        let next = if may_stall || self.is_half_closed() {
+            now + STALL_CHECK_INTERVAL
+        } else if let Some(idle_timeout) = self.idle_timeout() {
+            (self.timeouts.last_active + idle_timeout).max(now + MIN_CHECK_INTERVAL)
+        } else {
+            now + MAX_CHECK_INTERVAL
+        };
+
+        self.timeouts.authentication_deadline.map_or(next, |deadline| next.min(deadline))
+    }
+
+    /// The listener's or the session's, whichever is shorter.
+    fn idle_timeout(&self) -> Option<Duration> {
+        self.bounds.idle_timeout.into_iter().chain(self.service.idle_timeout(&self.session)).min()
+    }
+
+    fn is_half_closed(&self) -> bool {
+        matches!(self.ending, Some(End::Peer))
+    }
+}

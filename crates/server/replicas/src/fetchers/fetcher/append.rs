@@ -1,0 +1,188 @@
+//! Step 5 of a fetcher: appends the records of each partition, or truncates its log where the leader's differs.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use types::{ErrorCode, NO_OFFSET, Offset};
+use wire::{Records, fetch_response};
+
+use super::Fetcher;
+use super::backoff::PartitionError;
+use super::referrals::Downloaded;
+use crate::fetchers::{Followed, Key, log_starts, messages};
+use crate::partition::{Diskless, Partition, Tiered};
+use crate::peers::PeerError;
+
+/// The logs have the records of a response. What remains is done once for all partitions, and the lists are usually empty.
+#[derive(Default)]
+pub(super) struct Appended {
+    bytes: usize,
+    max_lag: i64,
+    truncated: Vec<Arc<Partition>>,
+    moved_log_starts: Vec<(Key, Followed)>,
+    throttled: Vec<Key>,
+}
+
+impl Fetcher {
+    pub(super) async fn append_partitions(&mut self, downloaded: Downloaded) -> Result<Appended, PeerError> {
+        let Downloaded { response, referrals, memory } = downloaded;
+        let mut appended = Appended::default();
+
+        for topic in response.responses {
+            for fetched in topic.partitions {
+                let key = (topic.topic_id, fetched.partition_index);
+                let Some(followed) = self.partitions.get(&key).cloned() else { continue };
+                let stored_end = referrals.get(&key).map_or(NO_OFFSET, |referral| referral.stored_end);
+
+                let result = match ErrorCode::from_code(fetched.error_code) {
+                    ErrorCode::None => {
+                        let append = || self.append(&followed, &fetched, stored_end);
+                        self.mailbox.write(&key, append).unwrap_or(Ok(0))
+                    }
+                    ErrorCode::OffsetOutOfRange => Box::pin(self.move_into_range(&key, &followed)).await?.map(|()| 0),
+                    ErrorCode::OffsetMovedToTieredStorage => self.skip_remote(&key, &followed).map(|()| 0),
+                    code => Err(PartitionError::Leader(code)),
+                };
+                self.note_partition(&mut appended, key, followed, fetched.high_watermark, result);
+            }
+        }
+
+        drop(memory);
+        Ok(appended)
+    }
+
+    /// Stores what the next fetch must not confirm before it is on the disk, and updates the throttle and the metrics.
+    pub(super) fn finish_response(&mut self, appended: Appended) {
+        for partition in &appended.truncated {
+            partition.finish_truncation();
+        }
+        if !appended.moved_log_starts.is_empty() {
+            for (key, followed, result) in log_starts::store(&self.parts, appended.moved_log_starts) {
+                match result {
+                    Ok(()) => self.note_success(key, &followed),
+                    Err(error) => self.delay_partition(key, &followed, &PartitionError::Local(error.into())),
+                }
+            }
+        }
+        self.throttle(appended.throttled);
+
+        self.parts.metrics.bytes_in.add(appended.bytes as u64);
+        self.parts.metrics.fetches.add(1);
+        self.mailbox.max_lag.store(appended.max_lag, Ordering::Relaxed);
+        if appended.bytes == 0 {
+            self.allowance.free_buffer(self.connection.as_mut());
+        }
+    }
+
+    /// Returns the bytes appended. `stored_end` is the offset below which the bucket has a diskless partition's records.
+    fn append(
+        &self,
+        (partition, epoch): &Followed,
+        fetched: &fetch_response::Partition,
+        stored_end: Offset,
+    ) -> Result<usize, PartitionError> {
+        let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
+        let records = match &fetched.records {
+            Some(Records::Bytes(records)) => records,
+            _ => &Bytes::new(),
+        };
+        let is_diverging = fetched.diverging_epoch.epoch >= 0;
+        let must_move_from = (is_diverging || !records.is_empty()).then(|| partition.position(*epoch));
+
+        if is_diverging {
+            let common = (fetched.diverging_epoch.epoch, fetched.diverging_epoch.end_offset);
+            tasks::block_in_place(|| partition.truncate_diverging(*epoch, directory, common))?;
+        } else {
+            partition.append_fetched(*epoch, directory, records, fetched)?;
+            Diskless::of(partition).update(|state, log| state.note_leaders_stored_end(stored_end, log));
+        }
+
+        // The same fetch would get the same response at once, so the partition backs off.
+        if must_move_from.is_some_and(|before| partition.position(*epoch) == before) {
+            return Err(PartitionError::NoProgress);
+        }
+        Ok(records.len())
+    }
+
+    /// `result` has the bytes appended.
+    fn note_partition(
+        &mut self,
+        appended: &mut Appended,
+        key: Key,
+        followed: Followed,
+        high_watermark: Offset,
+        result: Result<usize, PartitionError>,
+    ) {
+        let (partition, _) = &followed;
+        if partition.has_pending_truncation() {
+            appended.truncated.push(partition.clone());
+        }
+        let lag = high_watermark.saturating_sub(partition.log_end());
+        appended.max_lag = appended.max_lag.max(lag);
+
+        let bytes = match result {
+            Ok(bytes) => bytes,
+            Err(error) => return self.delay_partition(key, &followed, &error),
+        };
+        appended.bytes += bytes;
+        self.count_reassignment(partition, bytes);
+        if self.charge_throttle(partition, bytes, lag) {
+            appended.throttled.push(key);
+        }
+
+        if partition.has_unstored_log_start() {
+            appended.moved_log_starts.push((key, followed));
+        } else {
+            self.note_success(key, &followed);
+        }
+    }
+
+    /// The next fetch has the partition's new position.
+    fn note_success(&mut self, key: Key, (partition, epoch): &Followed) {
+        if !self.stuck.is_empty() {
+            self.stuck.remove(&key);
+        }
+        self.session.set(key, partition.position(*epoch));
+    }
+
+    fn count_reassignment(&self, partition: &Partition, bytes: usize) {
+        let parts = &self.parts;
+        if partition.has_adding_replicas()
+            && parts.cluster.is_adding(parts.options.node, partition.topic_id(), partition.number())
+        {
+            parts.metrics.reassignment_bytes_in.add(bytes as u64);
+        }
+    }
+
+    /// After OFFSET_OUT_OF_RANGE, asks the leader for its offsets. The outer error is that of the connection.
+    async fn move_into_range(
+        &mut self,
+        key: &Key,
+        (partition, epoch): &Followed,
+    ) -> Result<Result<(), PartitionError>, PeerError> {
+        let parts = &self.parts;
+        let connection = self.connection.as_mut().ok_or(PeerError::Closed)?;
+        let range = messages::offset_range(connection, parts.options.node, partition, *epoch);
+        let range = tasks::timeout(parts.options.socket_timeout, range).await.ok_or(PeerError::TimedOut)??;
+
+        Ok(range.map_err(PartitionError::Leader).and_then(|range| {
+            let directory = parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
+            let before = partition.log_end();
+            let write = || tasks::block_in_place(|| partition.move_into_range(*epoch, directory, range));
+            self.mailbox.write(key, write).transpose()?;
+            if partition.log_end() == before { Err(PartitionError::NoProgress) } else { Ok(()) }
+        }))
+    }
+
+    /// After OFFSET_MOVED_TO_TIERED_STORAGE, continues behind the records that only the object store has.
+    fn skip_remote(&self, key: &Key, (partition, epoch): &Followed) -> Result<(), PartitionError> {
+        let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
+        let write = || tasks::block_in_place(|| Tiered::of(partition).skip_remote(*epoch, directory));
+
+        match self.mailbox.write(key, write).transpose()? {
+            Some(false) => Err(PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage)),
+            Some(true) | None => Ok(()),
+        }
+    }
+}

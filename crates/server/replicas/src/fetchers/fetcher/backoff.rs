@@ -1,0 +1,64 @@
+//! What a fetcher does after an error: of the connection, which delays all partitions, or of one partition.
+
+use conditions::table::logs::{LEADER_UNREACHABLE, REPLICA_STUCK};
+use types::ErrorCode;
+
+use super::Fetcher;
+use crate::fetchers::{Followed, Key};
+use crate::partition::AppendError;
+use crate::peers::PeerError;
+
+/// Errors of one partition in a row after which its condition is raised. Fewer are normal during a change of leader.
+const ERRORS_BEFORE_CONDITION: u32 = 5;
+
+/// Why one partition of a response was not applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PartitionError {
+    #[error("the leader returned {0}")]
+    Leader(ErrorCode),
+    #[error(transparent)]
+    Local(#[from] AppendError),
+    #[error("the fetched records do not start at this replica's log end offset")]
+    NoProgress,
+}
+
+impl Fetcher {
+    pub(super) async fn back_off(&mut self, error: &PeerError) {
+        self.parts.detector.check(self.leader);
+        if *error == PeerError::TimedOut {
+            self.max_silence = (self.max_silence * 2).min(self.parts.options.socket_timeout);
+        }
+        if matches!(error, PeerError::Closed | PeerError::Refused) {
+            self.parts.lost.lost(self.leader, *error == PeerError::Refused);
+        }
+
+        let condition = LEADER_UNREACHABLE.because(error).node(self.leader);
+        let delay = match error {
+            PeerError::Misconfigured(_) | PeerError::Unsupported(_) => self.retry.lasting(condition),
+            _ => self.retry.passing(condition),
+        };
+        if self.retry.failures() > 1 {
+            tasks::timeout(delay, self.mailbox.changed.notified()).await;
+        }
+    }
+
+    /// Leaves a partition out of the next fetches, and raises its condition if it keeps failing.
+    pub(super) fn delay_partition(&mut self, key: Key, (partition, epoch): &Followed, error: &PartitionError) {
+        let now = self.parts.clock.monotonic();
+        let errors = self.session.delay(&key, partition.position(*epoch), self.parts.options.max_backoff, now);
+        if errors < ERRORS_BEFORE_CONDITION {
+            return;
+        }
+
+        let hint = match error {
+            PartitionError::Leader(ErrorCode::TopicAuthorizationFailed) => {
+                "; this broker's principal needs ClusterAction"
+            }
+            PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage) => "; run `vltava store check` here",
+            _ => "",
+        };
+        let condition = REPLICA_STUCK.because(format_args!("fetching from broker {}: {error}{hint}", self.leader));
+        let raiser = self.stuck.entry(key).or_insert_with(|| self.parts.conditions.raiser());
+        raiser.raise(condition.partition(partition.topic_name(), partition.number()));
+    }
+}

@@ -1,0 +1,146 @@
+//! Step 3 of a fetcher: sends the fetch to the leader, and waits for the response.
+
+use std::time::Duration;
+
+use types::ErrorCode;
+use wire::{Api, ApiVersionsRequest, FetchRequest, FetchResponse};
+
+use super::Fetcher;
+use super::fsync::Flushed;
+use super::plan::PlannedFetch;
+use crate::fetchers::{Mailbox, messages};
+use crate::peers::{Address, PeerError, Role};
+
+/// When a response is this late, the failure detector checks whether the leader can be reached.
+const CHECK_AFTER: Duration = Duration::from_millis(500);
+
+/// A response that continues the fetch session. Its partitions can still have errors.
+pub(super) struct Accepted(pub(super) FetchResponse);
+
+impl Fetcher {
+    /// `None` if the fetch was abandoned for new partitions, or if the leader has lost the session.
+    pub(super) async fn exchange(&mut self, flushed: Flushed) -> Result<Option<Accepted>, PeerError> {
+        let Flushed(planned) = flushed;
+        let Some(response) = self.request_with_timeout(&planned).await? else {
+            self.connection = None;
+            return Ok(None);
+        };
+
+        let is_incremental = planned.content.session_epoch != 0;
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => {
+                self.session.accepted(response.session_id);
+                Ok(Some(Accepted(response)))
+            }
+            ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch if is_incremental => {
+                self.session.reset();
+                Ok(None)
+            }
+            code => Err(PeerError::Unreachable(format!("the leader returned {code}"))),
+        }
+    }
+
+    /// Reports a late response to the failure detector, and gives up after `replica.socket.timeout.ms`.
+    async fn request_with_timeout(&mut self, planned: &PlannedFetch) -> Result<Option<FetchResponse>, PeerError> {
+        let parts = self.own_parts.clone();
+        let alarm = self.alarm.clone();
+        let leader = self.leader;
+        let socket_timeout = parts.options.socket_timeout;
+        let due = tasks::now() + planned.max_wait;
+
+        let overdue = async {
+            alarm.at(due + CHECK_AFTER.min(socket_timeout)).await;
+            parts.detector.check(leader);
+            tasks::sleep_until(due + socket_timeout).await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.request(planned) => response?,
+            () = overdue => return Err(PeerError::TimedOut),
+        };
+        let Some(response) = response else { return Ok(None) };
+
+        let delay = tasks::now().saturating_duration_since(due);
+        if delay >= CHECK_AFTER {
+            parts.detector.reached(leader);
+        }
+        if delay < parts.options.max_silence {
+            self.max_silence = parts.options.max_silence;
+        }
+        Ok(Some(response))
+    }
+
+    /// `None` if the fetch was abandoned for new partitions.
+    async fn request(&mut self, planned: &PlannedFetch) -> Result<Option<FetchResponse>, PeerError> {
+        // An incremental fetch needs the connection that has its session.
+        let is_incremental = planned.content.session_epoch != 0;
+        let is_connected = self.connection.as_ref().is_some_and(|it| is_incremental || !it.is_expiring());
+        // Boxed, because connecting is rare and its future is large.
+        if !is_connected && !Box::pin(self.connect()).await? {
+            return Ok(None);
+        }
+
+        let version = self.connection.as_ref().ok_or(PeerError::Closed)?.version(Api::Fetch)?;
+        if version < messages::MIN_FETCH_VERSION {
+            return Err(PeerError::Unsupported(Api::Fetch));
+        }
+        let request = self.build_request(planned, version);
+
+        let connection = self.connection.as_mut().ok_or(PeerError::Closed)?;
+        let alarm = &self.alarm;
+        let silence = planned.max_wait + self.max_silence;
+        connection.send(version, &request).await?;
+        tokio::select! {
+            biased;
+            response = self.allowance.receive::<FetchRequest>(connection, version, silence, alarm) => {
+                return response.map(Some);
+            }
+            () = has_new_partitions(&self.mailbox) => {}
+        }
+
+        // A parked fetch would hide the new partitions. Vltava releases it when another request arrives.
+        if !connection.is_vltava() {
+            return Ok(None);
+        }
+        connection.send(0, &ApiVersionsRequest::default()).await?;
+        let response = self.allowance.receive::<FetchRequest>(connection, version, silence, alarm).await?;
+        connection.receive_unless_silent::<ApiVersionsRequest>(0, silence, alarm).await?;
+        Ok(Some(response))
+    }
+
+    /// Returns false if new partitions arrived first.
+    async fn connect(&mut self) -> Result<bool, PeerError> {
+        let parts = &self.parts;
+        let address = Address::of_broker(&parts.cluster.image(), self.leader, &parts.options.listener)?;
+        let connection = tokio::select! {
+            biased;
+            connection = parts.peers.connect(Role::Broker, &address) => connection?,
+            () = tasks::sleep(self.max_silence) => return Err(PeerError::TimedOut),
+            () = has_new_partitions(&self.mailbox) => return Ok(false),
+        };
+
+        parts.lost.found(self.leader);
+        // An expiring connection has stayed open until now, or the leader would suspect this follower.
+        self.connection = Some(connection);
+        Ok(true)
+    }
+
+    fn build_request(&self, planned: &PlannedFetch, version: i16) -> FetchRequest {
+        let parts = &self.parts;
+        let broker_epoch = parts.cluster.broker_epoch();
+        let mut request =
+            messages::fetch_request(&planned.content, &parts.options, broker_epoch, planned.max_wait, version);
+
+        request.max_bytes = request.max_bytes.min(self.allowance.max_bytes());
+        request.min_bytes = request.min_bytes.min(request.max_bytes);
+        self.offer_download(&mut request);
+        request
+    }
+}
+
+/// Returns when a partition has been added, or has a new epoch.
+async fn has_new_partitions(mailbox: &Mailbox) {
+    while !mailbox.changes.lock().values().any(Option::is_some) {
+        mailbox.changed.notified().await;
+    }
+}

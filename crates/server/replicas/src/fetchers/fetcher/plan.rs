@@ -1,0 +1,85 @@
+//! Step 1 of a fetcher: takes over the changes of its partitions, and decides what the next fetch contains.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use replication::SessionFetch;
+
+use super::Fetcher;
+use crate::fetchers::Key;
+use crate::peers::Connection;
+
+/// A fetcher whose partitions all back off for longer closes its connection, so that the leader stops waiting for it.
+const MAX_CONNECTED_BACKOFF: Duration = Duration::from_millis(200);
+
+pub(super) enum Plan {
+    Fetch(PlannedFetch),
+    /// No partition can be fetched now. One that backs off or is throttled is due after this time.
+    Wait(Option<Duration>),
+}
+
+pub(super) struct PlannedFetch {
+    pub(super) content: SessionFetch<Key>,
+    pub(super) max_wait: Duration,
+}
+
+impl Fetcher {
+    pub(super) fn apply_changes(&mut self) {
+        let changes = std::mem::take(&mut *self.mailbox.changes.lock());
+        for (key, change) in changes {
+            // A partition starts without its backoff under a new epoch.
+            self.remove(&key);
+            if let Some((partition, epoch)) = change {
+                self.session.set(key, partition.position(epoch));
+                self.partitions.insert(key, (partition, epoch));
+            }
+        }
+        self.allowance.set_active(!self.partitions.is_empty());
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) {
+        self.session.remove(key);
+        self.partitions.remove(key);
+        self.throttled.remove(key);
+        self.stuck.remove(key);
+        if self.partitions.is_empty() {
+            self.retry.succeeded();
+        }
+    }
+
+    pub(super) fn plan_fetch(&mut self) -> Plan {
+        // The leader keeps the session with the connection.
+        if self.connection.as_ref().is_none_or(Connection::is_expiring) {
+            self.session.reset();
+        }
+
+        let now = self.parts.clock.monotonic();
+        let throttled_until = self.resume_throttled(now);
+        let content = self.session.next_fetch(now);
+        self.mailbox.failed.store(self.session.delayed_count(), Ordering::Relaxed);
+
+        let next_due = self.session.deadline().into_iter().chain(throttled_until).min();
+        let next_retry = next_due.map(|due| due.saturating_sub(now));
+        let Some(content) = content else { return Plan::Wait(next_retry) };
+
+        // A parked fetch must not delay a partition that is due. The request truncates the time to milliseconds.
+        let max_wait = self.parts.options.max_wait;
+        let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
+        Plan::Fetch(PlannedFetch { content, max_wait })
+    }
+
+    pub(super) async fn wait_for_partitions(&mut self, next_retry: Option<Duration>) {
+        if self.throttled.is_empty() {
+            self.mailbox.max_lag.store(0, Ordering::Relaxed);
+            if next_retry.is_none_or(|wait| wait > MAX_CONNECTED_BACKOFF) {
+                self.connection = None;
+            }
+        }
+        self.allowance.free_buffer(self.connection.as_mut());
+
+        match next_retry {
+            Some(wait) => drop(tasks::timeout(wait, self.mailbox.changed.notified()).await),
+            None => self.mailbox.changed.notified().await,
+        }
+    }
+}

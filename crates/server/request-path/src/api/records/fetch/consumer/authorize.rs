@@ -1,0 +1,104 @@
+//! Step 2 of a consumer's Fetch: finds each topic of the session, and checks that the client may read it.
+//!
+//! Every request does this, also for the topics that it does not list. The connection's cache has the usual result.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::MutexGuard;
+use replicas::fetch_sessions::{Access, Consumer, ConsumerPartitions, ConsumerTopic, TopicRef};
+use replicas::partition::Topic;
+use security::Operation;
+use types::ErrorCode;
+
+use super::session::ConsumerFetch;
+use crate::request::{TopicKey, Unavailable};
+
+const DENIED: Access = Access::Rejected(ErrorCode::TopicAuthorizationFailed);
+
+/// A fetch whose session has this connection's access to each topic.
+pub(super) struct Authorized<'f> {
+    pub(super) fetch: &'f ConsumerFetch<'f>,
+}
+
+impl<'f> Authorized<'f> {
+    /// Locks the session for a read.
+    pub(super) fn lock(&self) -> MutexGuard<'f, Consumer> {
+        let mut consumer = self.fetch.consumer.lock();
+        // Another request can use a session while this one waits, even that of another principal.
+        if consumer.partitions.authorized_for != self.fetch.context.session.id() {
+            authorize_topics(self.fetch, &mut consumer.partitions);
+        }
+        consumer
+    }
+}
+
+pub(super) fn authorize<'f>(fetch: &'f ConsumerFetch<'f>) -> Authorized<'f> {
+    authorize_topics(fetch, &mut fetch.consumer.lock().partitions);
+    Authorized { fetch }
+}
+
+fn authorize_topics(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitions) {
+    let mut has_changed = false;
+    for topic in partitions.topics.values_mut() {
+        let (access, local) = look_up(fetch, topic);
+        if topic.name.is_none() {
+            topic.name = local.as_ref().map(|local| local.name().into());
+        }
+
+        let local = local.as_ref().map_or_else(Weak::new, Arc::downgrade);
+        let stays_allowed = matches!(access, Access::Allowed) && local.ptr_eq(&topic.local);
+        // Only the partitions of an allowed topic can be idle.
+        has_changed |= matches!(topic.access, Access::Allowed) && !stays_allowed;
+        topic.access = access;
+        topic.local = local;
+    }
+
+    partitions.authorized_for = fetch.context.session.id();
+    if has_changed {
+        partitions.activate_all();
+    }
+}
+
+/// Returns a denied topic too, because its metrics count the failure.
+fn look_up(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic) -> (Access, Option<Arc<Topic>>) {
+    if fetch.claims_to_be_replica {
+        return (DENIED, local_topic(fetch, &topic.reference));
+    }
+
+    let key = match &topic.reference {
+        TopicRef::Id(id) => TopicKey::Id(*id),
+        TopicRef::Name(name) => TopicKey::Name(name.as_str()),
+    };
+    match fetch.context.allowed_topic(key, Operation::Read, topic.partitions) {
+        Ok(local) => (Access::Allowed, Some(local)),
+        Err(Unavailable::Denied) => (DENIED, local_topic(fetch, &topic.reference)),
+        Err(Unavailable::NotHere) => (missing_topic_access(fetch, topic), None),
+    }
+}
+
+fn local_topic(fetch: &ConsumerFetch<'_>, reference: &TopicRef) -> Option<Arc<Topic>> {
+    let local = &fetch.context.node.broker().partitions;
+    match reference {
+        TopicRef::Id(id) => local.topic_by_id(*id),
+        TopicRef::Name(name) => local.topic(name),
+    }
+}
+
+/// A client without the permission must not learn whether a name exists.
+#[cold]
+fn missing_topic_access(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic) -> Access {
+    let name = match (&topic.reference, &topic.name) {
+        (TopicRef::Name(name), _) => name.as_str(),
+        (TopicRef::Id(_), Some(name)) if fetch.is_incremental() => name.as_str(),
+        (TopicRef::Id(_), _) => return Access::Rejected(ErrorCode::UnknownTopicId),
+    };
+    if !fetch.context.allows_partitions(Operation::Read, name, topic.partitions) {
+        return DENIED;
+    }
+
+    let image = fetch.context.node.cluster.image();
+    match (&topic.reference, image.topic(name)) {
+        (TopicRef::Id(id), Some(new)) if new.id != *id => Access::Recreated(new.partitions.len()),
+        _ => Access::Rejected(ErrorCode::UnknownTopicOrPartition),
+    }
+}

@@ -1,0 +1,27 @@
+//! Step 4 of a consumer's Fetch: charges the records to the client's `consumer_byte_rate`.
+
+use std::time::Duration;
+
+use replicas::quotas::Fetched;
+
+use super::wait::FinalRead;
+
+/// The client gets an empty response with this throttle time, and fetches the same records again.
+pub(super) struct Throttled(pub(super) Duration);
+
+/// A read that the client may receive.
+pub(super) struct Charged<'f> {
+    pub(super) read: FinalRead<'f>,
+    pub(super) throttle_time: Duration,
+}
+
+pub(super) fn charge_quota(read: FinalRead<'_>) -> Result<Charged<'_>, Throttled> {
+    let fetch = read.fetch;
+    let node = &*fetch.context.node;
+    let Some(quota) = fetch.quota() else { return Ok(Charged { read, throttle_time: Duration::ZERO }) };
+
+    match node.quotas.fetched(quota, read.pass.bytes, node.clock.monotonic()) {
+        Fetched::Told(throttle_time) => Ok(Charged { read, throttle_time }),
+        Fetched::Withheld(throttle_time) => Err(Throttled(throttle_time)),
+    }
+}

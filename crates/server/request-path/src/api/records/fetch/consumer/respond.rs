@@ -1,0 +1,126 @@
+//! Step 5 of a consumer's Fetch: builds the response, and keeps the session for the next request.
+
+use replicas::fetch_sessions::{ConsumerPartitions, Offsets, SlotKey};
+use replicas::partition::Isolation;
+use types::NO_NODE;
+use wire::fetch_response::{Partition as PartitionResponse, Response as TopicResponse};
+use wire::{FetchResponse, Records};
+
+use super::quota::{Charged, Throttled};
+use super::read::{Pass, offsets_of};
+use super::session::ConsumerFetch;
+use super::wait::{FinalRead, pause_after};
+use crate::api::records::fetch::response::{PartitionResult, ResponseTopics, Slices};
+use crate::api::records::leader_hints;
+use crate::request::Outcome;
+
+pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
+    let FinalRead { fetch, mut consumer, pass } = charged.read;
+    let mut slices = Slices::of(&fetch.context.node);
+
+    consumer.partitions.next_read = pause_after(fetch, &pass).map(|pause| tasks::now() + pause);
+    record_metrics(fetch, &consumer.partitions, &pass);
+    let responses = topic_responses(fetch, &mut consumer.partitions, pass, &mut slices);
+    // Keeping the session takes its lock again.
+    drop(consumer);
+
+    let mut response = FetchResponse { session_id: keep_session(fetch), responses, ..FetchResponse::default() };
+    leader_hints::add_to_fetch(fetch.context, &mut response);
+    Outcome::RespondWith(response, slices.deferred).and_pause(charged.throttle_time)
+}
+
+/// This starts no session, and an existing one records nothing as sent.
+pub(super) fn respond_empty(fetch: &ConsumerFetch<'_>, throttled: Throttled) -> Outcome<FetchResponse> {
+    let response = FetchResponse { session_id: fetch.session_id, ..FetchResponse::default() };
+    Outcome::Respond(response).and_pause(throttled.0)
+}
+
+/// Returns the session id. A consumer without a session keeps its partitions with the connection instead.
+fn keep_session(fetch: &ConsumerFetch<'_>) -> i32 {
+    let node = &*fetch.context.node;
+    let sessions = &node.broker().fetch_sessions;
+
+    let session_id =
+        if fetch.wants_session { sessions.begin(&fetch.consumer, node.clock.monotonic()) } else { fetch.session_id };
+    if session_id == 0 && sessions.admit_without_session(&fetch.consumer) {
+        fetch.context.session.consumer().lock().without_session = Some(fetch.consumer.clone());
+    }
+    session_id
+}
+
+/// A full response has every partition of the request. An incremental one has those that changed.
+fn topic_responses(
+    fetch: &ConsumerFetch<'_>,
+    partitions: &mut ConsumerPartitions,
+    pass: Pass,
+    slices: &mut Slices,
+) -> Vec<TopicResponse> {
+    let read_keys: Vec<SlotKey>;
+    let keys = match &fetch.listed {
+        Some(listed) => listed,
+        None => {
+            read_keys = pass.results.iter().map(|(key, _)| *key).collect();
+            &read_keys
+        }
+    };
+
+    // The results are in the order of the keys, without the idle partitions.
+    let mut results = pass.results.into_iter().peekable();
+    let mut topics = ResponseTopics::default();
+    for keys in keys.chunk_by(|one, next| one.0 == next.0) {
+        let Some(topic) = partitions.topics.get(&keys[0].0) else { continue };
+        let responses = topics.partitions_of(&topic.reference);
+        responses.reserve(keys.len());
+
+        for &key in keys {
+            let Some((_, result)) = results.next_if(|(next, _)| *next == key) else {
+                responses.extend(partitions.offsets(key).map(|offsets| idle_response(fetch, key.1, offsets)));
+                continue;
+            };
+            let moves_to_end = fetch.is_incremental() && result.record_bytes() > 0;
+            let has_changed = partitions.note_sent(key, offsets_of(&result), moves_to_end);
+            if has_changed || !fetch.is_incremental() {
+                responses.push(result.into_response(key.1, slices));
+            }
+        }
+    }
+    topics.finish()
+}
+
+fn idle_response(fetch: &ConsumerFetch<'_>, partition_index: i32, offsets: Offsets) -> PartitionResponse {
+    PartitionResponse {
+        partition_index,
+        high_watermark: offsets.high_watermark,
+        last_stable_offset: offsets.last_stable_offset,
+        log_start_offset: offsets.log_start_offset,
+        aborted_transactions: (fetch.isolation == Isolation::Committed).then(Vec::new),
+        preferred_read_replica: NO_NODE,
+        records: Some(Records::default()),
+        ..PartitionResponse::default()
+    }
+}
+
+fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pass: &Pass) {
+    let unknown_topics = fetch.context.node.broker().partitions.elsewhere();
+
+    for topic in partitions.topics.values() {
+        let local = topic.local.upgrade();
+        let counts = local.as_ref().map_or(unknown_topics, |local| local.counts());
+        counts.fetch_requests.add(topic.partitions as u64);
+    }
+
+    for results in pass.results.chunk_by(|(one, _), (next, _)| one.0 == next.0) {
+        let (topic_number, _) = results[0].0;
+        let Some(topic) = partitions.topics.get(&topic_number) else { continue };
+        let bytes: u64 = results.iter().map(|(_, result)| result.record_bytes() as u64).sum();
+        let failures = results.iter().filter(|(_, result)| matches!(result, PartitionResult::Failed { .. })).count();
+
+        let local = topic.local.upgrade();
+        let counts = local.as_ref().map_or(unknown_topics, |local| local.counts());
+        counts.bytes_out.add(bytes);
+        counts.failed_fetch.add(failures as u64);
+        if let Some(local) = &local {
+            fetch.context.count_fetched(local, bytes);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Step 3 of a consumer's Fetch: reads, and parks the fetch until it has enough (Kafka's `DelayedFetch`).
+
+use std::time::Duration;
+
+use parking_lot::MutexGuard;
+use replicas::fetch_sessions::Consumer;
+use tokio::sync::futures::Notified;
+use tokio::time::Instant;
+
+use super::authorize::Authorized;
+use super::quota::Throttled;
+use super::read::{Pass, Purpose, read_active};
+use super::session::ConsumerFetch;
+
+/// About the memory of one partition of a parked fetch.
+const PARKED_BYTES_PER_PARTITION: usize = 300;
+/// A fetch with at most this many partitions is parked without a share of the memory budget.
+const MAX_UNCHARGED_PARTITIONS: usize = 100;
+/// Without the memory to park a fetch, its client waits this long instead.
+const NO_MEMORY_THROTTLE: Duration = Duration::from_millis(100);
+
+/// A consumer that lists fewer partitions in a request is never paused.
+const WIDE_FETCH: usize = 100;
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(20);
+/// With this many record bytes for each listed partition, the list of partitions is a small part of the cost.
+const BYTES_PER_PARTITION: usize = 1024;
+
+/// What ends the wait of a fetch that finds too few records.
+pub(super) struct Wait<'f> {
+    deadline: Instant,
+    released: Notified<'f>,
+}
+
+/// The read that the response will carry. The session stays locked until it has recorded what is sent.
+pub(super) struct FinalRead<'f> {
+    pub(super) fetch: &'f ConsumerFetch<'f>,
+    pub(super) consumer: MutexGuard<'f, Consumer>,
+    pub(super) pass: Pass,
+}
+
+impl<'f> Wait<'f> {
+    /// Starts `max_wait_ms`. The pause that the previous response has set (`pause_after`) is a part of that time.
+    pub(super) async fn begin(fetch: &'f ConsumerFetch<'f>) -> Wait<'f> {
+        let now = tasks::now();
+        let deadline = now + fetch.max_wait;
+        let released = fetch.context.session.fetches_released();
+
+        let next_read = fetch.consumer.lock().partitions.next_read.take();
+        if let Some(next_read) = next_read.filter(|&next_read| fetch.min_bytes > 0 && next_read > now) {
+            tasks::sleep_until(next_read.min(deadline)).await;
+        }
+        Wait { deadline, released }
+    }
+
+    pub(super) async fn read_until_ready(self, authorized: Authorized<'f>) -> Result<FinalRead<'f>, Throttled> {
+        let fetch = authorized.fetch;
+        let node = &*fetch.context.node;
+        let deadline = self.deadline;
+        let mut released = std::pin::pin!(self.released);
+        let mut is_expired = fetch.max_wait.is_zero();
+        let mut parked = None;
+
+        loop {
+            // A fetch that waits for many bytes wakes at every append, and must not check the same batches each time.
+            let is_estimate = parked.is_some() && !is_expired && fetch.min_bytes > 1;
+            let purpose = if is_estimate { Purpose::Estimate } else { Purpose::Send };
+
+            let (waiter, partition_count) = {
+                let mut consumer = authorized.lock();
+                let mut pass = read_active(fetch, &mut consumer.partitions, purpose);
+                if is_expired || pass.is_urgent || pass.bytes >= fetch.min_bytes {
+                    if is_estimate {
+                        pass = read_active(fetch, &mut consumer.partitions, Purpose::Send);
+                    }
+                    return Ok(FinalRead { fetch, consumer, pass });
+                }
+                (consumer.partitions.waiter.clone(), consumer.partitions.len())
+            };
+
+            if parked.is_none() {
+                let mut memory = None;
+                if partition_count > MAX_UNCHARGED_PARTITIONS {
+                    let permit = node.memory.to_wait(partition_count * PARKED_BYTES_PER_PARTITION);
+                    memory = Some(permit.ok_or(Throttled(NO_MEMORY_THROTTLE.min(fetch.max_wait)))?);
+                }
+                parked = Some((memory, node.metrics.fetches.hold()));
+            }
+
+            tokio::select! {
+                biased;
+                // First: a partition that changes all the time must not delay the response.
+                () = fetch.context.session.alarm().at(deadline) => {
+                    node.metrics.fetches.expire();
+                    is_expired = true;
+                }
+                () = &mut released => is_expired = true,
+                () = waiter.changed() => {}
+            }
+        }
+    }
+}
+
+/// Without a session, each request and response lists all partitions. While a few records keep arriving on several of
+/// them, a pause before the next read makes the responses fewer and larger.
+pub(super) fn pause_after(fetch: &ConsumerFetch<'_>, pass: &Pass) -> Option<Duration> {
+    let listed = fetch.listed.as_ref()?.len();
+    if listed < WIDE_FETCH || pass.is_urgent || pass.bytes >= listed * BYTES_PER_PARTITION {
+        return None;
+    }
+
+    let with_records = pass.results.iter().filter(|(_, result)| result.record_bytes() > 0).count();
+    let pause = fetch.context.node.broker().max_fetch_pause.min(PAUSE_PER_PARTITION * listed as u32);
+    (with_records > 1).then_some(pause)
+}

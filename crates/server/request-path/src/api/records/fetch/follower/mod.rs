@@ -1,0 +1,35 @@
+//! Fetch from a follower, on the leader: the fetch offsets acknowledge records, and the response carries records up to
+//! the log end.
+//!
+//! No client quota applies. The leader throttle delays the records of throttled replicas for followers outside the ISR.
+//! For a diskless partition, a follower that offers to download gets references to WAL objects instead of records.
+//! Authorization: ClusterAction on the cluster, checked by `fetch/mod.rs`.
+
+mod acknowledge;
+mod read;
+mod respond;
+mod session;
+mod tags;
+mod wait;
+
+use wire::{FetchRequest, FetchResponse};
+
+use self::acknowledge::acknowledge_fetch_offsets;
+use self::respond::respond;
+use self::session::open_session;
+use self::wait::read_until_ready;
+use super::response::error_response;
+use crate::request::{Context, Outcome};
+
+pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
+    let fetch = match open_session(&context, request) {
+        Ok(fetch) => fetch,
+        Err(code) => return error_response(code).into(),
+    };
+
+    // This moves the high watermarks, and so wakes the Produce requests that wait with `acks=all`.
+    let acknowledged = acknowledge_fetch_offsets(fetch);
+
+    let read = read_until_ready(acknowledged).await;
+    respond(read)
+}

@@ -1,0 +1,145 @@
+//! One read of a follower's active slots, up to the log end.
+
+use std::time::Duration;
+
+use broker_state::node::Node;
+use replicas::fetch_sessions::Slot;
+use replicas::partition::{Diskless, Partition, Read, ReadError};
+use types::{ErrorCode, NodeId};
+
+use super::session::ReplicaFetch;
+use crate::api::records::fetch::response::PartitionResult;
+
+/// What one read means for the wait.
+#[derive(Default)]
+pub(super) struct Pass {
+    pub(super) bytes: usize,
+    /// Waiting would not improve the response.
+    pub(super) is_urgent: bool,
+    /// A partition failed because this broker's metadata may be behind the follower's.
+    pub(super) lacks_metadata: bool,
+    /// The follower has records that it does not know to be committed.
+    pub(super) has_new_high_watermark: bool,
+    /// The leader throttle withholds records, and can be checked again after this time.
+    pub(super) throttled_for: Option<Duration>,
+}
+
+/// Replaces `results` with one for each active slot.
+pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<PartitionResult>) -> Pass {
+    let context = fetch.context;
+    let node = &*context.node;
+    // An upload releases the partitions of its WAL object one by one. Under this lock, a response has all or none.
+    let _whole_objects = fetch.download_bytes.map(|_| node.broker().partitions.store().uploads.releasing.read());
+    fetch.session.take_changes();
+
+    let mut reader = Reader {
+        node,
+        follower: fetch.follower.id,
+        max_bytes: fetch.max_bytes,
+        download_bytes: fetch.download_bytes,
+        throttled_bytes: 0,
+        pass: Pass::default(),
+    };
+    results.clear();
+    results.reserve_exact(fetch.session.active_len());
+    fetch.session.each_active(|slot, _| {
+        let read = reader.read(slot);
+        let result = PartitionResult::of(read, slot.partition());
+        reader.note_result(slot, &result);
+        results.push(result);
+    });
+    reader.pass
+}
+
+/// Does the leader throttle apply to this follower of a partition?
+pub(super) fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
+    partition.is_throttled_as_leader() && partition.as_leader(|leader| leader.awaits(follower)) == Some(false)
+}
+
+/// The limits that the partitions of one read share.
+struct Reader<'n> {
+    node: &'n Node,
+    follower: NodeId,
+    max_bytes: u32,
+    /// What is left of the follower's offer to download.
+    download_bytes: Option<u32>,
+    /// The bytes that the leader throttle has let pass.
+    throttled_bytes: usize,
+    pass: Pass,
+}
+
+impl Reader<'_> {
+    fn read(&mut self, slot: &mut Slot) -> Result<Read, ReadError> {
+        debug_assert!(slot.checked.is_some(), "a slot is read before its fetch offset is checked");
+        if let Some(Err(error)) = slot.checked {
+            return Err(error);
+        }
+        let partition = &slot.subscription.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+        let offset = slot.wanted.fetch_offset;
+        let is_throttled = is_throttled(partition, self.follower);
+
+        // A download would bypass the throttle, and would have the records that compaction has purged.
+        let download =
+            self.download_bytes.as_mut().filter(|_| !is_throttled && partition.purged_above(offset).is_none());
+        let (referral, sends_records) = Diskless::of(partition).refer(offset, download).unzip();
+        slot.referral = referral;
+        self.pass.is_urgent |= slot.has_references();
+
+        let may_read = sends_records != Some(false) && (!is_throttled || self.has_throttle_allowance());
+        let remaining = self.max_bytes.saturating_sub(self.pass.bytes as u32);
+        let max_bytes = if may_read { remaining.min(slot.wanted.max_bytes.max(0) as u32) } else { 0 };
+        let at_least_one = may_read && self.pass.bytes == 0;
+
+        let read = partition.read_for_follower(slot.wanted.current_leader_epoch, offset, max_bytes, at_least_one)?;
+        if is_throttled && let Some(data) = &read.data {
+            self.throttled_bytes += data.length() as usize;
+        }
+        Ok(read)
+    }
+
+    /// May the next throttled partition be read?
+    fn has_throttle_allowance(&mut self) -> bool {
+        match self.node.broker().throttles.leader.allowance(self.node.clock.monotonic()) {
+            Ok(bytes) => self.throttled_bytes < bytes,
+            Err(delay) => {
+                self.pass.throttled_for = Some(delay);
+                false
+            }
+        }
+    }
+
+    fn note_result(&mut self, slot: &mut Slot, result: &PartitionResult) {
+        let pass = &mut self.pass;
+        pass.bytes += result.record_bytes();
+
+        match result {
+            PartitionResult::Read(read) => {
+                let has_new_start = read.log_start_offset > slot.sent.log_start.max(slot.wanted.log_start_offset);
+                pass.is_urgent |= read.is_cut || has_new_start;
+                pass.has_new_high_watermark |=
+                    read.high_watermark.min(slot.wanted.fetch_offset) > slot.sent.high_watermark;
+            }
+            PartitionResult::Diverging { .. } => pass.is_urgent = true,
+            PartitionResult::Failed { code, .. } => {
+                if may_lack_metadata(slot, *code) {
+                    pass.lacks_metadata = true;
+                } else {
+                    pass.is_urgent = true;
+                }
+                // The replica may be removed and created again, so it is looked up again.
+                slot.subscription = None;
+                slot.checked = None;
+            }
+        }
+    }
+}
+
+fn may_lack_metadata(slot: &Slot, code: ErrorCode) -> bool {
+    match code {
+        ErrorCode::UnknownLeaderEpoch => true,
+        ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower => {
+            slot.subscription.is_none()
+        }
+        _ => false,
+    }
+}

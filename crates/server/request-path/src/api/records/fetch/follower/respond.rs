@@ -1,0 +1,111 @@
+//! Step 4 of a follower's Fetch: builds the response, and returns the session to the connection.
+
+use broker_state::node::Node;
+use replicas::fetch_sessions::{NextRead, SentOffsets, Slot};
+use replicas::partition::Partition;
+use types::NodeId;
+use wire::{FetchResponse, UnknownTags};
+
+use super::read::is_throttled;
+use super::session::ReplicaFetch;
+use super::tags::partition_tags;
+use super::wait::FinalRead;
+use crate::api::records::fetch::response::{PartitionResult, ResponseTopics, Slices};
+use crate::api::records::leader_hints;
+use crate::request::Outcome;
+
+pub(super) fn respond(read: FinalRead<'_>) -> Outcome<FetchResponse> {
+    let FinalRead { fetch, results } = read;
+    let ReplicaFetch { context, mut session, follower, is_full, .. } = fetch;
+    debug_assert_eq!(results.len(), session.active_len(), "the active slots have changed since the read");
+
+    let node = &*context.node;
+    let mut builder =
+        Builder { node, follower: follower.id, is_full, topics: ResponseTopics::default(), slices: Slices::of(node) };
+    let mut results = results.into_iter();
+    session.finish_request(|slot| match results.next() {
+        Some(result) => builder.add(slot, result),
+        None => NextRead::InOrder,
+    });
+
+    let responses = builder.topics.finish();
+    let mut response = FetchResponse { session_id: session.id, responses, ..FetchResponse::default() };
+    leader_hints::add_to_fetch(context, &mut response);
+
+    if session.id != 0 {
+        context.session.peer().keep_replica_session(session);
+    }
+    Outcome::RespondWith(response, builder.slices.deferred)
+}
+
+struct Builder<'n> {
+    node: &'n Node,
+    follower: NodeId,
+    is_full: bool,
+    topics: ResponseTopics,
+    slices: Slices,
+}
+
+impl Builder<'_> {
+    /// Adds a partition to the response, unless the follower knows all of it.
+    fn add(&mut self, slot: &mut Slot, result: PartitionResult) -> NextRead {
+        let PartitionResult::Read(read) = &result else {
+            self.push(slot, result, UnknownTags::default());
+            return NextRead::InOrder;
+        };
+        let offsets = SentOffsets { high_watermark: read.high_watermark, log_start: read.log_start_offset };
+        let previous = std::mem::replace(&mut slot.sent, offsets);
+        let sends_data = read.data.is_some() || slot.has_references();
+        let record_bytes = result.record_bytes();
+
+        let next_read = if sends_data {
+            NextRead::Last
+        } else if is_caught_up(slot) {
+            NextRead::AfterChange
+        } else {
+            NextRead::InOrder
+        };
+
+        if let Some(partition) = slot.partition().filter(|_| record_bytes > 0) {
+            self.record_metrics(partition, record_bytes);
+        }
+        if sends_data || offsets != previous || self.is_full {
+            let tags = partition_tags(slot, record_bytes > 0, offsets.log_start != previous.log_start);
+            self.push(slot, result, tags);
+        }
+        next_read
+    }
+
+    fn push(&mut self, slot: &mut Slot, result: PartitionResult, tags: UnknownTags) {
+        slot.referral = None;
+
+        let (topic, number) = &slot.key;
+        let mut response = result.into_response(*number, &mut self.slices);
+        response.unknown_tags = tags;
+        self.topics.partitions_of(topic).push(response);
+    }
+
+    /// Counts the record bytes that go to the follower, also towards the leader throttle.
+    fn record_metrics(&self, partition: &Partition, bytes: usize) {
+        let node = self.node;
+        let metrics = &node.metrics.replication;
+        metrics.bytes_out.add(bytes as u64);
+
+        if partition.has_adding_replicas()
+            && node.cluster.is_adding(self.follower, partition.topic_id(), partition.number())
+        {
+            metrics.reassignment_bytes_out.add(bytes as u64);
+        }
+        if partition.is_throttled_as_leader() {
+            let is_exempt = !is_throttled(partition, self.follower);
+            node.broker().throttles.leader.record(bytes, is_exempt, node.clock.monotonic());
+        }
+    }
+}
+
+/// The follower is in the ISR, has the whole log, and learns from this response that all of it is committed.
+fn is_caught_up(slot: &Slot) -> bool {
+    let offset = slot.wanted.fetch_offset;
+    let is_in_isr = slot.checked == Some(Ok(true));
+    is_in_isr && slot.sent.high_watermark == offset && slot.partition().is_some_and(|it| it.log_end() == offset)
+}

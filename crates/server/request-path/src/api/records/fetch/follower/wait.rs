@@ -1,0 +1,79 @@
+//! Step 3 of a follower's Fetch: reads, and parks the fetch until it has something to send.
+//!
+//! | The wait ends | When |
+//! |---|---|
+//! | At once | An append, an error, or another request on the connection. A Vltava follower sends one when it has new partitions. |
+//! | After `METADATA_TIMEOUT` | The follower's metadata is ahead of this broker's. Apache Kafka would back off for a second after an error. |
+//! | After `METADATA_TIMEOUT` | The metadata has changed, and the follower is Apache Kafka, which cannot end the wait itself. |
+//! | After `HIGH_WATERMARK_DELAY` | The high watermark has moved, and consumers may read from followers. |
+//! | After `max_wait_ms` | Otherwise. |
+
+use std::time::Duration;
+
+use super::acknowledge::{Acknowledged, acknowledge_unchecked};
+use super::read::read_active;
+use super::session::ReplicaFetch;
+use crate::api::records::fetch::response::PartitionResult;
+
+/// How long a response waits for metadata that the follower already has.
+const METADATA_TIMEOUT: Duration = Duration::from_millis(100);
+/// If consumers may read from followers, a new high watermark waits this long for records to travel with.
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(2);
+
+/// The read that the response will carry.
+pub(super) struct FinalRead<'c> {
+    pub(super) fetch: ReplicaFetch<'c>,
+    /// In the order of the session's active slots.
+    pub(super) results: Vec<PartitionResult>,
+}
+
+pub(super) async fn read_until_ready(acknowledged: Acknowledged<'_>) -> FinalRead<'_> {
+    let Acknowledged { mut fetch, mut metadata_offset } = acknowledged;
+    let context = fetch.context;
+    let node = &*context.node;
+    let follower = fetch.follower;
+
+    let began = tasks::now();
+    let mut respond_by = began + fetch.max_wait;
+    let mut is_expired = false;
+    let mut parked = None;
+    let mut results = Vec::new();
+
+    loop {
+        let pass = read_active(&mut fetch, &mut results);
+        let is_interrupted = context.session.arrivals() > fetch.arrivals;
+        if pass.bytes >= fetch.min_bytes || pass.is_urgent || is_expired || is_interrupted {
+            break;
+        }
+
+        if pass.has_new_high_watermark && node.broker().selects_by_rack {
+            respond_by = respond_by.min(tasks::now() + HIGH_WATERMARK_DELAY);
+        }
+        let deadline = if pass.lacks_metadata { respond_by.min(began + METADATA_TIMEOUT) } else { respond_by };
+
+        parked.get_or_insert_with(|| node.metrics.replication.parked_fetches.hold());
+        tokio::select! {
+            biased;
+            () = context.session.alarm().at(deadline) => {
+                node.metrics.replication.parked_fetches.expire();
+                is_expired = true;
+            }
+            () = fetch.session.changed.marked() => {}
+            () = tasks::sleep(pass.throttled_for.unwrap_or_default()), if pass.throttled_for.is_some() => {}
+            () = context.session.another_after(fetch.arrivals) => {}
+            () = node.cluster.reached(metadata_offset + 1), if pass.lacks_metadata || !follower.is_vltava => {
+                if !follower.is_vltava {
+                    respond_by = respond_by.min(tasks::now() + METADATA_TIMEOUT);
+                }
+            }
+            // The follower has been unfenced, and its next fetch can bring it into the ISRs.
+            () = node.cluster.wait_for(|image| follower.is_eligible(image)), if !fetch.is_eligible => break,
+        }
+
+        metadata_offset = node.cluster.published_offset();
+        if pass.lacks_metadata {
+            acknowledge_unchecked(&mut fetch, node.clock.monotonic());
+        }
+    }
+    FinalRead { fetch, results }
+}

@@ -1,0 +1,124 @@
+//! Step 5 of Produce: waits until the appended batches may be acknowledged, and responds.
+//!
+//! A batch waits for up to three things, in this order:
+//!
+//! 1. With `acks=all`, for the high watermark to pass it. The followers' Fetch requests move the high watermark
+//!    (`replicas/partition/replica_fetches.rs`).
+//! 2. For an fsync, if `vltava.durability` or the topic requires one.
+//! 3. For the leader's lease, if a replica that lacks the batch could become leader (`lease.rs`).
+//!
+//! `Partition::acknowledged` in `replicas/partition/acknowledge.rs` is the rule for the first two.
+//!
+//! A wait can end with REQUEST_TIMED_OUT, with NOT_LEADER_OR_FOLLOWER, with the error of a failed fsync, or with
+//! NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR has shrunk below `min.insync.replicas`. That replaces the partition's
+//! result. The batch may still be in the log.
+
+use std::sync::Arc;
+
+use replicas::partition::{Partition, Unacknowledged};
+use tokio::time::Instant;
+use types::ErrorCode;
+use wire::ProduceResponse;
+
+use super::lease;
+use super::results::{Results, Slot};
+use crate::request::{Context, Outcome};
+
+/// A request whose batches are in the leader's log, or rejected.
+pub(super) struct Appended {
+    pub(super) results: Results,
+    pending: Vec<Pending>,
+    /// The most entries that `pending` can get.
+    batch_count: usize,
+}
+
+/// A batch that may not be acknowledged yet.
+pub(super) struct Pending {
+    pub(super) slot: Slot,
+    pub(super) partition: Arc<Partition>,
+    pub(super) records: Unacknowledged,
+    pub(super) needs_lease: bool,
+}
+
+/// A request whose results are final.
+pub(super) struct Acknowledged(Results);
+
+impl Appended {
+    pub(super) fn new(results: Results, batch_count: usize) -> Appended {
+        Appended { results, pending: Vec::new(), batch_count }
+    }
+
+    pub(super) fn add(&mut self, pending: Pending) {
+        // One allocation serves the whole request, and a request that waits for nothing needs none.
+        if self.pending.is_empty() {
+            self.pending.reserve_exact(self.batch_count);
+        }
+        self.pending.push(pending);
+    }
+
+    pub(super) async fn wait_for_replicas_and_disk(mut self, context: &mut Context) -> Acknowledged {
+        if !self.is_ready(context) {
+            // These names share the request's buffer, which must not stay allocated while a disk or a follower is slow.
+            context.detach();
+            self.results.detach();
+
+            Box::pin(self.wait(context)).await;
+        }
+        Acknowledged(self.results)
+    }
+
+    /// True in the usual case of `acks=1`: no batch waits for the ISR or an fsync, and the lease holds.
+    fn is_ready(&mut self, context: &Context) -> bool {
+        !self.pending.iter().any(Pending::needs_isr_or_disk)
+            && lease::check(context, &mut self.pending, &mut self.results)
+    }
+
+    async fn wait(&mut self, context: &Context) {
+        let deadline = context.node.deadline_in(self.results.timeout_ms());
+        let purgatory = &context.node.metrics.produces;
+        let _in_purgatory = purgatory.hold();
+
+        // All fsyncs start before the first wait, so that they run in parallel or as one write to the journal.
+        let unsynced = self.pending.iter().filter(|pending| pending.records.needs_disk);
+        Partition::begin_syncs(unsynced.map(|pending| (&pending.partition, pending.records.end)));
+
+        for pending in self.pending.iter().filter(|pending| pending.needs_isr_or_disk()) {
+            let code = pending.replicated_and_synced(context, deadline).await;
+            if code == ErrorCode::RequestTimedOut {
+                purgatory.expire();
+            }
+            if !code.is_none() {
+                self.results.revoke(context, pending.slot, &pending.partition, code);
+            }
+        }
+
+        self.pending.retain(|pending| pending.needs_lease);
+        if !lease::check(context, &mut self.pending, &mut self.results) {
+            Box::pin(lease::wait(context, &mut self.pending, &mut self.results)).await;
+        }
+    }
+}
+
+impl Pending {
+    fn needs_isr_or_disk(&self) -> bool {
+        self.records.needs_isr || self.records.needs_disk
+    }
+
+    async fn replicated_and_synced(&self, context: &Context, deadline: Instant) -> ErrorCode {
+        // `acknowledged` waits for the ISR too, but with a new timer. Waiting here first reuses the connection's timer.
+        if self.records.needs_isr {
+            tokio::select! {
+                biased;
+                () = self.partition.decided(self.records.term, self.records.end) => {}
+                () = context.session.alarm().at(deadline) => {}
+            }
+        }
+        self.partition.acknowledged(self.records, deadline).await
+    }
+}
+
+impl Acknowledged {
+    pub(super) fn respond(self, context: &Context) -> Outcome<ProduceResponse> {
+        self.0.into_outcome(context)
+    }
+}

@@ -1,0 +1,73 @@
+//! Step 1 of Produce: finds each topic, and checks that the client may write to it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use object_storage::catalog_topic::{self, ADMIN_CLIENT_ID, CATALOG_TOPIC};
+use replicas::partition::Topic;
+use security::Operation;
+use smallvec::SmallVec;
+use types::ErrorCode;
+use wire::ProduceRequest;
+use wire::produce_request::TopicData;
+
+use crate::request::{Context, TopicKey, Unavailable};
+
+const TOPIC_IDS_SINCE: i16 = 13;
+
+/// A topic that the client may write to, or the error of all its partitions.
+pub(super) type AuthorizedTopic = Result<Arc<Topic>, ErrorCode>;
+
+/// The topics of a request, in its order. Most requests have one.
+pub(super) type AuthorizedTopics = SmallVec<[AuthorizedTopic; 1]>;
+
+pub(super) fn authorize(context: &Context, request: &ProduceRequest) -> AuthorizedTopics {
+    let mut topics = AuthorizedTopics::new();
+    for topic in &request.topic_data {
+        topics.push(authorize_topic(context, topic, request.acks));
+    }
+    topics
+}
+
+/// The checks are in Kafka's order, because a request that fails several gets the first error.
+fn authorize_topic(context: &Context, data: &TopicData, acks: i16) -> AuthorizedTopic {
+    let has_id = context.version() >= TOPIC_IDS_SINCE;
+    let key = if has_id { TopicKey::Id(data.topic_id) } else { TopicKey::Name(&data.name) };
+
+    let topic = match context.allowed_topic(key, Operation::Write, data.partition_data.len()) {
+        Ok(topic) => topic,
+        Err(Unavailable::Denied) => return Err(ErrorCode::TopicAuthorizationFailed),
+        Err(Unavailable::NotHere) => return Err(missing_topic_error(context, data, has_id)),
+    };
+    check_writable(context, topic.name())?;
+
+    if !matches!(acks, -1..=1) {
+        return Err(ErrorCode::InvalidRequiredAcks);
+    }
+    Ok(topic)
+}
+
+/// A client without the permission must not learn whether a name exists.
+#[cold]
+fn missing_topic_error(context: &Context, data: &TopicData, has_id: bool) -> ErrorCode {
+    let unknown = if has_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
+
+    if !context.allows_partitions(Operation::Write, &data.name, data.partition_data.len()) {
+        return if has_id { unknown } else { ErrorCode::TopicAuthorizationFailed };
+    }
+    check_writable(context, &data.name).err().unwrap_or(unknown)
+}
+
+/// The rules that no ACL overrides.
+fn check_writable(context: &Context, name: &str) -> Result<(), ErrorCode> {
+    if types::is_internal(name) && context.client_id() != ADMIN_CLIENT_ID {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    if name == CATALOG_TOPIC {
+        let may_produce = catalog_topic::may_produce(context.client_id());
+        return if may_produce { Ok(()) } else { Err(ErrorCode::InvalidTopicException) };
+    }
+
+    let is_rehearsing_restore = context.node.broker().partitions.store().is_read_only.load(Ordering::Relaxed);
+    if is_rehearsing_restore { Err(ErrorCode::PolicyViolation) } else { Ok(()) }
+}

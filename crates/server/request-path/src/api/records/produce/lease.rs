@@ -1,0 +1,83 @@
+//! The last wait of a Produce response: for the leader's acknowledgement lease.
+//!
+//! While the lease holds, the controller cannot have elected another leader (`replicas/partition/ack_lease.rs`). Without it, a
+//! leader that is cut off would keep acknowledging records that its successor lacks.
+//!
+//! All partitions of a request pass in one check just before the response, so that a wait for one does not outdate the
+//! result of another.
+
+use std::time::Duration;
+
+use types::{Backoff, ErrorCode};
+
+use super::acknowledge::Pending;
+use super::results::Results;
+use crate::request::Context;
+
+/// The pauses between checks. They double.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const MAX_PAUSE: Duration = Duration::from_millis(50);
+/// Apache Kafka ignores the request's timeout with `acks=1`, so a client may have set none.
+const MIN_TIMEOUT_MS: i32 = 10_000;
+/// A write fails when the leader has been rejecting new ones for this many checks. They are counted instead of timed,
+/// so that a broker that wakes from a pause can renew its lease first.
+const MAX_REJECTING_CHECKS: u32 = 12;
+
+/// Returns true if no batch must wait. Batches that fail get their error, and leave the list.
+pub(super) fn check(context: &Context, batches: &mut Vec<Pending>, results: &mut Results) -> bool {
+    batches.is_empty() || first_undecided(context, batches, results, |_| None).is_none()
+}
+
+/// Waits until each batch has passed or failed.
+pub(super) async fn wait(context: &Context, batches: &mut Vec<Pending>, results: &mut Results) {
+    context.node.detector.lease.acks.delayed_responses.add(1);
+    let deadline = context.node.deadline_in(results.timeout_ms().max(MIN_TIMEOUT_MS));
+    let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+    let mut rejecting_checks = 0;
+
+    loop {
+        let is_late = tasks::now() >= deadline && backoff.is_at_max();
+        let give_up = |batch: &Pending| {
+            if rejecting_checks >= MAX_REJECTING_CHECKS && is_rejecting_writes(batch) {
+                return Some(ErrorCode::NotLeaderOrFollower);
+            }
+            is_late.then_some(ErrorCode::RequestTimedOut)
+        };
+        let Some(index) = first_undecided(context, batches, results, give_up) else { return };
+
+        let undecided = &batches[index];
+        rejecting_checks = if is_rejecting_writes(undecided) { rejecting_checks + 1 } else { 0 };
+        let pause = backoff.next_delay(context.node.random.next_u64());
+        tasks::timeout(pause, undecided.partition.lease_decided(undecided.records)).await;
+    }
+}
+
+fn is_rejecting_writes(batch: &Pending) -> bool {
+    batch.partition.term_to_append(None, false).is_err()
+}
+
+/// Removes the batches that fail, and returns the index of one that must wait. `give_up` may end a batch's wait with an error.
+fn first_undecided(
+    context: &Context,
+    batches: &mut Vec<Pending>,
+    results: &mut Results,
+    give_up: impl Fn(&Pending) -> Option<ErrorCode>,
+) -> Option<usize> {
+    let now = context.node.clock.monotonic();
+    let mut kept = 0;
+    let mut undecided = None;
+
+    batches.retain(|batch| {
+        match batch.partition.lease_state(batch.records, now).or_else(|| give_up(batch)) {
+            Some(ErrorCode::None) => {}
+            Some(code) => {
+                results.revoke(context, batch.slot, &batch.partition, code);
+                return false;
+            }
+            None => undecided = undecided.or(Some(kept)),
+        }
+        kept += 1;
+        true
+    });
+    undecided
+}

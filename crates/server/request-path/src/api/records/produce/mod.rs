@@ -1,0 +1,50 @@
+//! Produce (0), versions 3–13: appends record batches.
+//!
+//! Behaviour: the response has a result for every partition, in the request's order. `acks` decides when it is sent:
+//!
+//! | `acks` | The response is sent |
+//! |---|---|
+//! | 0 | Never. A failure closes the connection, because nothing else could tell the producer. |
+//! | 1 | When the leader has written the records. |
+//! | −1 (`all`) | When the high watermark has passed them, so that the whole ISR has them. |
+//!
+//! `acks=all` also waits for the leader's fsync if `vltava.durability` requires one: by default, while the ISR is only
+//! the leader. `flush.messages` and `flush.ms` can add an fsync to either response. A leader that may have been
+//! replaced delays it (`lease.rs`). `acknowledge.rs` lists the errors that end these waits.
+//!
+//! Version notes: zstd needs 7; 8+ errors for single records; 10+ the current leader; 13 topics by id.
+//! Authorization: Write on each topic, and on the transactional id. Clients may not write to internal topics.
+
+mod acknowledge;
+mod authorize;
+mod lease;
+mod order;
+mod queue;
+mod results;
+mod sequences;
+mod transaction;
+mod write;
+
+use wire::{ProduceRequest, ProduceResponse};
+
+use self::authorize::authorize;
+use self::order::RequestOrder;
+use self::queue::queue_batches;
+use self::transaction::verify_transaction;
+use crate::request::{Context, Outcome};
+
+/// A partition that fails in one step keeps its error, and the later steps skip it.
+pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Outcome<ProduceResponse> {
+    let mut order = RequestOrder::of(&context.session);
+    order.wait_for_leader_handover(&context).await;
+
+    let authorized = authorize(&context, &request);
+    let verified = verify_transaction(&context, &request, authorized, &mut order).await;
+
+    // Queuing assigns the offsets. Nothing waits in it, so the requests of a connection keep their order.
+    let queued = queue_batches(&context, request, verified);
+    let appended = queued.write(&context, order).await;
+
+    let acknowledged = appended.wait_for_replicas_and_disk(&mut context).await;
+    acknowledged.respond(&context)
+}

@@ -1,0 +1,145 @@
+//! Step 3 of Produce: validates each batch, and adds it to its partition's write queue, which assigns the offsets.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use replicas::metrics::TopicCounts;
+use replicas::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic};
+use storage::VerificationGuard;
+use types::ErrorCode;
+use wire::produce_request::TopicData;
+use wire::{ProduceRequest, Records};
+
+use super::authorize::{AuthorizedTopic, AuthorizedTopics};
+use super::results::{Results, Slot};
+use super::sequences;
+use super::transaction::{Guards, Verified};
+use crate::request::rejected_batches::Sequence;
+use crate::request::{Context, limits};
+
+const ZSTD_SINCE: i16 = 7;
+
+/// The most entries that are reserved for a topic's batches before they have proved valid.
+const MAX_RESERVED_BATCHES: usize = 256;
+
+/// A request whose batches are queued or rejected.
+pub(super) struct Queued {
+    pub(super) topics: AuthorizedTopics,
+    /// In the request's order.
+    pub(super) batches: Vec<QueuedEntry>,
+    pub(super) results: Results,
+    pub(super) options: ProduceFrom,
+    /// The size of the batches that the broker has recompressed. They take memory beside the request's.
+    recompressed_bytes: usize,
+}
+
+/// A batch in a partition's write queue.
+pub(super) struct QueuedEntry {
+    pub(super) slot: Slot,
+    pub(super) partition: Arc<Partition>,
+    pub(super) batch: QueuedBatch,
+    /// The size that the producer sent.
+    pub(super) bytes: usize,
+}
+
+pub(super) fn queue_batches(context: &Context, request: ProduceRequest, verified: Verified) -> Queued {
+    let allows_zstd = context.version() >= ZSTD_SINCE;
+    let options = ProduceFrom { acks: request.acks, allows_zstd, now_ms: context.node.clock.now_ms() };
+    let results = Results::of(&request);
+    let mut queued =
+        Queued { topics: AuthorizedTopics::new(), batches: Vec::new(), results, options, recompressed_bytes: 0 };
+
+    for (data, topic) in request.topic_data.into_iter().zip(&verified.topics) {
+        queued.add_topic(context, topic, data, &verified.guards);
+    }
+    queued.topics = verified.topics;
+    queued
+}
+
+impl Queued {
+    fn add_topic(&mut self, context: &Context, topic: &AuthorizedTopic, data: TopicData, guards: &Guards) {
+        let partition_count = data.partition_data.len();
+        self.results.add_topic(data.name, data.topic_id, partition_count);
+        self.batches.reserve(partition_count.min(MAX_RESERVED_BATCHES));
+
+        let counts = counts_of(context, topic);
+        counts.produce_requests.add(partition_count as u64);
+        let replicas = topic.as_ref().ok().map(|topic| topic.replicas());
+
+        for data in data.partition_data {
+            let records = match data.records {
+                Some(Records::Bytes(records)) => records,
+                _ => Bytes::new(),
+            };
+            let slot = self.results.add_partition(data.index, Sequence::of(&records));
+            let partition = replicas.as_ref().and_then(|replicas| replicas.get(data.index));
+            let guard = guards.of(slot.position);
+            if let Some(partition) = partition {
+                sequences::keep_order(context, &self.results, slot, partition, guard.is_err());
+            }
+
+            let code = match (topic, guard, partition) {
+                (Ok(topic), Ok(guard), Some(partition)) => {
+                    self.add_batch(context, topic, partition, slot, &records, guard);
+                    continue;
+                }
+                (Ok(topic), Ok(_), None) => context.node.why_missing(topic.name(), data.index),
+                (&Err(code), ..) | (_, Err(code), _) => code,
+            };
+            counts.failed_produce.add(1);
+            self.results.reject(context, slot, partition.map(Arc::as_ref), code);
+        }
+    }
+
+    fn add_batch(
+        &mut self,
+        context: &Context,
+        topic: &Topic,
+        partition: &Arc<Partition>,
+        slot: Slot,
+        records: &Bytes,
+        guard: Option<VerificationGuard>,
+    ) {
+        let work = &context.node.memory.work;
+        let batch = match partition.queue(records, &self.options, work, guard) {
+            Ok(batch) => batch,
+            Err(error) => {
+                count_rejection(context, topic, records.len(), &error);
+                return self.results.reject_batch(context, slot, partition, &error);
+            }
+        };
+        sequences::note_accepted(context, &self.results, slot);
+
+        if let Some(conversion) = batch.conversion() {
+            context.node.metrics.conversions.record(conversion);
+        }
+        // Recompression can turn 100 bytes into 100,000 for each partition. Writing them at once limits the memory.
+        self.recompressed_bytes += batch.own_bytes();
+        if self.recompressed_bytes > work.usual().bytes() / 4 {
+            partition.write_queued(context.session.readers());
+        }
+
+        self.batches.push(QueuedEntry { slot, partition: partition.clone(), batch, bytes: records.len() });
+    }
+}
+
+/// The metrics of a topic. All topics that this broker rejects share one set.
+pub(super) fn counts_of<'a>(context: &'a Context, topic: &'a AuthorizedTopic) -> &'a TopicCounts {
+    match topic {
+        Ok(topic) => topic.counts(),
+        Err(_) => context.node.broker().partitions.elsewhere(),
+    }
+}
+
+#[cold]
+fn count_rejection(context: &Context, topic: &Topic, bytes: usize, error: &AppendError) {
+    limits::note_batch(&context.node, topic.name(), error);
+
+    topic.counts().failed_produce.add(1);
+    if error.code() == ErrorCode::MessageTooLarge {
+        topic.counts().bytes_rejected.add(bytes as u64);
+    }
+    if let AppendError::Batch(error) = error {
+        context.node.metrics.refusals.count(error);
+    }
+}

@@ -1,0 +1,71 @@
+//! Keeps an idempotent producer's batches in order after one of them has failed with a retriable error.
+//!
+//! `request/rejected_batches.rs` explains the two dangers. While the connection has no such error, each function returns at once.
+
+use std::time::Duration;
+
+use replicas::partition::Partition;
+use types::ErrorCode;
+use wire::produce_response::PartitionResponse;
+
+use super::results::{Results, Slot};
+use crate::request::Context;
+use crate::request::rejected_batches::{SentBatch, Sequence};
+
+/// Runs before a batch is queued. `is_unverified` means that its transaction failed the verification.
+///
+/// A log accepts any sequence number from a producer that it does not know. So if this broker rejects a producer's first
+/// batch, for example because its metadata is behind, the log must learn of that before the second batch arrives.
+pub(super) fn keep_order(context: &Context, results: &Results, slot: Slot, partition: &Partition, is_unverified: bool) {
+    let rejected = context.session.rejected_batches();
+    if rejected.is_empty() && !is_unverified {
+        return;
+    }
+    let Some(batch) = results.idempotent_batch(slot) else { return };
+
+    let log = partition.log();
+    let Sequence { producer_id, base, .. } = batch.sequence;
+    if let Some(earlier) = rejected.predecessor(batch, context.node.clock.monotonic())
+        && !log.may_overtake(producer_id, base)
+    {
+        log.note_rejected_batch(producer_id, earlier);
+    }
+    if is_unverified {
+        log.note_rejected_batch(producer_id, base);
+    }
+}
+
+/// The log has queued the batch, so its producer is in order again.
+pub(super) fn note_accepted(context: &Context, results: &Results, slot: Slot) {
+    let rejected = context.session.rejected_batches();
+    if !rejected.is_empty()
+        && let Some(batch) = results.idempotent_batch(slot)
+    {
+        rejected.accepted(batch);
+    }
+}
+
+/// Remembers a batch's retriable error, and repeats it for the later batches that it has put out of order.
+pub(super) fn note_error(
+    context: &Context,
+    batch: SentBatch,
+    partition: Option<&Partition>,
+    result: &mut PartitionResponse,
+    timeout: Duration,
+) {
+    let rejected = context.session.rejected_batches();
+    let now = context.node.clock.monotonic();
+
+    match ErrorCode::from_code(result.error_code) {
+        ErrorCode::OutOfOrderSequenceNumber => {
+            let Sequence { producer_id, base, .. } = batch.sequence;
+            let log_has_rejected = partition.is_some_and(|partition| partition.log().may_overtake(producer_id, base));
+            if let Some(code) = rejected.explain(batch, log_has_rejected, now) {
+                result.error_code = code.code();
+                result.error_message = Some("an earlier batch of this producer must be retried first".into());
+            }
+        }
+        code if code.is_retriable() => rejected.note(batch, code, now, timeout),
+        _ => {}
+    }
+}

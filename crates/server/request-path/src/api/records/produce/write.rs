@@ -1,0 +1,116 @@
+//! Step 4 of Produce: writes the queued batches to the leader's log, and works out what each must still wait for.
+//!
+//! The connection starts all requests that it has read before it writes. Requests that arrive together therefore cost one
+//! system call for each partition.
+
+use std::sync::Arc;
+
+use replicas::partition::{Appended as AppendedBatch, Partition, ProduceFrom, Unacknowledged};
+
+use super::acknowledge::{Appended, Pending};
+use super::authorize::AuthorizedTopic;
+use super::order::RequestOrder;
+use super::queue::{Queued, QueuedEntry, counts_of};
+use super::results::Slot;
+use crate::request::Context;
+
+impl Queued {
+    pub(super) async fn write(self, context: &Context, order: RequestOrder<'_>) -> Appended {
+        let session = &context.session;
+        if order.has_waited() {
+            // The connection's shared write is over, so this request writes its own batches.
+            for entry in &self.batches {
+                entry.partition.write_queued(session.readers());
+            }
+        } else if !self.batches.is_empty() {
+            // Yields once. The connection writes the batches of all its requests before it polls this one again.
+            session.has_queued_on(self.batches.iter().map(|entry| &entry.partition));
+            session.settled().await;
+        }
+        drop(order);
+
+        // The write has woken consumers and followers on this thread. They run first, because the rest of this request
+        // would delay them.
+        session.readers().over().await;
+        self.into_appended(context)
+    }
+
+    fn into_appended(self, context: &Context) -> Appended {
+        let Queued { topics, batches, results, options, .. } = self;
+        let mut appended = Appended::new(results, batches.len());
+        let mut totals = TopicTotals::default();
+
+        for QueuedEntry { slot, partition, batch, bytes } in batches {
+            if slot.position.topic != totals.topic {
+                totals.add_to_metrics(context, &topics);
+                totals = TopicTotals { topic: slot.position.topic, ..TopicTotals::default() };
+            }
+
+            match batch.written() {
+                Ok(batch) => {
+                    totals.add(&batch, bytes);
+                    appended.results.accept(slot, &batch);
+                    note_requirements(&mut appended, slot, partition, &batch, &options);
+                }
+                Err(error) => {
+                    counts_of(context, &topics[slot.position.topic]).failed_produce.add(1);
+                    appended.results.reject_batch(context, slot, &partition, &error);
+                }
+            }
+        }
+        totals.add_to_metrics(context, &topics);
+        appended
+    }
+}
+
+/// Notes what must happen before a written batch may be acknowledged.
+fn note_requirements(
+    appended: &mut Appended,
+    slot: Slot,
+    partition: Arc<Partition>,
+    batch: &AppendedBatch,
+    options: &ProduceFrom,
+) {
+    if options.acks == 0 {
+        return;
+    }
+
+    let needs_isr = options.acks == -1;
+    let needs_disk = partition.awaits_disk(needs_isr, options.now_ms);
+    let records = Unacknowledged { term: batch.term, end: batch.end_offset, needs_isr, needs_disk };
+    let needs_lease = partition.needs_ack_lease(records);
+
+    if needs_isr || needs_disk || needs_lease {
+        appended.add(Pending { slot, partition, records, needs_lease });
+    }
+}
+
+/// What a request has appended to one topic. The metrics are updated once for all its partitions.
+#[derive(Default)]
+struct TopicTotals {
+    /// The topic's index in the request.
+    topic: usize,
+    records: u64,
+    bytes: u64,
+    recompressed_records: u64,
+}
+
+impl TopicTotals {
+    fn add(&mut self, batch: &AppendedBatch, bytes: usize) {
+        self.records += batch.records as u64;
+        self.bytes += bytes as u64;
+        if batch.repacked {
+            self.recompressed_records += batch.records as u64;
+        }
+    }
+
+    fn add_to_metrics(&self, context: &Context, topics: &[AuthorizedTopic]) {
+        let Some(Ok(topic)) = topics.get(self.topic).filter(|_| self.bytes > 0) else { return };
+
+        let counts = topic.counts();
+        counts.messages_in.add(self.records);
+        counts.bytes_in.add(self.bytes);
+        counts.conversions.add(self.recompressed_records);
+        context.count_produced(topic, self.bytes, self.records);
+    }
+}

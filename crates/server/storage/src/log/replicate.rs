@@ -1,0 +1,163 @@
+//! Appends of batches that already have their offsets: those of a follower, and those of the metadata log's leader.
+
+use std::ops::Range;
+
+use batch::{BatchError, BatchView, Batches, Header};
+use bytes::Bytes;
+use types::{LeaderEpoch, Offset};
+
+use super::append::{check_epoch, unexpected_offset};
+use super::{AppendInfo, GapLimits, Log, Origin};
+use crate::error::StorageError;
+
+/// The first batches of some bytes. They have valid checksums, and ascending offsets.
+struct CheckedBatches<'r> {
+    records: &'r [u8],
+    count: usize,
+    first: Header,
+    last_offset: Offset,
+    /// One batch does not start where the one before it ends.
+    has_gap: bool,
+}
+
+impl Log {
+    /// Appends what a follower fetched. It ignores an incomplete batch at the end, and everything from the first batch
+    /// with an epoch above `leader_epoch`, which belongs to a leader that this follower does not know yet. Returns
+    /// `None` if nothing was appended. The caller vouches for any gaps, and the log records them.
+    pub fn append_as_follower(
+        &self,
+        records: &Bytes,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Option<AppendInfo>, StorageError> {
+        self.append_with_gaps(records, leader_epoch, |gap| Some(GapLimits { known: gap.end, inherited: 0 }))
+    }
+
+    /// Like [`Log::append_as_follower`], but `explain` gets each gap. It returns limits that cover the gap, or `None`
+    /// to reject the batches.
+    pub fn append_with_gaps(
+        &self,
+        records: &Bytes,
+        leader_epoch: LeaderEpoch,
+        mut explain: impl FnMut(Range<Offset>) -> Option<GapLimits>,
+    ) -> Result<Option<AppendInfo>, StorageError> {
+        self.append_with_offsets(records, Origin::Replication, leader_epoch, &mut explain)
+    }
+
+    /// Appends the batches of the metadata log's leader. They must continue the log without a gap, in this epoch.
+    pub fn append_metadata(&self, records: &Bytes, epoch: LeaderEpoch) -> Result<Option<AppendInfo>, StorageError> {
+        self.append_with_offsets(records, Origin::RaftLeader, epoch, &mut |_| None)
+    }
+
+    fn append_with_offsets(
+        &self,
+        records: &Bytes,
+        origin: Origin,
+        epoch: LeaderEpoch,
+        explain: &mut dyn FnMut(Range<Offset>) -> Option<GapLimits>,
+    ) -> Result<Option<AppendInfo>, StorageError> {
+        let Some(batches) = CheckedBatches::check(records, origin, epoch)? else { return Ok(None) };
+        let info = AppendInfo { last_offset: batches.last_offset, ..self.append_info(&batches.first) };
+
+        let mut writer = self.lock_writer();
+        let (open, options) = self.opened_and_written(&mut writer)?;
+        let log_end = self.log_end_offset();
+        if info.base_offset < log_end {
+            return Err(StorageError::UnexpectedOffset { first: info.base_offset, last: info.last_offset, log_end });
+        }
+        if (batches.has_gap || info.base_offset > log_end)
+            && let Some(limits) = batches.limits_for_gaps(log_end, explain)?
+        {
+            self.raise_gap_limits(limits)?;
+        }
+
+        for batch in batches.iter() {
+            let header = batch.header();
+            if self.must_roll(open, options, header, open.next_position()) {
+                self.write_group(open, options)?;
+                self.roll_at(open, segment_base_for(header, self.log_end_offset()))?;
+            }
+            if let Err(error) = open.enqueue(header, records.slice_ref(batch.body()), origin, options) {
+                open.reject_queue(error.clone());
+                return Err(error);
+            }
+        }
+        self.write_group(open, options)?;
+        Ok(Some(info))
+    }
+}
+
+impl<'r> CheckedBatches<'r> {
+    /// Returns `None` if there is no batch to append.
+    fn check(records: &'r [u8], origin: Origin, epoch: LeaderEpoch) -> Result<Option<Self>, StorageError> {
+        let mut checked: Option<Self> = None;
+        let mut next_offset = 0;
+        let batches = if origin == Origin::Replication { Batches::stored(records) } else { Batches::new(records) };
+        for batch in batches {
+            let batch = match batch {
+                Ok(batch) => batch,
+                Err(BatchError::Incomplete { .. }) if origin == Origin::Replication => break,
+                Err(error) => return Err(error.into()),
+            };
+            batch.check_crc()?;
+
+            let header = batch.header();
+            if origin == Origin::RaftLeader {
+                check_epoch(header, epoch)?;
+            } else if header.leader_epoch() > epoch {
+                break;
+            }
+
+            // The CRC does not cover the base offset, and `next_offset` saturates.
+            let overflows = header.next_offset() == Offset::MAX;
+            if header.base_offset() < next_offset || header.last_offset_delta() < 0 || overflows {
+                return Err(unexpected_offset(header, next_offset));
+            }
+
+            let last_offset = header.last_offset();
+            match &mut checked {
+                Some(checked) => {
+                    checked.count += 1;
+                    checked.last_offset = last_offset;
+                    checked.has_gap |= header.base_offset() > next_offset;
+                }
+                None => checked = Some(Self { records, count: 1, first: *header, last_offset, has_gap: false }),
+            }
+            next_offset = header.next_offset();
+        }
+        Ok(checked)
+    }
+
+    /// Parses the headers again, so that an append needs no list of them.
+    fn iter(&self) -> impl Iterator<Item = BatchView<'r>> {
+        Batches::stored(self.records).take(self.count).map_while(Result::ok)
+    }
+
+    /// The limits that a log with this end needs before it takes the batches; `None` if there is no gap.
+    #[cold]
+    fn limits_for_gaps(
+        &self,
+        mut log_end: Offset,
+        explain: &mut dyn FnMut(Range<Offset>) -> Option<GapLimits>,
+    ) -> Result<Option<GapLimits>, StorageError> {
+        let mut limits: Option<GapLimits> = None;
+        for batch in self.iter() {
+            let header = batch.header();
+            let base_offset = header.base_offset();
+
+            // A compressed message of format 0 or 1 names only its last offset.
+            if base_offset > log_end && !header.is_legacy() {
+                let needed = explain(log_end..base_offset).filter(|limits| base_offset <= limits.end());
+                let needed = needed.ok_or_else(|| unexpected_offset(header, log_end))?;
+                limits = Some(needed.merge(limits.unwrap_or_default()));
+            }
+            log_end = header.next_offset();
+        }
+        Ok(limits)
+    }
+}
+
+/// The base offset of a segment that starts with this batch. The header of a compressed message of format 0 or 1 has
+/// only the last offset, so its segment starts at the log end, as in Kafka.
+fn segment_base_for(header: &Header, log_end: Offset) -> Offset {
+    if header.is_legacy() { log_end.max(header.last_offset() - i64::from(i32::MAX)) } else { header.base_offset() }
+}

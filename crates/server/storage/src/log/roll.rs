@@ -1,0 +1,151 @@
+//! When the active segment is full, and how the log rolls a new one.
+
+use std::sync::atomic::Ordering;
+
+use batch::Header;
+use runtime::Descriptors;
+use types::Offset;
+
+use super::writer::{Active, OpenLog, closed};
+use super::{Log, LogOptions};
+use crate::error::StorageError;
+use crate::names;
+
+/// While the broker has too many segments, none rolls below this size, whatever its topic says. The disk then limits
+/// their number.
+const MIN_BYTES_WITH_MANY_SEGMENTS: u64 = 512 * 1024 * 1024;
+/// A log with fewer segments is not the cause of that, and rolls as usual.
+const FEW_SEGMENTS: usize = 4;
+
+impl Log {
+    /// Rolls a new segment now, unless the active one is empty.
+    pub fn roll(&self) -> Result<(), StorageError> {
+        self.with_writer(|open| {
+            if open.active.size > 0 {
+                self.roll_at(open, self.log_end_offset())?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Must the log roll before this batch, which would otherwise go to this position?
+    #[inline]
+    pub(super) fn must_roll(&self, open: &OpenLog, options: &LogOptions, batch: &Header, position: u64) -> bool {
+        if open.active.is_beyond_reach(batch) {
+            return true;
+        }
+        if position == 0 || !self.is_full_or_old(&open.active, options, batch, position) {
+            return false;
+        }
+
+        let is_postponed = options.memory.has_too_many_segments()
+            && position < MIN_BYTES_WITH_MANY_SEGMENTS
+            && self.segment_count() >= FEW_SEGMENTS;
+        !is_postponed
+    }
+
+    /// Applies `segment.bytes`, `segment.ms` and `segment.index.bytes`.
+    #[inline]
+    fn is_full_or_old(&self, active: &Active, options: &LogOptions, batch: &Header, position: u64) -> bool {
+        if position + batch.size() as u64 > u64::from(options.segment_bytes) {
+            return true;
+        }
+
+        // The age follows the records' timestamps if they have any, so that old records do not get a segment each.
+        let age_ms = match active.first_timestamp {
+            Some(first) => batch.max_timestamp().saturating_sub(first),
+            None => self.clock.now_ms().saturating_sub(active.created_ms),
+        };
+        if age_ms > options.segment_ms.saturating_sub(self.jitter_ms(active, options)) {
+            return true;
+        }
+
+        let entries = active.index_entries.or_else(|| active.segment.with_index(|index| index.entry_counts()));
+        entries.is_some_and(|(offsets, times)| {
+            offsets >= options.max_offset_entries() || times + 1 >= options.max_time_entries()
+        })
+    }
+
+    /// How much earlier than `segment.ms` this segment rolls. It is the same at each call.
+    #[inline]
+    fn jitter_ms(&self, active: &Active, options: &LogOptions) -> i64 {
+        if options.segment_jitter_ms <= 0 {
+            return 0;
+        }
+        let seed = active.segment.base_offset as u64 ^ (self.home.partition.partition as u64) << 40;
+        let spread = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
+        (spread % options.segment_jitter_ms as u64) as i64
+    }
+
+    /// Closes the active segment, and starts the next one at this offset.
+    pub(super) fn roll_at(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
+        debug_assert!(open.queue.is_empty(), "queued batches have positions in the old segment");
+        debug_assert!(base_offset >= self.log_end_offset(), "a new segment starts below the log end");
+        self.blocking(|| self.roll_now(open, base_offset))
+    }
+
+    fn roll_now(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
+        self.check_descriptors(Descriptors::Exhausted)?;
+        let old = open.active.segment.clone();
+        open.active.give_back()?;
+
+        // A recovery from a snapshot at or below a former recovery point trusts the old segment: also that it ends
+        // with its last batch, and not with padding or a failed write. And a gap must be the leader's, never a lost end.
+        let has_gap = base_offset > self.log_end_offset();
+        if has_gap || base_offset <= self.promised.load(Ordering::Acquire) {
+            self.seal(&old)?;
+        }
+
+        self.write_epochs(false)?;
+        open.producers.set_end(base_offset);
+        self.write_snapshot(open)?;
+        self.mark_seam(base_offset, has_gap)?;
+        open.active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
+
+        self.count_memory(open);
+        old.close_index()?;
+        self.spare_descriptor()?;
+        tracing::debug!(partition = %self.home.partition, base_offset, "rolled a new segment");
+        Ok(())
+    }
+
+    /// If file descriptors are short, closes the file of the second last closed segment. A producer can roll segments
+    /// faster than anything else closes them. If that segment is large, the kernel has written it back by now.
+    fn spare_descriptor(&self) -> Result<(), StorageError> {
+        let state = self.state.load();
+        let [.., earlier, last] = closed(&state) else { return Ok(()) };
+        if self.home.disk.descriptors() < Descriptors::Half {
+            return Ok(());
+        }
+
+        if self.flushed_offset() < last.base_offset {
+            // Of two concurrent fsyncs of one file, only one reports a failure.
+            let _turn = self.sync_turn.lock();
+            self.seal(earlier)?;
+        }
+        earlier.release();
+        Ok(())
+    }
+
+    /// Writes a snapshot of the producer state, unless there is one at its end offset.
+    pub(super) fn write_snapshot(&self, open: &mut OpenLog) -> Result<(), StorageError> {
+        let end = open.producers.end();
+        if open.producers.snapshots.contains(&end) {
+            return Ok(());
+        }
+
+        let name = names::file_name(end, names::SNAPSHOT);
+        let snapshot = open.producers.to_snapshot();
+        let written = if end <= self.promised.load(Ordering::Acquire) {
+            open.active.index_largest_timestamp();
+            self.write_covered_snapshot(&open.active.segment, &name, &snapshot)
+        } else {
+            self.home.write(&name, &snapshot, false)
+        };
+
+        // A truncation removes only the snapshots that are listed.
+        written.inspect_err(|_| drop(self.home.remove(&name)))?;
+        open.producers.snapshots.insert(end);
+        Ok(())
+    }
+}
