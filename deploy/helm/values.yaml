@@ -198,6 +198,8 @@ serviceMonitor:
 # An alert for each condition (docs/reference/conditions.md). It needs the Prometheus Operator, and serviceMonitor.enabled.
 prometheusRule:
   enabled: false
+  # The URL of a copy of the folder `docs`, for each alert's runbook_url. By default, it leads to the files of the package.
+  manualUrl: ""
   labels: {}
 
 disruptionBudget:

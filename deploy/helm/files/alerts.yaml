@@ -3,818 +3,947 @@ groups:
   - name: vltava
     rules:
       - alert: VltavaNoQuorum
-        expr: 'sum by (namespace, job) (kafka_controller_kafkacontroller_activecontrollercount{job!=""}) == 0'
+        expr: '(sum by (namespace, job, cluster) (kafka_controller_kafkacontroller_activecontrollercount{job!=""}) == 0) or (count by (namespace, job, cluster) (last_over_time(kafka_controller_kafkacontroller_activecontrollercount{job!=""}[1h])) unless on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} unless on (namespace, job, cluster) (count by (namespace, job, cluster) (up{job!=""}) == 1))'
         for: 2m
         labels: {condition: no-quorum, severity: error}
         annotations:
-          summary: 'The controller quorum has no reachable leader, so nothing fails over.'
-          description: 'Start the missing controllers, and check with `vltava quorum describe`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has no active controller'
+          description: 'The controller quorum has no reachable leader, so nothing fails over. Start the missing controllers, and check with `vltava quorum describe`. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/repair-the-quorum.md'
       - alert: VltavaBrokerDown
-        expr: 'kafka_controller_kafkacontroller_fencedbrokercount{job!=""} > 0'
+        expr: 'max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)) unless on (namespace, job, cluster, broker) (label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") and on (namespace, job, cluster, instance) vltava_condition{job!="",name=~"hung-disk|full-disk|stale-metadata|denied-store"} > 0)'
         for: 2m
         labels: {condition: broker-down, severity: error}
         annotations:
-          summary: 'A broker is fenced. This is a warning if it holds no replica.'
-          description: 'Start it; if it is lost for good, run `vltava cluster drain NODE`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'Broker {{ $labels.broker }}{{ with printf "last_over_time(kafka_server_app_info{namespace=%q,job=%q,cluster=%q,id=%q}[1d])" $labels.namespace $labels.job $labels.cluster $labels.broker | query }} ({{ . | first | label "instance" }}){{ end }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is down'
+          description: 'A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only warns if it holds no replica. Start it; if its machine is lost for good, format a new one with node.id={{ $labels.broker }}, the same host name and the cluster id that `vltava cluster describe` shows, and start that. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-machine.md'
       - alert: VltavaOffline
-        expr: 'kafka_controller_kafkacontroller_offlinepartitionscount{job!=""} > 0'
+        expr: 'max by (namespace, job, cluster) (kafka_controller_kafkacontroller_offlinepartitionscount{job!=""} unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)) > 0'
         for: 2m
         labels: {condition: offline, severity: error}
         annotations:
-          summary: 'Partitions have no leader, and cannot be read or written.'
-          description: 'Start their brokers; as a last resort, `vltava partitions elect --unclean --all` may lose records.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has partitions without a leader: {{ $value | printf "%.0f" }}'
+          description: 'Partitions have no leader, and cannot be read or written. Start the brokers that `vltava cluster health` names. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#offline'
       - alert: VltavaUnderMinIsr
-        expr: 'kafka_server_replicamanager_underminisrpartitioncount{job!=""} > 0'
+        expr: 'sum by (namespace, job, cluster) (kafka_server_replicamanager_underminisrpartitioncount{job!=""}) > 0'
         for: 2m
         labels: {condition: under-min-isr, severity: error}
         annotations:
-          summary: 'Partitions are below `min.insync.replicas`, and reject `acks=all` writes.'
-          description: 'Start their brokers, and wait with `vltava cluster health --wait 300`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has partitions that reject acks=all writes: {{ $value | printf "%.0f" }}'
+          description: 'Partitions are below `min.insync.replicas`, and reject `acks=all` writes. Start their brokers, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#under-min-isr'
       - alert: VltavaUnderReplicated
-        expr: 'kafka_server_replicamanager_underreplicatedpartitions{job!=""} > 0'
+        expr: 'sum by (namespace, job, cluster) (kafka_server_replicamanager_underreplicatedpartitions{job!=""}) > 0 unless on (namespace, job, cluster) ((max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)) or (time() - process_start_time_seconds{job!=""} < 300 unless changes(process_start_time_seconds{job!=""}[30m]) > 1)) unless on (namespace, job, cluster) (count by (namespace, job, cluster, topic, partition) (kafka_log_log_logendoffset{job!=""} unless on (namespace, job, cluster, instance) ((label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") and on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1))) or (time() - process_start_time_seconds{job!=""} < 300 unless changes(process_start_time_seconds{job!=""}[30m]) > 1))) > max by (namespace, job, cluster, topic, partition) (kafka_cluster_partition_insyncreplicascount{job!=""})))'
         for: 2m
         labels: {condition: under-replicated, severity: error}
         annotations:
-          summary: 'Replicas are outside the ISR.'
-          description: 'Start their brokers, and wait with `vltava cluster health --wait 300`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has under-replicated partitions: {{ $value | printf "%.0f" }}'
+          description: 'Replicas are outside the ISR. Start their brokers, or check the disks and the network of those that run, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#under-replicated'
       - alert: VltavaDiskFailed
         expr: 'kafka_log_logmanager_offlinelogdirectorycount{job!=""} > 0'
         for: 2m
         labels: {condition: disk-failed, severity: error}
         annotations:
-          summary: 'A log directory is offline.'
-          description: 'Repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'A log directory of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is offline'
+          description: 'A log directory is offline. Repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-disk.md'
       - alert: VltavaDiskLow
-        expr: 'vltava_log_directory_marks_passed{job!=""} > 0'
+        expr: 'vltava_log_directory_marks_passed{job!=""} > 0 unless on (namespace, job, cluster, instance) vltava_condition{job!="",name="full-disk"} > 0'
         for: 2m
         labels: {condition: disk-low, severity: warning}
         annotations:
-          summary: 'A log directory has less than 10% free. The alert fires at `vltava.disk.warn.bytes`.'
-          description: 'Enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'Log directory {{ $labels.logDirectory }} of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is low on space'
+          description: 'A log directory has less than 10% free. The alert fires at `vltava.disk.warn.bytes`. Enlarge the disk; or lower retention.bytes or retention.ms of the largest topics in `vltava logdirs describe`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
       - alert: VltavaHungDisk
-        expr: 'vltava_condition{job!="",name="hung-disk"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="hung-disk"}) or (vltava_condition{job!="",name="hung-disk"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="hung-disk"})'
         for: 2m
         labels: {condition: hung-disk, severity: error}
         annotations:
-          summary: 'A read, a write or an fsync does not return, so the node is unfit.'
-          description: 'Check the volume and the kernel log; the node returns by itself, or `vltava cluster drain NODE` moves its replicas away.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}hung-disk on {{ $labels.instance }}{{ end }}'
+          description: 'A read, a write or an fsync does not return, so the node is unfit. Check the volume and the kernel log, and replace a broken disk; the node returns by itself when the disk responds, which `vltava cluster health --wait 300` waits for. `vltava cluster conditions --name hung-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name hung-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-disk.md'
       - alert: VltavaFullDisk
-        expr: 'vltava_condition{job!="",name="full-disk"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="full-disk"}) or (vltava_condition{job!="",name="full-disk"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="full-disk"})'
         for: 2m
         labels: {condition: full-disk, severity: error}
         annotations:
-          summary: 'A log directory rejects producers for lack of space, so the node is unfit.'
-          description: 'Free disk space, enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in `vltava logdirs describe --broker NODE`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}full-disk on {{ $labels.instance }}{{ end }}'
+          description: 'A log directory rejects producers for lack of space, so the node is unfit. Writes to it have stopped, whereas `disk-low` and `disk-full` only measure the free space. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
       - alert: VltavaStaleMetadata
-        expr: 'vltava_condition{job!="",name="stale-metadata"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="stale-metadata"}) or (vltava_condition{job!="",name="stale-metadata"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="stale-metadata"})'
         for: 2m
         labels: {condition: stale-metadata, severity: error}
         annotations:
-          summary: 'A broker does not apply committed metadata, so it is unfit.'
-          description: 'Check the node''s log, its metadata disk and its progress in `vltava quorum describe`, or restart it.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}stale-metadata on {{ $labels.instance }}{{ end }}'
+          description: 'A broker does not apply committed metadata, so it is unfit. Check the node''s log, its metadata disk and its progress in `vltava quorum describe`, or restart it. `vltava cluster conditions --name stale-metadata` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name stale-metadata` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#stale-metadata'
       - alert: VltavaDeniedStore
-        expr: 'vltava_condition{job!="",name="denied-store"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="denied-store"}) or (vltava_condition{job!="",name="denied-store"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="denied-store"})'
         for: 2m
         labels: {condition: denied-store, severity: error}
         annotations:
-          summary: 'A broker''s writes to the object store fail or hang, so it is unfit.'
-          description: 'Correct the node''s credentials or its network; `vltava store check FILE` on the node tests them.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}denied-store on {{ $labels.instance }}{{ end }}'
+          description: 'A broker''s writes to the object store fail or hang, so it is unfit. Correct the node''s credentials or its network. `vltava cluster conditions --name denied-store` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name denied-store` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#denied-store'
       - alert: VltavaControllerFailing
-        expr: 'vltava_condition{job!="",name="controller-failing"} > 0'
+        expr: '((vltava_condition_problem{job!="",name="controller-failing"}) or (vltava_condition{job!="",name="controller-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="controller-failing"})) unless on (namespace, job, cluster) (sum by (namespace, job, cluster) (kafka_controller_kafkacontroller_activecontrollercount{job!=""}) == 0)'
         for: 2m
         labels: {condition: controller-failing, severity: error}
         annotations:
-          summary: 'A broker''s heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced.'
-          description: 'Start the controllers that `vltava quorum describe` lacks, or correct the broker''s network, its credentials or its ClusterAction permission.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}controller-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A broker''s heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced. Start the controllers that `vltava quorum describe` lacks, or correct the broker''s network, its credentials or its ClusterAction permission. `vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-failing'
       - alert: VltavaBrokerUnregistered
-        expr: 'vltava_condition{job!="",name="broker-unregistered"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="broker-unregistered"}) or (vltava_condition{job!="",name="broker-unregistered"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="broker-unregistered"})'
         for: 0s
         labels: {condition: broker-unregistered, severity: error}
         annotations:
-          summary: 'A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this.'
-          description: 'Stop it; to register it again, start it with `vltava serve FILE`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}broker-unregistered on {{ $labels.instance }}{{ end }}'
+          description: 'A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this. Stop it. `vltava cluster conditions --name broker-unregistered` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name broker-unregistered` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#broker-unregistered'
       - alert: VltavaInternalTopicMissing
-        expr: 'vltava_condition{job!="",name="internal-topic-missing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="internal-topic-missing"})) or (vltava_condition{job!="",name="internal-topic-missing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="internal-topic-missing"})'
         for: 2m
         labels: {condition: internal-topic-missing, severity: error}
         annotations:
-          summary: 'Clients wait for a coordinator whose topic cannot be created, because it needs more brokers than the cluster has.'
-          description: 'Start the missing brokers, or create it with fewer replicas: `vltava topics create KEY FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}internal-topic-missing on {{ $labels.instance }}{{ end }}'
+          description: 'Clients wait for a coordinator whose topic cannot be created, because it needs more brokers than the cluster has. `vltava cluster conditions --name internal-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name internal-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#internal-topic-missing'
       - alert: VltavaLimitReached
-        expr: 'vltava_condition{job!="",name="limit-reached"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="limit-reached"}) or (vltava_condition{job!="",name="limit-reached"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="limit-reached"})'
         for: 2m
         labels: {condition: limit-reached, severity: warning}
         annotations:
-          summary: 'A node has used 7/8 of a limit on its state, or has rejected work at a limit within the last minute.'
-          description: 'Delete what is not needed, make the clients use less, or restart the node with a higher limit: `vltava serve FILE FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}limit-reached on {{ $labels.instance }}{{ end }}'
+          description: 'A node has used 7/8 of a limit on its state, or has rejected work at a limit within the last minute. `vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#limit-reached'
       - alert: VltavaBatchTooLarge
-        expr: 'vltava_condition{job!="",name="batch-too-large"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="batch-too-large"}) or (vltava_condition{job!="",name="batch-too-large"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="batch-too-large"})'
         for: 2m
         labels: {condition: batch-too-large, severity: warning}
         annotations:
-          summary: 'A broker has rejected a producer''s batch at a limit of its topic within the last minute.'
-          description: 'Make the producer send smaller ones, or run `vltava configs alter --topic TOPIC FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}batch-too-large on {{ $labels.instance }}{{ end }}'
+          description: 'A broker has rejected a producer''s batch at a limit of its topic within the last minute. `vltava cluster conditions --name batch-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name batch-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#batch-too-large'
       - alert: VltavaFixedLimitReached
-        expr: 'vltava_condition{job!="",name="fixed-limit-reached"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="fixed-limit-reached"}) or (vltava_condition{job!="",name="fixed-limit-reached"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="fixed-limit-reached"})'
         for: 2m
         labels: {condition: fixed-limit-reached, severity: warning}
         annotations:
-          summary: 'A node has rejected work at a limit without a key within the last minute.'
-          description: 'Make the clients send less at once; `vltava cluster conditions --name fixed-limit-reached` counts the rejections.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}fixed-limit-reached on {{ $labels.instance }}{{ end }}'
+          description: 'A node has rejected work at a limit without a key within the last minute. Make the clients send less at once; `vltava cluster conditions --name fixed-limit-reached` counts the rejections. `vltava cluster conditions --name fixed-limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name fixed-limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#fixed-limit-reached'
       - alert: VltavaConnectionsRejected
-        expr: 'vltava_condition{job!="",name="connections-rejected"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="connections-rejected"}) or (vltava_condition{job!="",name="connections-rejected"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="connections-rejected"})'
         for: 2m
         labels: {condition: connections-rejected, severity: warning}
         annotations:
-          summary: 'A node has closed new connections at a connection limit within the last 10 s.'
-          description: 'Stop clients that leak connections, or run `vltava configs alter --broker NODE --set KEY=LIMIT`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connections-rejected on {{ $labels.instance }}{{ end }}'
+          description: 'A node has closed new connections at a connection limit within the last 10 s. `vltava cluster conditions --name connections-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name connections-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connections-rejected'
       - alert: VltavaOpenFilesLow
-        expr: 'vltava_condition{job!="",name="open-files-low"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="open-files-low"}) or (vltava_condition{job!="",name="open-files-low"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="open-files-low"})'
         for: 2m
         labels: {condition: open-files-low, severity: warning}
         annotations:
-          summary: 'A node uses 3/4 of its open file limit, so producers to further partitions wait, or has closed new connections for that limit within the last minute.'
-          description: 'Restart the node with a higher limit (ulimit -n), as with `prlimit --nofile=LIMIT vltava serve FILE`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}open-files-low on {{ $labels.instance }}{{ end }}'
+          description: 'A node uses 3/4 of its open file limit, so producers to further partitions wait, or has closed new connections for that limit within the last minute. `vltava cluster conditions --name open-files-low` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name open-files-low` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#open-files-low'
       - alert: VltavaCertificateExpiring
-        expr: 'vltava_condition{job!="",name="certificate-expiring"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="certificate-expiring"}) or (vltava_condition{job!="",name="certificate-expiring"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="certificate-expiring"})'
         for: 2m
         labels: {condition: certificate-expiring, severity: warning}
         annotations:
-          summary: 'The certificate of a listener has expired, or expires soon.'
-          description: 'Replace its file, which the node loads within 10 s, and check with `vltava cluster conditions --name certificate-expiring`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}certificate-expiring on {{ $labels.instance }}{{ end }}'
+          description: 'The certificate of a listener has expired, or expires soon. Replace its file, which the node loads within 10 s, and check with `vltava cluster conditions --name certificate-expiring`. `vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/rotate-certificates.md'
       - alert: VltavaGroupDenialsIgnored
-        expr: 'vltava_condition{job!="",name="group-denials-ignored"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="group-denials-ignored"})) or (vltava_condition{job!="",name="group-denials-ignored"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="group-denials-ignored"})'
         for: 2m
         labels: {condition: group-denials-ignored, severity: warning}
         annotations:
-          summary: 'An ACL denies a group something, but a broker ignores groups.'
-          description: 'Set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups'' users by name; `vltava acls list` shows the ACLs.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-denials-ignored on {{ $labels.instance }}{{ end }}'
+          description: 'An ACL denies a group something, but a broker ignores groups. Set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups'' users by name; `vltava acls list` shows the ACLs. `vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-denials-ignored'
       - alert: VltavaTokenKeysFailing
-        expr: 'vltava_condition{job!="",name="token-keys-failing"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="token-keys-failing"}) or (vltava_condition{job!="",name="token-keys-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="token-keys-failing"})'
         for: 2m
         labels: {condition: token-keys-failing, severity: warning}
         annotations:
-          summary: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones.'
-          description: 'Make the JWKS endpoint return its keys; the log has its URL, and so does `vltava configs describe --broker NODE --all` unless it is a Strimzi option.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}token-keys-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones. Make the JWKS endpoint return its keys. `vltava cluster conditions --name token-keys-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name token-keys-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#token-keys-failing'
       - alert: VltavaCorruptLog
-        expr: 'vltava_condition{job!="",name="corrupt-log"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="corrupt-log"}) or (vltava_condition{job!="",name="corrupt-log"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="corrupt-log"})'
         for: 2m
         labels: {condition: corrupt-log, severity: error}
         annotations:
-          summary: 'A replica is corrupt and not repaired yet.'
-          description: 'Start all replicas; if this stays, run `vltava log verify PATH` and restore a backup.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}corrupt-log on {{ $labels.instance }}{{ end }}'
+          description: 'A replica is corrupt and not repaired yet. Start all replicas. `vltava cluster conditions --name corrupt-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name corrupt-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#corrupt-log'
       - alert: VltavaRecordsLost
-        expr: 'vltava_condition{job!="",name="records-lost"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="records-lost"})) or (vltava_condition{job!="",name="records-lost"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="records-lost"})'
         for: 0s
         labels: {condition: records-lost, severity: error}
         annotations:
-          summary: 'A partition came back shorter than its high watermark was. This is stored until a dismissal.'
-          description: 'Produce them again if they are needed, and check the offsets of their consumers; then dismiss this with `vltava configs alter --broker-defaults --set vltava.lost.records.dismissed.ms=TIME`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}records-lost on {{ $labels.instance }}{{ end }}'
+          description: 'A partition came back shorter than its high watermark was. This is stored until a dismissal. Produce them again if they are needed, and check the offsets of their consumers. `vltava cluster conditions --name records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#records-lost'
       - alert: VltavaTruncatedCommitted
-        expr: 'vltava_condition{job!="",name="truncated-committed"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="truncated-committed"})) or (vltava_condition{job!="",name="truncated-committed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="truncated-committed"})'
         for: 0s
         labels: {condition: truncated-committed, severity: error}
         annotations:
-          summary: 'A broker has a copy of committed records that it truncated.'
-          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-committed on {{ $labels.instance }}{{ end }}'
+          description: 'A broker has a copy of committed records that it truncated, after a failback or an unclean election. `vltava cluster conditions --name truncated-committed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name truncated-committed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-committed'
       - alert: VltavaTruncatedAfterOutage
-        expr: 'vltava_condition{job!="",name="truncated-after-outage"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="truncated-after-outage"})) or (vltava_condition{job!="",name="truncated-after-outage"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="truncated-after-outage"})'
         for: 0s
         labels: {condition: truncated-after-outage, severity: error}
         annotations:
-          summary: 'A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed.'
-          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-after-outage on {{ $labels.instance }}{{ end }}'
+          description: 'A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed. `vltava cluster conditions --name truncated-after-outage` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name truncated-after-outage` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-after-outage'
       - alert: VltavaTruncatedUnconfirmed
-        expr: 'vltava_condition{job!="",name="truncated-unconfirmed"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="truncated-unconfirmed"}) or (vltava_condition{job!="",name="truncated-unconfirmed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="truncated-unconfirmed"})'
         for: 2m
         labels: {condition: truncated-unconfirmed, severity: warning}
         annotations:
-          summary: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one.'
-          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-unconfirmed on {{ $labels.instance }}{{ end }}'
+          description: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one. `vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-unconfirmed'
       - alert: VltavaJournalUnplaced
-        expr: 'vltava_condition{job!="",name="journal-unplaced"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="journal-unplaced"}) or (vltava_condition{job!="",name="journal-unplaced"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="journal-unplaced"})'
         for: 0s
         labels: {condition: journal-unplaced, severity: error}
         annotations:
-          summary: 'A broker has a copy of journal entries that did not continue their segment.'
-          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}journal-unplaced on {{ $labels.instance }}{{ end }}'
+          description: 'A broker has a copy of journal entries that did not continue their segment. `vltava cluster conditions --name journal-unplaced` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name journal-unplaced` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#journal-unplaced'
       - alert: VltavaMissingRecords
-        expr: 'vltava_condition{job!="",name="missing-records"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="missing-records"}) or (vltava_condition{job!="",name="missing-records"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="missing-records"})'
         for: 2m
         labels: {condition: missing-records, severity: error}
         annotations:
-          summary: 'A replica starts later than its leader, and is about to be fetched again.'
-          description: 'If this stays, repair the log of the leader that `vltava topics describe TOPIC` shows; or, if that log is intact, stop this broker and run `rm -r PATH`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}missing-records on {{ $labels.instance }}{{ end }}'
+          description: 'A replica starts later than its leader, and is about to be fetched again. `vltava cluster conditions --name missing-records` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name missing-records` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#missing-records'
       - alert: VltavaStrayLog
-        expr: 'vltava_condition{job!="",name="stray-log"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="stray-log"}) or (vltava_condition{job!="",name="stray-log"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="stray-log"})'
         for: 2m
         labels: {condition: stray-log, severity: warning}
         annotations:
-          summary: 'A broker has set a log aside.'
-          description: 'Check the log with `vltava log dump PATH`, and run `rm -r PATH` when the ISR is complete.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}stray-log on {{ $labels.instance }}{{ end }}'
+          description: 'A broker has set a log aside. `vltava cluster conditions --name stray-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name stray-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#stray-log'
       - alert: VltavaCorruptJournal
-        expr: 'vltava_condition{job!="",name="corrupt-journal"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="corrupt-journal"}) or (vltava_condition{job!="",name="corrupt-journal"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="corrupt-journal"})'
         for: 0s
         labels: {condition: corrupt-journal, severity: error}
         annotations:
-          summary: 'A node found its journal corrupt or missing after a power failure.'
-          description: 'Check the disk; find the partitions without another replica with `vltava topics describe --long`, and resend their last records; then run `rm PATH`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}corrupt-journal on {{ $labels.instance }}{{ end }}'
+          description: 'A node found its journal corrupt or missing after a power failure. Check the disk; find the partitions without another replica with `vltava topics describe --long`, and resend their last records. `vltava cluster conditions --name corrupt-journal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name corrupt-journal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/power-cut.md'
       - alert: VltavaLeaderUnreachable
-        expr: 'vltava_condition{job!="",name="leader-unreachable"} > 0'
+        expr: '((vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1))) or (vltava_condition{job!="",name="leader-unreachable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)))) unless on (namespace, job, cluster) (sum by (namespace, job, cluster) (kafka_controller_kafkacontroller_activecontrollercount{job!=""}) == 0)'
         for: 2m
         labels: {condition: leader-unreachable, severity: error}
         annotations:
-          summary: 'A follower cannot fetch from a leader that is not fenced.'
-          description: 'Correct the network, the credentials or advertised.listeners of broker NODE; if it is lost for good, run `vltava cluster drain NODE`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}leader-unreachable on {{ $labels.instance }}{{ end }}'
+          description: 'A follower cannot fetch from a leader that is not fenced. `vltava cluster conditions --name leader-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name leader-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#leader-unreachable'
       - alert: VltavaReplicaStuck
-        expr: 'vltava_condition{job!="",name="replica-stuck"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="replica-stuck"}) or (vltava_condition{job!="",name="replica-stuck"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="replica-stuck"})'
         for: 2m
         labels: {condition: replica-stuck, severity: error}
         annotations:
-          summary: 'The leader rejects the fetches of one replica, or the replica cannot be written.'
-          description: 'Remove the cause, or move the broker''s replicas away with `vltava cluster drain NODE`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}replica-stuck on {{ $labels.instance }}{{ end }}'
+          description: 'The leader rejects the fetches of one replica, or the replica cannot be written. Remove the cause, and the replica catches up by itself. `vltava cluster conditions --name replica-stuck` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name replica-stuck` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#replica-stuck'
       - alert: VltavaCompactionFailed
-        expr: 'vltava_condition{job!="",name="compaction-failed"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="compaction-failed"}) or (vltava_condition{job!="",name="compaction-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="compaction-failed"})'
         for: 2m
         labels: {condition: compaction-failed, severity: warning}
         annotations:
-          summary: 'A compacted log cannot be compacted, so it grows.'
-          description: 'Check the log with `vltava log verify PATH`, remove the cause, and restart the broker.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}compaction-failed on {{ $labels.instance }}{{ end }}'
+          description: 'A compacted log cannot be compacted, so it grows. `vltava cluster conditions --name compaction-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name compaction-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#compaction-failed'
       - alert: VltavaTransactionHanging
-        expr: 'vltava_condition{job!="",name="transaction-hanging"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="transaction-hanging"})) or (vltava_condition{job!="",name="transaction-hanging"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="transaction-hanging"})'
         for: 2m
         labels: {condition: transaction-hanging, severity: error}
         annotations:
-          summary: 'A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked.'
-          description: 'If `vltava transactions find-hanging TOPIC:PARTITION --longer-than-ms TIMEOUT` lists it, run `vltava transactions abort TOPIC:PARTITION --start-offset OFFSET`; otherwise its coordinator is down.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}transaction-hanging on {{ $labels.instance }}{{ end }}'
+          description: 'A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked. `vltava cluster conditions --name transaction-hanging` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name transaction-hanging` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#transaction-hanging'
       - alert: VltavaCompactionWaits
-        expr: 'vltava_condition{job!="",name="compaction-waits"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="compaction-waits"} unless on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1))) or (vltava_condition{job!="",name="compaction-waits"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="compaction-waits"} unless on (namespace, job, cluster) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)))'
         for: 2m
         labels: {condition: compaction-waits, severity: warning}
         annotations:
-          summary: 'Compacted logs keep tombstones for an absent replica.'
-          description: 'Start broker NODE or make it reachable; if it is lost for good, run `vltava cluster drain NODE`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}compaction-waits on {{ $labels.instance }}{{ end }}'
+          description: 'Compacted logs keep tombstones for an absent replica. `vltava cluster conditions --name compaction-waits` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name compaction-waits` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#compaction-waits'
       - alert: VltavaProducersRejected
-        expr: 'vltava_condition{job!="",name="producers-rejected"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="producers-rejected"}) or (vltava_condition{job!="",name="producers-rejected"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="producers-rejected"})'
         for: 2m
         labels: {condition: producers-rejected, severity: warning}
         annotations:
-          summary: 'A topic has too many producer ids, and rejects new producers.'
-          description: 'Make the applications reuse their producers; idle ones expire after an hour, or sooner after `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.memory.bytes.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}producers-rejected on {{ $labels.instance }}{{ end }}'
+          description: 'A topic has too many producer ids, and rejects new producers. Make the applications reuse their producers; idle ones expire after an hour, or sooner after `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.memory.bytes. `vltava cluster conditions --name producers-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name producers-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#producers-rejected'
       - alert: VltavaProducersEvicted
-        expr: 'vltava_condition{job!="",name="producers-evicted"} > 0'
-        for: 2m
+        expr: '(vltava_condition_problem{job!="",name="producers-evicted"}) or (vltava_condition{job!="",name="producers-evicted"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="producers-evicted"})'
+        for: 7m
         labels: {condition: producers-evicted, severity: warning}
         annotations:
-          summary: 'A partition has evicted idle producers within the last five minutes.'
-          description: 'Make the applications reuse their producers, or expire idle ones sooner with `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.max.producers.per.partition and vltava.memory.bytes.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}producers-evicted on {{ $labels.instance }}{{ end }}'
+          description: 'A partition has evicted idle producers within the last five minutes. Make the applications reuse their producers, or expire idle ones sooner with `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.max.producers.per.partition and vltava.memory.bytes. `vltava cluster conditions --name producers-evicted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name producers-evicted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#producers-evicted'
       - alert: VltavaDeadLetterTopicMissing
-        expr: 'vltava_condition{job!="",name="dead-letter-topic-missing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-topic-missing"})) or (vltava_condition{job!="",name="dead-letter-topic-missing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-topic-missing"})'
         for: 2m
         labels: {condition: dead-letter-topic-missing, severity: error}
         annotations:
-          summary: 'A share group''s dead letter topic does not exist. Its letters wait.'
-          description: 'Run `vltava topics create TARGET --config errors.deadletterqueue.group.enable=true`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-topic-missing on {{ $labels.instance }}{{ end }}'
+          description: 'A share group''s dead letter topic does not exist. Its letters wait. `vltava cluster conditions --name dead-letter-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name dead-letter-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-topic-missing'
       - alert: VltavaDeadLettersRejected
-        expr: 'vltava_condition{job!="",name="dead-letters-rejected"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letters-rejected"})) or (vltava_condition{job!="",name="dead-letters-rejected"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letters-rejected"})'
         for: 2m
         labels: {condition: dead-letters-rejected, severity: error}
         annotations:
-          summary: 'A setting of a dead letter topic rejects even a letter without a copy. The letters wait.'
-          description: 'Run `vltava configs alter --topic TARGET --set SETTING`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-rejected on {{ $labels.instance }}{{ end }}'
+          description: 'A setting of a dead letter topic rejects even a letter without a copy. The letters wait. `vltava cluster conditions --name dead-letters-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name dead-letters-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-rejected'
       - alert: VltavaDeadLetterTopicUnusable
-        expr: 'vltava_condition{job!="",name="dead-letter-topic-unusable"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-topic-unusable"})) or (vltava_condition{job!="",name="dead-letter-topic-unusable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-topic-unusable"})'
         for: 2m
         labels: {condition: dead-letter-topic-unusable, severity: error}
         annotations:
-          summary: 'A share group has dead letters to write, but names no topic that can take them. The letters wait.'
-          description: 'Name another topic with `vltava configs alter --group GROUP --set errors.deadletterqueue.topic.name=OTHER`, and create it with `vltava topics create OTHER --if-not-exists --config errors.deadletterqueue.group.enable=true`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-topic-unusable on {{ $labels.instance }}{{ end }}'
+          description: 'A share group has dead letters to write, but names no topic that can take them. The letters wait. `vltava cluster conditions --name dead-letter-topic-unusable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name dead-letter-topic-unusable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-topic-unusable'
       - alert: VltavaDeadLetterCopyFailing
-        expr: 'vltava_condition{job!="",name="dead-letter-copy-failing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-copy-failing"})) or (vltava_condition{job!="",name="dead-letter-copy-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-copy-failing"})'
         for: 2m
         labels: {condition: dead-letter-copy-failing, severity: error}
         annotations:
-          summary: 'A record cannot be read for its dead letter. The letters from that record on wait.'
-          description: 'Repair the log or the object store, or write the letters without copies: `vltava configs alter --group GROUP --set errors.deadletterqueue.copy.record.enable=false`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-copy-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A record cannot be read for its dead letter. The letters from that record on wait. `vltava cluster conditions --name dead-letter-copy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name dead-letter-copy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-copy-failing'
       - alert: VltavaDeadLettersFailing
-        expr: 'vltava_condition{job!="",name="dead-letters-failing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letters-failing"})) or (vltava_condition{job!="",name="dead-letters-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letters-failing"})'
         for: 2m
         labels: {condition: dead-letters-failing, severity: error}
         annotations:
-          summary: 'Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait.'
-          description: 'Start the replicas that `vltava topics describe TARGET` lacks, and with ACLs give the brokers Write; after NOT_ENOUGH_REPLICAS, `vltava configs alter --topic TARGET --set min.insync.replicas=1` accepts fewer.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-failing on {{ $labels.instance }}{{ end }}'
+          description: 'Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait. `vltava cluster conditions --name dead-letters-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name dead-letters-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-failing'
       - alert: VltavaDeadLetterLoop
-        expr: 'vltava_condition{job!="",name="dead-letter-loop"} > 0'
-        for: 2m
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-loop"})) or (vltava_condition{job!="",name="dead-letter-loop"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-loop"})'
+        for: 7m
         labels: {condition: dead-letter-loop, severity: warning}
         annotations:
-          summary: 'Within the last five minutes, a share group has failed a dead letter that came from its own dead letter topic.'
-          description: 'Name another topic with `vltava configs alter --group GROUP --set errors.deadletterqueue.topic.name=OTHER`, and create it with `vltava topics create OTHER --if-not-exists --config errors.deadletterqueue.group.enable=true`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-loop on {{ $labels.instance }}{{ end }}'
+          description: 'Within the last five minutes, a share group has failed a dead letter that came from its own dead letter topic. `vltava cluster conditions --name dead-letter-loop` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name dead-letter-loop` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-loop'
       - alert: VltavaDeadLettersDisabled
-        expr: 'vltava_condition{job!="",name="dead-letters-disabled"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letters-disabled"})) or (vltava_condition{job!="",name="dead-letters-disabled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letters-disabled"})'
         for: 2m
         labels: {condition: dead-letters-disabled, severity: warning}
         annotations:
-          summary: 'A share group has a dead letter topic, but the cluster''s `share.version` is 1. Failed records get no letter.'
-          description: 'Run `vltava features upgrade share.version=2`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-disabled on {{ $labels.instance }}{{ end }}'
+          description: 'A share group has a dead letter topic, but the cluster''s `share.version` is 1. Failed records get no letter. Run `vltava features upgrade share.version=2`. `vltava cluster conditions --name dead-letters-disabled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name dead-letters-disabled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-disabled'
       - alert: VltavaShareRecordsDeleted
-        expr: 'vltava_condition{job!="",name="share-records-deleted"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-records-deleted"})) or (vltava_condition{job!="",name="share-records-deleted"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-records-deleted"})'
         for: 0s
         labels: {condition: share-records-deleted, severity: error}
         annotations:
-          summary: 'Retention or DeleteRecords has removed records before a share group had finished them.'
-          description: 'Produce them again if they are needed, raise the topic''s retention or add workers, and dismiss this with `vltava configs alter --group GROUP --set vltava.share.deleted.records.dismissed.ms=TIME`; if the group is no longer used, delete it.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-records-deleted on {{ $labels.instance }}{{ end }}'
+          description: 'Retention or DeleteRecords has removed records before a share group had finished them. `vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-records-deleted'
       - alert: VltavaShareWindowBlocked
-        expr: 'vltava_condition{job!="",name="share-window-blocked"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-window-blocked"})) or (vltava_condition{job!="",name="share-window-blocked"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-window-blocked"})'
         for: 2m
         labels: {condition: share-window-blocked, severity: warning}
         annotations:
-          summary: 'A share partition''s window is full, and has not moved for longer than a lock lasts.'
-          description: 'Finish or stop the worker that holds the first record, or run `vltava configs alter --group GROUP --set SETTING`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-window-blocked on {{ $labels.instance }}{{ end }}'
+          description: 'A share partition''s window is full, and has not moved for longer than a lock lasts. `vltava cluster conditions --name share-window-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name share-window-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/lagging-group.md'
       - alert: VltavaShareStateFailing
-        expr: 'vltava_condition{job!="",name="share-state-failing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-state-failing"})) or (vltava_condition{job!="",name="share-state-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-state-failing"})'
         for: 2m
         labels: {condition: share-state-failing, severity: error}
         annotations:
-          summary: 'The state of a share partition cannot be created, read or written, so it is not assigned or delivers nothing.'
-          description: 'Start the replicas that `vltava topics describe __share_group_state` lacks; after POLICY_VIOLATION, raise vltava.offset.memory.bytes; after INVALID_REQUEST, restart the group''s consumers.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-state-failing on {{ $labels.instance }}{{ end }}'
+          description: 'The state of a share partition cannot be created, read or written, so it is not assigned or delivers nothing. Start the replicas that `vltava topics describe __share_group_state` lacks; after POLICY_VIOLATION, raise vltava.offset.memory.bytes; after INVALID_REQUEST, restart the group''s consumers. `vltava cluster conditions --name share-state-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name share-state-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-state-failing'
       - alert: VltavaShareStateCompacted
-        expr: 'vltava_condition{job!="",name="share-state-compacted"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-state-compacted"})) or (vltava_condition{job!="",name="share-state-compacted"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-state-compacted"})'
         for: 2m
         labels: {condition: share-state-compacted, severity: warning}
         annotations:
-          summary: '`__share_group_state` is compacted. The share coordinators need all its updates, and delete old ones themselves.'
-          description: 'Run `vltava configs alter --topic TOPIC --set cleanup.policy=delete`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-state-compacted on {{ $labels.instance }}{{ end }}'
+          description: '`__share_group_state` is compacted. The share coordinators need all its updates, and delete old ones themselves. `vltava cluster conditions --name share-state-compacted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name share-state-compacted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-state-compacted'
       - alert: VltavaGroupUnassigned
-        expr: 'vltava_condition{job!="",name="group-unassigned"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="group-unassigned"})) or (vltava_condition{job!="",name="group-unassigned"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="group-unassigned"})'
         for: 2m
         labels: {condition: group-unassigned, severity: error}
         annotations:
-          summary: 'A group''s assignment does not fit into memory or into one batch. Its members keep the partitions that they have.'
-          description: 'Delete unused groups, or restart the node with a higher limit: `vltava serve FILE FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-unassigned on {{ $labels.instance }}{{ end }}'
+          description: 'A group''s assignment does not fit into memory or into one batch. Its members keep the partitions that they have. `vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-unassigned'
       - alert: VltavaStateTooLarge
-        expr: 'vltava_condition{job!="",name="state-too-large"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="state-too-large"})) or (vltava_condition{job!="",name="state-too-large"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="state-too-large"})'
         for: 2m
         labels: {condition: state-too-large, severity: error}
         annotations:
-          summary: 'Within the last minute, the records of a group, a share partition or a transaction did not fit into one batch of their internal topic. Its requests fail.'
-          description: 'Run `vltava configs alter --topic TOPIC FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-too-large on {{ $labels.instance }}{{ end }}'
+          description: 'Within the last minute, the records of a group, a share partition or a transaction did not fit into one batch of their internal topic. Its requests fail. `vltava cluster conditions --name state-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name state-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-too-large'
       - alert: VltavaCoordinatorFailing
-        expr: 'vltava_condition{job!="",name="coordinator-failing"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="coordinator-failing"}) or (vltava_condition{job!="",name="coordinator-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="coordinator-failing"})'
         for: 2m
         labels: {condition: coordinator-failing, severity: error}
         annotations:
-          summary: 'A group, transaction or share coordinator cannot load or write its partition, so it rejects requests.'
-          description: 'Start the replicas that `vltava topics describe TOPIC` lacks, and repair a corrupt log or a full disk; to write with fewer replicas, run `vltava configs alter --topic TOPIC --set min.insync.replicas=1`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}coordinator-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A group, transaction or share coordinator cannot load or write its partition, so it rejects requests. `vltava cluster conditions --name coordinator-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name coordinator-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#coordinator-failing'
       - alert: VltavaTransactionMarkersFailing
-        expr: 'vltava_condition{job!="",name="transaction-markers-failing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="transaction-markers-failing"})) or (vltava_condition{job!="",name="transaction-markers-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="transaction-markers-failing"})'
         for: 2m
         labels: {condition: transaction-markers-failing, severity: error}
         annotations:
-          summary: 'Transactions cannot end, because their markers cannot be written to a partition. Their producers wait.'
-          description: 'Start the replicas that `vltava topics describe TOPIC` lacks; to write with fewer replicas, run `vltava configs alter --topic TOPIC --set min.insync.replicas=1`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}transaction-markers-failing on {{ $labels.instance }}{{ end }}'
+          description: 'Transactions cannot end, because their markers cannot be written to a partition. Their producers wait. `vltava cluster conditions --name transaction-markers-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name transaction-markers-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#transaction-markers-failing'
       - alert: VltavaStoreFailing
-        expr: 'vltava_condition{job!="",name="store-failing"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-failing"}) or (vltava_condition{job!="",name="store-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-failing"})'
         for: 2m
         labels: {condition: store-failing, severity: error}
         annotations:
-          summary: 'A broker cannot use the object store. A second condition often names the remedy.'
-          description: 'Follow the broker''s other store conditions, if any, before the disks fill; `vltava store check FILE` on that node tests the store.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A broker cannot use the object store. A second condition often names the remedy. Follow the broker''s other store conditions, if any, before the disks fill. `vltava cluster conditions --name store-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-failing'
       - alert: VltavaStoreWrongUrl
-        expr: 'vltava_condition{job!="",name="store-wrong-url"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-wrong-url"}) or (vltava_condition{job!="",name="store-wrong-url"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-wrong-url"})'
         for: 0s
         labels: {condition: store-wrong-url, severity: error}
         annotations:
-          summary: 'A broker''s `vltava.store.url` is not the one that the cluster remembers.'
-          description: 'Correct the URL and restart the node, as with `vltava serve FILE --set vltava.store.url=URL`; if the store was moved on purpose, run `vltava store claim FILE --cluster-id CLUSTER --incarnation INCARNATION`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-wrong-url on {{ $labels.instance }}{{ end }}'
+          description: 'A broker''s `vltava.store.url` is not the one that the cluster remembers. `vltava cluster conditions --name store-wrong-url` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-wrong-url` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-wrong-url'
       - alert: VltavaStoreForeign
-        expr: 'vltava_condition{job!="",name="store-foreign"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-foreign"}) or (vltava_condition{job!="",name="store-foreign"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-foreign"})'
         for: 0s
         labels: {condition: store-foreign, severity: error}
         annotations:
-          summary: 'The store belongs to an unrelated cluster, or to an earlier one with the same id.'
-          description: 'Restart each node with a prefix of this cluster''s own, as with `vltava serve FILE --set vltava.store.url=URL`; if this cluster replaces one that has lost its disks, restore that one instead.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-foreign on {{ $labels.instance }}{{ end }}'
+          description: 'The store belongs to an unrelated cluster, or to an earlier one with the same id. `vltava cluster conditions --name store-foreign` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-foreign` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-foreign'
       - alert: VltavaStoreTaken
-        expr: 'vltava_condition{job!="",name="store-taken"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-taken"}) or (vltava_condition{job!="",name="store-taken"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-taken"})'
         for: 0s
         labels: {condition: store-taken, severity: error}
         annotations:
-          summary: 'A restore has taken the store from this cluster.'
-          description: 'If this cluster was replaced, stop it; otherwise stop the other one and run `vltava store claim FILE --set vltava.store.url=URL --cluster-id CLUSTER --incarnation INCARNATION`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-taken on {{ $labels.instance }}{{ end }}'
+          description: 'A restore has taken the store from this cluster. If this cluster was replaced, stop it. `vltava cluster conditions --name store-taken` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-taken` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-taken'
       - alert: VltavaStoreLost
-        expr: 'vltava_condition{job!="",name="store-lost"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-lost"}) or (vltava_condition{job!="",name="store-lost"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-lost"})'
         for: 2m
         labels: {condition: store-lost, severity: error}
         annotations:
-          summary: 'The store is empty, although the cluster has used it.'
-          description: 'Correct the endpoint, mount the directory or put the objects back; if they are lost, continue with what the disks hold: `vltava store claim FILE --set vltava.store.url=URL --cluster-id CLUSTER --incarnation INCARNATION --accept-loss`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-lost on {{ $labels.instance }}{{ end }}'
+          description: 'The store is empty, although the cluster has used it. Correct the endpoint, mount the directory or put the objects back. `vltava cluster conditions --name store-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-lost'
       - alert: VltavaStoreObjectMissing
-        expr: 'vltava_condition{job!="",name="store-object-missing"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-object-missing"}) or (vltava_condition{job!="",name="store-object-missing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-object-missing"})'
         for: 2m
         labels: {condition: store-object-missing, severity: error}
         annotations:
-          summary: 'Records are only in the store, and their object is missing or corrupt.'
-          description: 'Put a copy of the object back, or delete all records up to its end with `vltava topics delete-records TOPIC:PARTITION=OFFSET`, which needs delete in cleanup.policy.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-object-missing on {{ $labels.instance }}{{ end }}'
+          description: 'Records are only in the store, and their object is missing or corrupt. `vltava cluster conditions --name store-object-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-object-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-object-missing'
       - alert: VltavaStoreRecordsLost
-        expr: 'vltava_condition{job!="",name="store-records-lost"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="store-records-lost"})) or (vltava_condition{job!="",name="store-records-lost"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-records-lost"})'
         for: 0s
         labels: {condition: store-records-lost, severity: warning}
         annotations:
-          summary: 'A restore or a rebuild has lost records. The WAL objects after them are kept.'
-          description: 'Produce again what is needed; `vltava store dismiss FILE --set vltava.store.url=URL --topic-id=ID` then lets the brokers delete those objects.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-records-lost on {{ $labels.instance }}{{ end }}'
+          description: 'A restore or a rebuild has lost records. The WAL objects after them are kept. Produce again what is needed. `vltava cluster conditions --name store-records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-records-lost'
       - alert: VltavaStoreSegmentLimit
-        expr: 'vltava_condition{job!="",name="store-segment-limit"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-segment-limit"}) or (vltava_condition{job!="",name="store-segment-limit"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-segment-limit"})'
         for: 2m
         labels: {condition: store-segment-limit, severity: error}
         annotations:
-          summary: 'The cluster has as many remote segments as a broker''s memory allows.'
-          description: 'Lower the retention of tiered topics, or restart each broker with a higher limit: `vltava serve FILE FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-segment-limit on {{ $labels.instance }}{{ end }}'
+          description: 'The cluster has as many remote segments as a broker''s memory allows. `vltava cluster conditions --name store-segment-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-segment-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-segment-limit'
       - alert: VltavaStoreCatalogUnavailable
-        expr: 'vltava_condition{job!="",name="store-catalog-unavailable"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-catalog-unavailable"}) or (vltava_condition{job!="",name="store-catalog-unavailable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-catalog-unavailable"})'
         for: 2m
         labels: {condition: store-catalog-unavailable, severity: error}
         annotations:
-          summary: 'A broker cannot create, read or write `__remote_log_metadata`.'
-          description: 'Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; if its replicas are lost and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-catalog-unavailable on {{ $labels.instance }}{{ end }}'
+          description: 'A broker cannot create, read or write `__remote_log_metadata`. Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; if its replicas are lost and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store. `vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-catalog-unavailable'
       - alert: VltavaTieringStalled
-        expr: 'vltava_condition{job!="",name="tiering-stalled"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="tiering-stalled"}) or (vltava_condition{job!="",name="tiering-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="tiering-stalled"})'
         for: 2m
         labels: {condition: tiering-stalled, severity: warning}
         annotations:
-          summary: 'A replica''s segments are not copied, compacted or deleted, so its disk fills.'
-          description: 'Remove the cause, and the broker continues by itself; `vltava store check FILE` on that node tests the store.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}tiering-stalled on {{ $labels.instance }}{{ end }}'
+          description: 'A replica''s segments are not copied, compacted or deleted, so its disk fills. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#tiering-stalled'
       - alert: VltavaDisklessBacklog
-        expr: 'vltava_condition{job!="",name="diskless-backlog"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="diskless-backlog"}) or (vltava_condition{job!="",name="diskless-backlog"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="diskless-backlog"})'
         for: 2m
         labels: {condition: diskless-backlog, severity: error}
         annotations:
-          summary: 'Records of a diskless topic in mode `never` have waited over 5 s for their upload, and `acks=all` waits with them.'
-          description: 'Remove the cause, or acknowledge records before their upload: `vltava configs alter --topic TOPIC --set vltava.diskless.direct=always`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}diskless-backlog on {{ $labels.instance }}{{ end }}'
+          description: 'Records of a diskless topic in mode `never` have waited over 5 s for their upload, and `acks=all` waits with them. `vltava cluster conditions --name diskless-backlog` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name diskless-backlog` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#diskless-backlog'
       - alert: VltavaBackupBehind
-        expr: 'vltava_condition{job!="",name="backup-behind"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="backup-behind"}) or (vltava_condition{job!="",name="backup-behind"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="backup-behind"})'
         for: 2m
         labels: {condition: backup-behind, severity: warning}
         annotations:
-          summary: 'Metadata, group offsets or records do not reach the bucket, so a restore would lose more than it should.'
-          description: 'Remove the cause, and the broker continues by itself; `vltava store check FILE` on that node tests the store.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}backup-behind on {{ $labels.instance }}{{ end }}'
+          description: 'Metadata, group offsets or records do not reach the bucket, so a restore would lose more than it should. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name backup-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name backup-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#backup-behind'
       - alert: VltavaRebuildStalled
-        expr: 'vltava_condition{job!="",name="rebuild-stalled"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="rebuild-stalled"}) or (vltava_condition{job!="",name="rebuild-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="rebuild-stalled"})'
         for: 2m
         labels: {condition: rebuild-stalled, severity: error}
         annotations:
-          summary: 'An elected replica cannot recover its records from the bucket, so its partition is unavailable.'
-          description: 'Remove the cause, and the broker continues by itself; `vltava store check FILE` on that node tests the store.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}rebuild-stalled on {{ $labels.instance }}{{ end }}'
+          description: 'An elected replica cannot recover its records from the bucket, so its partition is unavailable. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name rebuild-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name rebuild-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#rebuild-stalled'
       - alert: VltavaStoreCleanupFailing
-        expr: 'vltava_condition{job!="",name="store-cleanup-failing"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="store-cleanup-failing"}) or (vltava_condition{job!="",name="store-cleanup-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-cleanup-failing"})'
         for: 2m
         labels: {condition: store-cleanup-failing, severity: warning}
         annotations:
-          summary: 'Objects that are no longer needed cannot be deleted, such as those of a deleted topic.'
-          description: 'Remove the cause, and the broker continues by itself; `vltava store check FILE` on that node tests the store.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-cleanup-failing on {{ $labels.instance }}{{ end }}'
+          description: 'Objects that are no longer needed cannot be deleted, such as those of a deleted topic. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name store-cleanup-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name store-cleanup-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-cleanup-failing'
       - alert: VltavaMirrorFailed
-        expr: 'vltava_condition{job!="",name="mirror-failed"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-failed"})) or (vltava_condition{job!="",name="mirror-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-failed"})'
         for: 0s
         labels: {condition: mirror-failed, severity: error}
         annotations:
-          summary: 'The copy of a mirrored topic would be wrong if it continued.'
-          description: 'Keep the copy and make it writable with `vltava mirrors failover MIRROR --topics PATTERN`, or copy it again with `vltava topics delete TOPIC`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-failed on {{ $labels.instance }}{{ end }}'
+          description: 'The copy of a mirrored topic would be wrong if it continued. `vltava cluster conditions --name mirror-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-failed'
       - alert: VltavaMirrorTopicNotCopied
-        expr: 'vltava_condition{job!="",name="mirror-topic-not-copied"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-topic-not-copied"})) or (vltava_condition{job!="",name="mirror-topic-not-copied"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-topic-not-copied"})'
         for: 2m
         labels: {condition: mirror-topic-not-copied, severity: error}
         annotations:
-          summary: 'A topic of the source matches a mirror, but is not being copied. A failover would lose all of it.'
-          description: 'Correct the cause, or run `vltava mirrors VERB MIRROR FLAGS...` to EFFECT.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-topic-not-copied on {{ $labels.instance }}{{ end }}'
+          description: 'A topic of the source matches a mirror, but is not being copied. A failover would lose all of it. `vltava cluster conditions --name mirror-topic-not-copied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-topic-not-copied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-topic-not-copied'
       - alert: VltavaMirrorPatternUnmatched
-        expr: 'vltava_condition{job!="",name="mirror-pattern-unmatched"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-pattern-unmatched"})) or (vltava_condition{job!="",name="mirror-pattern-unmatched"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-pattern-unmatched"})'
         for: 2m
         labels: {condition: mirror-pattern-unmatched, severity: warning}
         annotations:
-          summary: 'A pattern in `topics.include` or `groups.include` matches nothing at the source.'
-          description: 'Correct the pattern, or remove it with `vltava mirrors alter MIRROR --config SETTING`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-pattern-unmatched on {{ $labels.instance }}{{ end }}'
+          description: 'A pattern in `topics.include` or `groups.include` matches nothing at the source. `vltava cluster conditions --name mirror-pattern-unmatched` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-pattern-unmatched` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-pattern-unmatched'
       - alert: VltavaMirrorStalled
-        expr: 'vltava_condition{job!="",name="mirror-stalled"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-stalled"})) or (vltava_condition{job!="",name="mirror-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-stalled"})'
         for: 2m
         labels: {condition: mirror-stalled, severity: warning}
         annotations:
-          summary: 'A mirror does not fetch. It keeps trying.'
-          description: 'Correct the cause; if the source is gone, run `vltava mirrors failover MIRROR FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-stalled on {{ $labels.instance }}{{ end }}'
+          description: 'A mirror does not fetch. It keeps trying. Correct the cause. `vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/fail-over.md'
       - alert: VltavaMirrorPaused
-        expr: 'vltava_condition{job!="",name="mirror-paused"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-paused"})) or (vltava_condition{job!="",name="mirror-paused"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-paused"})'
         for: 2m
         labels: {condition: mirror-paused, severity: warning}
         annotations:
-          summary: 'A mirror is paused.'
-          description: 'Run `vltava mirrors resume MIRROR`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-paused on {{ $labels.instance }}{{ end }}'
+          description: 'A mirror is paused. `vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-paused'
       - alert: VltavaMirrorLag
-        expr: 'vltava_condition{job!="",name="mirror-lag"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-lag"})) or (vltava_condition{job!="",name="mirror-lag"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-lag"})'
         for: 2m
         labels: {condition: mirror-lag, severity: warning}
         annotations:
-          summary: 'A mirror is over a minute behind.'
-          description: 'Remove its rate limit with `vltava mirrors alter MIRROR --rate 0`, and check the network and its quota at the source.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-lag on {{ $labels.instance }}{{ end }}'
+          description: 'A mirror is over a minute behind. `vltava cluster conditions --name mirror-lag` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-lag` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-lag'
       - alert: VltavaMirrorSync
-        expr: 'vltava_condition{job!="",name="mirror-sync"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-sync"})) or (vltava_condition{job!="",name="mirror-sync"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-sync"})'
         for: 2m
         labels: {condition: mirror-sync, severity: warning}
         annotations:
-          summary: 'A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended retention after a failover.'
-          description: 'Correct the cause, or run `vltava mirrors VERB MIRROR FLAGS...` to EFFECT.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-sync on {{ $labels.instance }}{{ end }}'
+          description: 'A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended retention after a failover. `vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-sync'
       - alert: VltavaMirrorWaiting
-        expr: 'vltava_condition{job!="",name="mirror-waiting"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-waiting"})) or (vltava_condition{job!="",name="mirror-waiting"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-waiting"})'
         for: 2m
         labels: {condition: mirror-waiting, severity: warning}
         annotations:
-          summary: 'A switch, or the truncation on the way back, waits for a broker or a group. The topics are read-only until then.'
-          description: 'Correct the cause, then run `vltava mirrors VERB MIRROR FLAGS...`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-waiting on {{ $labels.instance }}{{ end }}'
+          description: 'A switch, or the truncation on the way back, waits for a broker or a group. The topics are read-only until then. `vltava cluster conditions --name mirror-waiting` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-waiting` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-waiting'
       - alert: VltavaMirrorLeftBehind
-        expr: 'vltava_condition{job!="",name="mirror-left-behind"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-left-behind"})) or (vltava_condition{job!="",name="mirror-left-behind"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-left-behind"})'
         for: 0s
         labels: {condition: mirror-left-behind, severity: warning}
         annotations:
-          summary: 'After a switch, the source has records that are not here.'
-          description: 'Stop the source''s producers, recover the records, and run `vltava mirrors dismiss MIRROR --topics PATTERN`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-left-behind on {{ $labels.instance }}{{ end }}'
+          description: 'After a switch, the source has records that are not here. `vltava cluster conditions --name mirror-left-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-left-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-left-behind'
       - alert: VltavaMirrorRecordsSkipped
-        expr: 'vltava_condition{job!="",name="mirror-records-skipped"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-records-skipped"})) or (vltava_condition{job!="",name="mirror-records-skipped"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-records-skipped"})'
         for: 0s
         labels: {condition: mirror-records-skipped, severity: warning}
         annotations:
-          summary: 'The source has deleted records before they were copied. The copy continues after them.'
-          description: 'Check whether a consumer in this cluster needed them, then run `vltava mirrors dismiss MIRROR --topics PATTERN`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-records-skipped on {{ $labels.instance }}{{ end }}'
+          description: 'The source has deleted records before they were copied. The copy continues after them. `vltava cluster conditions --name mirror-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-records-skipped'
       - alert: VltavaMirrorRehearsal
-        expr: 'vltava_condition{job!="",name="mirror-rehearsal"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-rehearsal"})) or (vltava_condition{job!="",name="mirror-rehearsal"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-rehearsal"})'
         for: 2m
         labels: {condition: mirror-rehearsal, severity: warning}
         annotations:
-          summary: 'A failover is being rehearsed, so the standby does not follow the primary.'
-          description: 'Stop the applications here, and discard what they wrote with `vltava mirrors rejoin MIRROR --truncate`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-rehearsal on {{ $labels.instance }}{{ end }}'
+          description: 'A failover is being rehearsed, so the standby does not follow the primary. `vltava cluster conditions --name mirror-rehearsal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name mirror-rehearsal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-rehearsal'
       - alert: VltavaStateNotBackedUp
-        expr: 'vltava_condition{job!="",name="state-not-backed-up"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="state-not-backed-up"})) or (vltava_condition{job!="",name="state-not-backed-up"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="state-not-backed-up"})'
         for: 2m
         labels: {condition: state-not-backed-up, severity: warning}
         annotations:
-          summary: 'The cluster has a backup, but a topic with a service''s or an application''s state is not in it.'
-          description: 'Run `vltava configs alter --topic TOPIC --set diskless.enable=true --set vltava.diskless.direct=always`, or accept the loss by setting diskless.enable=false.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-not-backed-up on {{ $labels.instance }}{{ end }}'
+          description: 'The cluster has a backup, but a topic with a service''s or an application''s state is not in it. `vltava cluster conditions --name state-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name state-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-not-backed-up'
+      - alert: VltavaTopicNotBackedUp
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="topic-not-backed-up"})) or (vltava_condition{job!="",name="topic-not-backed-up"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="topic-not-backed-up"})'
+        for: 2m
+        labels: {condition: topic-not-backed-up, severity: warning}
+        annotations:
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}topic-not-backed-up on {{ $labels.instance }}{{ end }}'
+          description: 'The cluster backs up all topics, but the controller could not add this one. `vltava cluster conditions --name topic-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name topic-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#topic-not-backed-up'
       - alert: VltavaStateNotMirrored
-        expr: 'vltava_condition{job!="",name="state-not-mirrored"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="state-not-mirrored"})) or (vltava_condition{job!="",name="state-not-mirrored"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="state-not-mirrored"})'
         for: 2m
         labels: {condition: state-not-mirrored, severity: warning}
         annotations:
-          summary: 'A mirror copies a group''s offsets, but not a topic that the group''s application needs.'
-          description: 'Run `vltava mirrors alter MIRROR --config topics.include+=PATTERN`, or accept the loss by adding the topic to topics.exclude.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-not-mirrored on {{ $labels.instance }}{{ end }}'
+          description: 'A mirror copies a group''s offsets, but not a topic that the group''s application needs. `vltava cluster conditions --name state-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name state-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-not-mirrored'
       - alert: VltavaGroupConfigsNotMirrored
-        expr: 'vltava_condition{job!="",name="group-configs-not-mirrored"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="group-configs-not-mirrored"})) or (vltava_condition{job!="",name="group-configs-not-mirrored"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="group-configs-not-mirrored"})'
         for: 2m
         labels: {condition: group-configs-not-mirrored, severity: warning}
         annotations:
-          summary: 'A mirror cannot copy a group''s configs, such as a queue''s dead letter topic.'
-          description: 'Correct this, or set them here, as in `vltava configs alter --group GROUP --set SETTING`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-configs-not-mirrored on {{ $labels.instance }}{{ end }}'
+          description: 'A mirror cannot copy a group''s configs, such as a queue''s dead letter topic. `vltava cluster conditions --name group-configs-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name group-configs-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-configs-not-mirrored'
       - alert: VltavaConnectorFailed
-        expr: 'vltava_condition{job!="",name="connector-failed"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="connector-failed"})) or (vltava_condition{job!="",name="connector-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="connector-failed"})'
         for: 2m
         labels: {condition: connector-failed, severity: error}
         annotations:
-          summary: 'A connector cannot divide its work into tasks, or cannot store their configurations.'
-          description: 'Remove the cause, and run `vltava connect restart CONNECTOR --only-failed --url URL`; `vltava connect status CONNECTOR --url URL` shows the whole error.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connector-failed on {{ $labels.instance }}{{ end }}'
+          description: 'A connector cannot divide its work into tasks, or cannot store their configurations. `vltava cluster conditions --name connector-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name connector-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connector-failed'
       - alert: VltavaTaskFailed
-        expr: 'vltava_condition{job!="",name="task-failed"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="task-failed"})) or (vltava_condition{job!="",name="task-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="task-failed"})'
         for: 2m
         labels: {condition: task-failed, severity: error}
         annotations:
-          summary: 'A connector''s task has failed. The condition lasts through automatic restarts until the task works again.'
-          description: 'Remove the cause, and run `vltava connect restart CONNECTOR --only-failed --url URL`; `vltava connect status CONNECTOR --url URL` shows the whole error.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-failed on {{ $labels.instance }}{{ end }}'
+          description: 'A connector''s task has failed. The condition lasts through automatic restarts until the task works again. `vltava cluster conditions --name task-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name task-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-failed'
       - alert: VltavaTaskStalled
-        expr: 'vltava_condition{job!="",name="task-stalled"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="task-stalled"})) or (vltava_condition{job!="",name="task-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="task-stalled"})'
         for: 2m
         labels: {condition: task-stalled, severity: error}
         annotations:
-          summary: 'A task is `RUNNING`, but keeps retrying or waiting for Kafka or for the other system.'
-          description: 'Remove the cause, and the task continues; `vltava connect status CONNECTOR --url URL` shows its details, and `vltava connect restart CONNECTOR --task TASK --url URL` ends a call that hangs.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-stalled on {{ $labels.instance }}{{ end }}'
+          description: 'A task is `RUNNING`, but keeps retrying or waiting for Kafka or for the other system. Remove the cause, and the task continues. `vltava cluster conditions --name task-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name task-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-stalled'
       - alert: VltavaTaskDegraded
-        expr: 'vltava_condition{job!="",name="task-degraded"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="task-degraded"})) or (vltava_condition{job!="",name="task-degraded"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="task-degraded"})'
         for: 2m
         labels: {condition: task-degraded, severity: warning}
         annotations:
-          summary: 'A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations.'
-          description: 'Remove the cause, and the task continues; `vltava connect status CONNECTOR --url URL` shows its details.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-degraded on {{ $labels.instance }}{{ end }}'
+          description: 'A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations. Remove the cause, and the task continues. `vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-degraded'
       - alert: VltavaCopyDiffers
-        expr: 'vltava_condition{job!="",name="copy-differs"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="copy-differs"})) or (vltava_condition{job!="",name="copy-differs"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="copy-differs"})'
         for: 0s
         labels: {condition: copy-differs, severity: warning}
         annotations:
-          summary: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal. `vltava tables empty TOPIC` empties an Iceberg table.'
-          description: 'Empty COPIES, and run `vltava connect snapshot CONNECTOR TABLE --wait --url URL`; or accept the difference with `vltava connect dismiss CONNECTOR KEY --url URL`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}copy-differs on {{ $labels.instance }}{{ end }}'
+          description: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal. The subcommand `tables empty` empties an Iceberg table. `vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#copy-differs'
       - alert: VltavaCopyUnverified
-        expr: 'vltava_condition{job!="",name="copy-unverified"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="copy-unverified"})) or (vltava_condition{job!="",name="copy-unverified"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="copy-unverified"})'
         for: 0s
         labels: {condition: copy-unverified, severity: warning}
         annotations:
-          summary: 'A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is stored until a dismissal.'
-          description: 'Compare and repair the copy, and run `vltava connect dismiss CONNECTOR KEY --url URL`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}copy-unverified on {{ $labels.instance }}{{ end }}'
+          description: 'A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is stored until a dismissal. `vltava cluster conditions --name copy-unverified` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name copy-unverified` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#copy-unverified'
       - alert: VltavaWorkerStalled
-        expr: 'vltava_condition{job!="",name="worker-stalled"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="worker-stalled"})) or (vltava_condition{job!="",name="worker-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="worker-stalled"})'
         for: 2m
         labels: {condition: worker-stalled, severity: error}
         annotations:
-          summary: 'A Connect worker cannot reach the cluster, use an internal topic, or join its group.'
-          description: 'Correct the worker''s address, credentials or ACLs, or what `vltava cluster health` finds; the worker keeps retrying.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}worker-stalled on {{ $labels.instance }}{{ end }}'
+          description: 'A Connect worker cannot reach the cluster, use an internal topic, or join its group. Correct the worker''s address, credentials or ACLs, or what `vltava cluster health` finds; the worker keeps retrying. `vltava cluster conditions --name worker-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name worker-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#worker-stalled'
       - alert: VltavaWorkerOnStandby
-        expr: 'vltava_condition{job!="",name="worker-on-standby"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="worker-on-standby"})) or (vltava_condition{job!="",name="worker-on-standby"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="worker-on-standby"})'
         for: 2m
         labels: {condition: worker-on-standby, severity: warning}
         annotations:
-          summary: 'A worker''s internal topics are read-only copies, so it runs no connector before the switch.'
-          description: 'Nothing, while this cluster is the standby; a switch such as `vltava mirrors promote MIRROR` starts the connectors.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}worker-on-standby on {{ $labels.instance }}{{ end }}'
+          description: 'A worker''s internal topics are read-only copies, so it runs no connector before the switch. Nothing, while this cluster is the standby. `vltava cluster conditions --name worker-on-standby` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name worker-on-standby` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#worker-on-standby'
       - alert: VltavaRegistryFailing
-        expr: 'vltava_condition{job!="",name="registry-failing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="registry-failing"})) or (vltava_condition{job!="",name="registry-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="registry-failing"})'
         for: 2m
         labels: {condition: registry-failing, severity: error}
         annotations:
-          summary: 'A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded.'
-          description: 'Correct the registry''s address, credentials or ACLs, or the topic that `vltava topics describe TOPIC` shows.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}registry-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded. `vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#registry-failing'
       - alert: VltavaProxyFailing
-        expr: 'vltava_condition{job!="",name="proxy-failing"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="proxy-failing"})) or (vltava_condition{job!="",name="proxy-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="proxy-failing"})'
         for: 2m
         labels: {condition: proxy-failing, severity: error}
         annotations:
-          summary: 'A REST proxy cannot deliver records, or cannot join the group in which proxies find each other.'
-          description: 'Correct the proxy''s address, credentials or ACLs, or what `vltava cluster health` finds.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}proxy-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A REST proxy cannot deliver records, or cannot join the group in which proxies find each other. Correct the proxy''s address, credentials or ACLs, or what `vltava cluster health` finds. `vltava cluster conditions --name proxy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name proxy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#proxy-failing'
       - alert: VltavaProxyAtLimit
-        expr: 'vltava_condition{job!="",name="proxy-at-limit"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="proxy-at-limit"})) or (vltava_condition{job!="",name="proxy-at-limit"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="proxy-at-limit"})'
         for: 2m
         labels: {condition: proxy-at-limit, severity: warning}
         annotations:
-          summary: 'A REST proxy has just rejected requests with status 429.'
-          description: 'Raise KEY or add a proxy; `vltava groups list` shows the consumers and queues.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}proxy-at-limit on {{ $labels.instance }}{{ end }}'
+          description: 'A REST proxy has just rejected requests with status 429. `vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#proxy-at-limit'
       - alert: VltavaServiceOpen
-        expr: 'vltava_condition{job!="",name="service-open"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="service-open"})) or (vltava_condition{job!="",name="service-open"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="service-open"})'
         for: 0s
         labels: {condition: service-open, severity: error}
         annotations:
-          summary: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions.'
-          description: 'Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-open on {{ $labels.instance }}{{ end }}'
+          description: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions. Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`. `vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-open'
       - alert: VltavaServiceStopped
-        expr: 'vltava_condition{job!="",name="service-stopped"} > 0'
+        expr: '(vltava_condition_problem{job!="",name="service-stopped"}) or (vltava_condition{job!="",name="service-stopped"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="service-stopped"})'
         for: 0s
         labels: {condition: service-stopped, severity: error}
         annotations:
-          summary: 'A service is configured in a node, but could not start or has ended.'
-          description: 'Remove the cause, stop the node, test its configuration with `vltava serve FILE --check`, and start it.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-stopped on {{ $labels.instance }}{{ end }}'
+          description: 'A service is configured in a node, but could not start or has ended. `vltava cluster conditions --name service-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name service-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-stopped'
       - alert: VltavaTableStopped
-        expr: 'vltava_condition{job!="",name="table-stopped"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-stopped"})) or (vltava_condition{job!="",name="table-stopped"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-stopped"})'
         for: 0s
         labels: {condition: table-stopped, severity: error}
         annotations:
-          summary: 'A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written.'
-          description: 'Keep its rows and continue with `vltava tables resume TOPIC --url URL`, or discard them and rebuild it from the topic with `vltava tables drop TOPIC --discard-rows --url URL`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-stopped on {{ $labels.instance }}{{ end }}'
+          description: 'A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written. `vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stopped'
       - alert: VltavaTableStalled
-        expr: 'vltava_condition{job!="",name="table-stalled"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-stalled"})) or (vltava_condition{job!="",name="table-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-stalled"})'
         for: 2m
         labels: {condition: table-stalled, severity: error}
         annotations:
-          summary: 'A table''s writer keeps retrying the catalog, the store, the Schema Registry or the topic.'
-          description: 'Remove the cause, and the table continues; `vltava tables describe TOPIC --url URL` shows its lag.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-stalled on {{ $labels.instance }}{{ end }}'
+          description: 'A table''s writer keeps retrying the catalog, the store, the Schema Registry or the topic. Remove the cause, and the table continues. `vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stalled'
       - alert: VltavaTableDiffers
-        expr: 'vltava_condition{job!="",name="table-differs"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-differs"})) or (vltava_condition{job!="",name="table-differs"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-differs"})'
         for: 0s
         labels: {condition: table-differs, severity: warning}
         annotations:
-          summary: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.'
-          description: 'Accept the difference with `vltava tables resume TOPIC --url URL`, or discard the rows and rebuild the table from the topic with `vltava tables drop TOPIC --discard-rows --url URL`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-differs on {{ $labels.instance }}{{ end }}'
+          description: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal. `vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-differs'
       - alert: VltavaTableColumnErrors
-        expr: 'vltava_condition{job!="",name="table-column-errors"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-column-errors"})) or (vltava_condition{job!="",name="table-column-errors"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-column-errors"})'
         for: 2m
         labels: {condition: table-column-errors, severity: warning}
         annotations:
-          summary: 'The values of one field keep failing to fit their column.'
-          description: 'Declare a type that fits with `vltava configs alter --topic TOPIC --set SETTING`, and write the rows again with `vltava tables rebuild TOPIC --url URL`; or correct the producer.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-column-errors on {{ $labels.instance }}{{ end }}'
+          description: 'The values of one field keep failing to fit their column. `vltava cluster conditions --name table-column-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-column-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-column-errors'
       - alert: VltavaTableRecordErrors
-        expr: 'vltava_condition{job!="",name="table-record-errors"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-record-errors"})) or (vltava_condition{job!="",name="table-record-errors"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-record-errors"})'
         for: 2m
         labels: {condition: table-record-errors, severity: warning}
         annotations:
-          summary: 'Records keep having errors that concern no single column, as when they cannot be decoded or have no key.'
-          description: 'Correct the producer or the key vltava.table.format, and accept the rows that have errors with `vltava tables resume TOPIC --url URL`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-record-errors on {{ $labels.instance }}{{ end }}'
+          description: 'Records keep having errors that concern no single column, as when they cannot be decoded or have no key. `vltava cluster conditions --name table-record-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-record-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-record-errors'
       - alert: VltavaTableFull
-        expr: 'vltava_condition{job!="",name="table-full"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-full"})) or (vltava_condition{job!="",name="table-full"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-full"})'
         for: 2m
         labels: {condition: table-full, severity: warning}
         annotations:
-          summary: 'A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map.'
-          description: 'Store that as one column with `vltava configs alter --topic TOPIC --set SETTING`, and write the rows again with `vltava tables rebuild TOPIC --url URL`.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-full on {{ $labels.instance }}{{ end }}'
+          description: 'A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map. `vltava cluster conditions --name table-full` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-full` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-full'
       - alert: VltavaTableUnmaintained
-        expr: 'vltava_condition{job!="",name="table-unmaintained"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-unmaintained"})) or (vltava_condition{job!="",name="table-unmaintained"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-unmaintained"})'
         for: 2m
         labels: {condition: table-unmaintained, severity: warning}
         annotations:
-          summary: 'Merging a table''s files or deleting its old ones fails.'
-          description: 'Remove the cause, and it continues; `vltava tables describe TOPIC --url URL` shows the files.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-unmaintained on {{ $labels.instance }}{{ end }}'
+          description: 'Merging a table''s files or deleting its old ones fails. Remove the cause, and it continues. `vltava cluster conditions --name table-unmaintained` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-unmaintained` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-unmaintained'
       - alert: VltavaTableWriterStalled
-        expr: 'vltava_condition{job!="",name="table-writer-stalled"} > 0'
+        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-writer-stalled"})) or (vltava_condition{job!="",name="table-writer-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-writer-stalled"})'
         for: 2m
         labels: {condition: table-writer-stalled, severity: error}
         annotations:
-          summary: 'A process that writes tables cannot list the topics or join its group.'
-          description: 'Correct its address, credentials or ACLs, or what `vltava cluster health` finds; it keeps retrying.'
-          details: '`vltava cluster health` has the subject, the cause and the exact command.'
+          summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-writer-stalled on {{ $labels.instance }}{{ end }}'
+          description: 'A process that writes tables cannot list the topics or join its group. Correct its address, credentials or ACLs, or what `vltava cluster health` finds; it keeps retrying. `vltava cluster conditions --name table-writer-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-writer-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-writer-stalled'
+      - alert: VltavaNodeDown
+        expr: '(up{job!=""} == 0 and on (namespace, job, cluster, instance) label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") unless on (namespace, job, cluster, instance) (label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") and on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)))) or (up{job!="",job="vltava"} == 0 unless on (namespace, job, cluster, instance) label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") unless on (namespace, job, cluster) (count by (namespace, job, cluster) (up{job!=""} == 0) <= count by (namespace, job, cluster) (max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)))))'
+        for: 2m
+        labels: {severity: error}
+        annotations:
+          summary: 'Node {{ $labels.instance }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} does not respond'
+          description: 'Prometheus cannot scrape the node. Start it, or correct the network or its vltava.metrics.listener. If its machine is lost for good, format a new one with the same node.id. `vltava cluster health` prints the cause and the whole remedy.'
+          details: '`vltava cluster health` prints the cause and the whole remedy.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-machine.md'
+      - alert: VltavaGroupLagging
+        expr: 'max by (namespace, job, cluster, group, topic, type) (vltava_group_lag_seconds{job!=""}) > 300'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Group {{ $labels.group }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}'
+          description: 'The group''s consumers have stopped, are stuck, or are slower than the producers. Start or add consumers, or delete the group if it is no longer used. `vltava groups list` shows the groups, and the runbook finds the cause.'
+          details: '`vltava groups list` shows the groups, and the runbook finds the cause.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/lagging-group.md'

@@ -9,5 +9,9 @@ metadata:
 spec:
   {{- /* Each release installs its own rules, so they select only the metrics of its pods. */}}
   {{- $scope := printf "namespace=\"%s\",pod=~\"%s-.*\"" .Release.Namespace (include "vltava.name" .) }}
-  {{- .Files.Get "files/alerts.yaml" | replace "job!=\"\"" $scope | nindent 2 }}
+  {{- $rules := .Files.Get "files/alerts.yaml" | replace "job!=\"\"" $scope }}
+  {{- with .Values.prometheusRule.manualUrl }}
+  {{- $rules = replace "file:///usr/share/doc/vltava/docs" (trimSuffix "/" .) $rules }}
+  {{- end }}
+  {{- $rules | nindent 2 }}
 {{- end }}

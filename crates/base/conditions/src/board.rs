@@ -10,6 +10,7 @@ use runtime::{Clock, Random};
 use serde::{Deserialize, Serialize};
 use types::{Backoff, NodeId, TimestampMs};
 
+use crate::problems::Problems;
 use crate::reports::Reports;
 use crate::{Active, Condition, Raiser, Rejected, Report, Retry, Severity, Source, Subject, table};
 
@@ -207,7 +208,7 @@ impl Conditions {
         self.0.reports.lock().accept(report, self.0.clock.monotonic())
     }
 
-    /// Prints one series for each name that this process can have, and a start time for each that it has.
+    /// Prints one series for each name that this process can have, and a start time and the problems for each that it has.
     pub fn print(&self, page: &mut Page) {
         let mut found: BTreeMap<&str, (usize, TimestampMs)> = BTreeMap::new();
         let mut add = |name, count: usize, since_ms: TimestampMs| {
@@ -215,8 +216,13 @@ impl Conditions {
             *sum += count;
             *first_ms = since_ms.min(*first_ms);
         };
+        let mut problems: BTreeMap<&str, Problems> = BTreeMap::new();
         let state = self.0.state.lock();
         for (name, of_name) in &state.names {
+            for Entry { condition, .. } in of_name.announced() {
+                let problem = condition.problem(&state.reporter, state.node);
+                problems.entry(*name).or_default().add(condition.kind, &condition.subject, problem);
+            }
             if let Some(since_ms) = of_name.announced().map(|it| it.since_ms).min() {
                 add(*name, of_name.announced().count() + of_name.unlisted, since_ms);
             }
@@ -224,13 +230,18 @@ impl Conditions {
         let is_node = state.node.is_some();
         drop(state);
         for active in self.0.reports.lock().conditions() {
-            table::kind(&active.name).inspect(|kind| add(kind.name, 1, active.since_ms));
+            let Some(kind) = table::kind(&active.name) else { continue };
+            add(kind.name, 1, active.since_ms);
+            problems.entry(kind.name).or_default().add(kind, &active.subject, active.problem.clone());
         }
         for kind in table::all().filter(|it| it.source == Source::Service || it.source == Source::Node && is_node) {
             let labels = [("name", kind.name), ("severity", kind.severity.name())];
             page.gauge("vltava_condition", &labels, found.get(kind.name).map_or(0.0, |(count, _)| *count as f64));
             if let Some((_, since_ms)) = found.get(kind.name) {
                 page.gauge("vltava_condition_start_time_seconds", &labels, *since_ms as f64 / 1_000.0);
+            }
+            if let Some(problems) = problems.get(kind.name) {
+                problems.print(kind, page);
             }
         }
     }

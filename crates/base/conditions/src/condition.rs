@@ -188,13 +188,18 @@ impl Condition {
             reporter: reporter.to_owned(),
             reporting_node: node,
             since_ms,
-            problem: template::render(self.kind.problem, &values),
+            problem: self.problem(reporter, node),
             cause: self.cause.clone(),
             remedy: template::render(self.kind.remedy, &values),
             command: template::command(self.kind.remedy, &values),
             values: self.values.clone(),
             owner: None,
         }
+    }
+
+    /// Its problem, without the cost of the other texts.
+    pub(crate) fn problem(&self, reporter: &str, node: Option<NodeId>) -> String {
+        template::render(self.kind.problem, &|name: &str| self.value(name, reporter, node))
     }
 }
 

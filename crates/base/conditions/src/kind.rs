@@ -39,7 +39,8 @@ pub enum Source {
     /// A service raises it, and reports it to a broker.
     Service,
     /// `cluster health` finds it in the state of the whole cluster. The PromQL expression, if any, finds it in metrics.
-    /// Its `{}` stands for the labels that select the cluster.
+    /// Its `{}` stands for the labels that select the cluster. `alerts.rs` defines its `$TERMS`, and the placeholders of
+    /// the row's `problem`, which is the alert's summary.
     Cluster(Option<&'static str>),
 }
 
@@ -69,6 +70,8 @@ pub struct Kind {
     pub has_private_cause: bool,
     /// Only an operator's action ends it.
     pub needs_operator: bool,
+    /// How long a single event keeps it raised, if that is more than a minute.
+    pub lingers: Duration,
 }
 
 impl Kind {
@@ -84,6 +87,7 @@ impl Kind {
             patience: Duration::ZERO,
             has_private_cause: false,
             needs_operator: false,
+            lingers: Duration::ZERO,
         }
     }
 
@@ -119,9 +123,13 @@ impl Kind {
         Kind { needs_operator: true, ..self }
     }
 
+    pub(crate) const fn lingers_minutes(self, minutes: u64) -> Kind {
+        Kind { lingers: Duration::from_secs(60 * minutes), ..self }
+    }
+
     /// How long it must hold before its alert fires (`for` in Prometheus).
     pub fn alert_wait(&self) -> Duration {
-        if self.needs_operator { Duration::ZERO } else { ALERT_WAIT }
+        if self.needs_operator { Duration::ZERO } else { ALERT_WAIT + self.lingers }
     }
 
     /// A condition of this kind. The cause must not contain secrets or the values of records.

@@ -9,21 +9,26 @@
 //! The affected part raises it, because only that part knows the cause. Each [`Kind`] is a row of the [`table`], from
 //! which the manual's list and the alert rules are generated. Services send their conditions to a broker as a [`Report`].
 
+mod alerts;
 mod board;
 mod condition;
 mod generate;
 mod kind;
+mod problems;
 mod raiser;
 mod reports;
 mod retry;
+mod runbooks;
 pub mod table;
 mod template;
 
+pub use alerts::alert_rules;
 pub use board::{Conditions, Listing, MAX_PER_NAME, Unlisted};
 pub use condition::{Active, Condition, Subject};
-pub use generate::{alert_rules, manual};
+pub use generate::manual;
 pub use kind::{Kind, Severity, Source};
 pub use raiser::Raiser;
 pub use reports::{MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Rejected, Report};
 pub use retry::Retry;
+pub use runbooks::page as runbook;
 pub use template::is_last_resort;

@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn commands_that_lose_data_are_a_last_resort() {
-        use crate::table::{cluster, mirrors, store};
+        use crate::table::{mirrors, store};
         let is_risky = |kind: &crate::Kind| is_last_resort(&command(kind.remedy, &|_| None));
-        assert!([&store::STORE_LOST, &mirrors::MIRROR_FAILED, &cluster::BROKER_DOWN].into_iter().all(is_risky));
+        assert!([&store::STORE_LOST, &mirrors::MIRROR_FAILED].into_iter().all(is_risky));
         assert!(![&store::STORE_CATALOG_UNAVAILABLE, &mirrors::MIRROR_PAUSED].into_iter().any(is_risky));
     }
 

@@ -133,3 +133,33 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn metrics_name_a_bounded_number_of_problems() {
+    let (conditions, _) = board();
+    let raiser = conditions.raiser();
+    let unreachable = logs::LEADER_UNREACHABLE.because("a cause").node(3);
+    let lost =
+        |topic: &str, partition| logs::RECORDS_LOST.because("a cause").partition(topic, partition).with("time", 1);
+    raiser.raise_now(unreachable);
+    for partition in 0..2 {
+        raiser.raise_now(lost("orders", partition));
+    }
+    for number in 0..30 {
+        let group = format!("{number}{}", "é".repeat(1_000));
+        raiser.raise_now(table::queues::DEAD_LETTERS_DISABLED.because("a cause").group(group));
+    }
+
+    let (registry, printed) = (Registry::default(), conditions.clone());
+    registry.collect_with(move |page| printed.print(page));
+    let page = registry.print();
+    let series: Vec<&str> = page.lines().filter_map(|it| it.strip_prefix("vltava_condition_problem")).collect();
+    let expected = [
+        r#"{name="records-lost",severity="error",problem="committed records are lost (topic orders)"} 2"#,
+        r#"{name="leader-unreachable",severity="error",problem="broker 1 cannot fetch from broker 3",broker="3"} 1"#,
+    ];
+    assert_eq!(series[..2], expected);
+    assert_eq!(series.len(), 12);
+    assert!(series.iter().all(|it| it.len() < 500));
+    assert_eq!(metric(&conditions, "dead-letters-disabled"), 30);
+}

@@ -54,6 +54,8 @@ fn alert_waits_unless_only_an_operator_ends_its_condition() {
         rule.lines().find_map(|line| line.trim().strip_prefix("for: "))
     };
     assert_eq!(wait("hung-disk"), Some("2m"));
+    // A single eviction is reported for five minutes.
+    assert_eq!(wait("producers-evicted"), Some("7m"));
     assert_eq!(wait("truncated-committed"), Some("0s"));
     assert_eq!(wait("records-lost"), Some("0s"));
 
@@ -61,5 +63,52 @@ fn alert_waits_unless_only_an_operator_ends_its_condition() {
         assert_eq!(wait(kind.name) == Some("0s"), kind.needs_operator, "{}", kind.name);
         // A patience is for failures that may pass.
         assert!(!kind.needs_operator || kind.patience.is_zero(), "{}", kind.name);
+    }
+}
+
+/// The values of one annotation in all rules.
+fn annotations<'r>(rules: &'r str, name: &str) -> Vec<&'r str> {
+    let prefix = format!("{name}: '");
+    rules.lines().filter_map(|line| line.trim().strip_prefix(prefix.as_str())?.strip_suffix('\'')).collect()
+}
+
+#[test]
+fn every_alert_names_its_subject_and_has_no_placeholder() {
+    let rules = conditions::alert_rules();
+    let remedies = table::all().flat_map(|kind| kind.remedy.split('{').skip(1));
+    let names: BTreeSet<&str> = remedies.filter_map(|it| Some(it.split_once('}')?.0.trim_end_matches('.'))).collect();
+    let summaries = annotations(&rules, "summary");
+    assert_eq!(summaries.len(), rules.matches("- alert: ").count());
+    assert!(summaries.iter().all(|it| it.contains("$labels.job")), "{summaries:?}");
+
+    for text in summaries.into_iter().chain(annotations(&rules, "description")) {
+        for name in &names {
+            assert!(!text.contains(&format!("{{{name}}}")) && !text.contains("...}"), "{text}");
+            let is_placeholder = |word: &str| word == name.to_uppercase() && word != "URL";
+            assert!(!text.split(|it: char| !it.is_ascii_alphabetic()).any(is_placeholder), "{text}");
+        }
+    }
+}
+
+#[test]
+fn every_alert_links_to_a_page_and_an_anchor_that_exist() {
+    let (rules, list) = (conditions::alert_rules(), conditions::manual());
+    let urls = annotations(&rules, "runbook_url");
+    assert_eq!(urls.len(), rules.matches("- alert: ").count());
+
+    for url in urls {
+        let path = url.strip_prefix("file:///usr/share/doc/vltava/").unwrap();
+        let (page, anchor) = path.split_once('#').unwrap_or((path, ""));
+        assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").join(page).is_file(), "{url}");
+        let is_listed = page == "docs/reference/conditions.md" && list.contains(&format!("<a id=\"{anchor}\">"));
+        assert!(anchor.is_empty() || is_listed, "{url}");
+    }
+}
+
+/// A drain is rejected if no other broker can take the replicas, or if the node is a static voter. A row knows neither.
+#[test]
+fn no_remedy_offers_a_drain() {
+    for kind in table::all() {
+        assert!(!kind.remedy.contains("cluster drain"), "{}", kind.name);
     }
 }

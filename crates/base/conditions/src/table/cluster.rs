@@ -4,10 +4,19 @@
 use crate::Kind;
 use crate::Source::Cluster;
 
+/// A rebalance is no remedy where every broker has a replica of each partition.
+const FREE_SPACE: &str = "enlarge the disk; or lower retention.bytes or retention.ms of the largest topics in `vltava logdirs describe`, \
+     which deletes their oldest records";
+
 kinds! {
     /// The controller quorum has no reachable leader, so nothing fails over.
     NO_QUORUM = Kind::error("no-quorum")
-        .source(Cluster(Some("sum by (namespace, job) (kafka_controller_kafkacontroller_activecontrollercount{}) == 0")))
+        // The second part is for a cluster in which no node responds. `VltavaNodeDown` is enough for a single node.
+        .source(Cluster(Some(
+            "$NO_QUORUM or (count by ($CLUSTER) (last_over_time($ACTIVE[1h])) unless on ($CLUSTER) $ACTIVE \
+             unless on ($CLUSTER) (count by ($CLUSTER) (up{}) == 1))",
+        )))
+        .problem("cluster {cluster} has no active controller")
         .remedy("start the missing controllers, and check with `vltava quorum describe`");
 
     /// A voter does not fetch, or was last caught up more than 2 s ago. After a disk replacement, the cause is its new
@@ -16,10 +25,19 @@ kinds! {
         .source(Cluster(None))
         .remedy("start the controller, and check with `vltava quorum describe`");
 
-    /// A broker is fenced. This is a warning if it holds no replica.
+    /// A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only
+    /// warns if it holds no replica.
     BROKER_DOWN = Kind::error("broker-down")
-        .source(Cluster(Some("kafka_controller_kafkacontroller_fencedbrokercount{} > 0")))
-        .remedy("start it; if it is lost for good, run `vltava cluster drain {node}`");
+        // The alert of an unfit node says more.
+        .source(Cluster(Some(
+            "$DOWN unless on ($CLUSTER, broker) ($IDS and on ($TARGET) \
+             vltava_condition{$SCOPE,name=~\"hung-disk|full-disk|stale-metadata|denied-store\"} > 0)",
+        )))
+        .problem("broker {node}{address} of cluster {cluster} is down")
+        .remedy(
+            "start it; if its machine is lost for good, format a new one with node.id={node}, the same host name and the \
+             cluster id that `vltava cluster describe` shows, and start that",
+        );
 
     /// The command cannot connect to an unfenced broker.
     BROKER_UNREACHABLE = Kind::error("broker-unreachable")
@@ -28,33 +46,56 @@ kinds! {
 
     /// Partitions have no leader, and cannot be read or written.
     OFFLINE = Kind::error("offline")
-        .source(Cluster(Some("kafka_controller_kafkacontroller_offlinepartitionscount{} > 0")))
-        .remedy("start their brokers; as a last resort, `vltava partitions elect --unclean --all` may lose records");
+        .source(Cluster(Some(
+            "max by ($CLUSTER) (kafka_controller_kafkacontroller_offlinepartitionscount{} unless on ($TARGET) $FOLLOWERS) > 0",
+        )))
+        .problem("cluster {cluster} has partitions without a leader: {count}")
+        .remedy(
+            "start the brokers that `vltava cluster health` names; as a last resort, if another replica runs, \
+             `vltava partitions elect --unclean {topic}:{partition}` elects it and may lose records",
+        );
 
     /// Partitions are below `min.insync.replicas`, and reject `acks=all` writes.
     UNDER_MIN_ISR = Kind::error("under-min-isr")
-        .source(Cluster(Some("kafka_server_replicamanager_underminisrpartitioncount{} > 0")))
+        .source(Cluster(Some("sum by ($CLUSTER) (kafka_server_replicamanager_underminisrpartitioncount{}) > 0")))
+        .problem("cluster {cluster} has partitions that reject acks=all writes: {count}")
         .remedy("start their brokers, and wait with `vltava cluster health --wait 300`");
 
     /// Replicas are outside the ISR.
     UNDER_REPLICATED = Kind::error("under-replicated")
-        .source(Cluster(Some("kafka_server_replicamanager_underreplicatedpartitions{} > 0")))
-        .remedy("start their brokers, and wait with `vltava cluster health --wait 300`");
+        // Beside a broker that is down or starting, it fires only if a partition has more logs on the other brokers than
+        // replicas in its ISR.
+        .source(Cluster(Some(
+            "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{}) > 0 \
+             unless on ($CLUSTER) (($DOWN or $STARTING) unless on ($CLUSTER) (\
+             count by ($CLUSTER, topic, partition) (kafka_log_log_logendoffset{} unless on ($TARGET) ($DOWN_TARGETS or $STARTING)) \
+             > max by ($CLUSTER, topic, partition) (kafka_cluster_partition_insyncreplicascount{})))",
+        )))
+        .problem("cluster {cluster} has under-replicated partitions: {count}")
+        .remedy(
+            "start their brokers, or check the disks and the network of those that run, and wait with \
+             `vltava cluster health --wait 300`",
+        );
 
-    /// A log directory is [offline](../how-to/replace-a-disk.md#disk-failure).
+    /// A log directory is [offline](node-failures.md#disk-failure).
     DISK_FAILED = Kind::error("disk-failed")
         .source(Cluster(Some("kafka_log_logmanager_offlinelogdirectorycount{} > 0")))
+        .problem("a log directory of node {instance} in cluster {cluster} is offline")
         .remedy("repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`");
 
-    /// A log directory has less than 2% and less than 1 GiB free.
+    /// A log directory is almost out of space: less than 2% and less than 1 GiB are free. This measures only the space.
+    /// Once the broker rejects writes, it raises `full-disk`.
     DISK_FULL = Kind::error("disk-full")
         .source(Cluster(None))
-        .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
+        .remedy(FREE_SPACE);
 
-    /// A log directory has less than 10% free. The alert fires at [`vltava.disk.warn.bytes`](../how-to/replace-a-disk.md#disk-full).
+    /// A log directory has less than 10% free. The alert fires at [`vltava.disk.warn.bytes`](node-failures.md#free-space-thresholds).
     DISK_LOW = Kind::warning("disk-low")
-        .source(Cluster(Some("vltava_log_directory_marks_passed{} > 0")))
-        .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
+        .source(Cluster(Some(
+            "vltava_log_directory_marks_passed{} > 0 unless on ($TARGET) vltava_condition{$SCOPE,name=\"full-disk\"} > 0",
+        )))
+        .problem("log directory {directory} of node {instance} in cluster {cluster} is low on space")
+        .remedy(FREE_SPACE);
 
     /// Partitions have no more replicas than `min.insync.replicas`.
     NO_REDUNDANCY = Kind::warning("no-redundancy")
@@ -62,7 +103,9 @@ kinds! {
         .remedy("add replicas with `vltava partitions reassign {topic}:{partition}={nodes}`, or lower min.insync.replicas");
 
     /// Partitions use fewer racks than they could.
-    SHARED_RACK = Kind::warning("shared-rack").source(Cluster(None)).remedy("run `vltava cluster rebalance`");
+    SHARED_RACK = Kind::warning("shared-rack")
+        .source(Cluster(None))
+        .remedy("run `vltava cluster rebalance` when all brokers run");
 
     /// The preferred leader is in sync and does not lead.
     NOT_PREFERRED_LEADER = Kind::warning("not-preferred-leader")
@@ -72,7 +115,7 @@ kinds! {
     /// Replicas are moving.
     REASSIGNING = Kind::warning("reassigning")
         .source(Cluster(None))
-        .remedy("wait, or cancel the moves with `vltava cluster rebalance --cancel`");
+        .remedy("wait, or cancel all moves with `vltava cluster rebalance --cancel`");
 
     /// A replication throttle remains although no replica is moving.
     THROTTLE_LEFT = Kind::warning("throttle-left")
@@ -80,7 +123,7 @@ kinds! {
         .remedy("run `vltava cluster rebalance --cancel` when all brokers run");
 
     /// A rebalance would move more than a tenth of the replicas.
-    UNEVEN = Kind::warning("uneven").source(Cluster(None)).remedy("run `vltava cluster rebalance`");
+    UNEVEN = Kind::warning("uneven").source(Cluster(None)).remedy("run `vltava cluster rebalance` when all brokers run");
 
     /// The principal may not describe all topics, so the check is incomplete.
     HIDDEN_PARTITIONS = Kind::warning("hidden-partitions")

@@ -2,8 +2,13 @@
 
 use crate::Kind;
 
-const RECOVER: &str = "read the copy with `vltava log dump --records {path}`; if its records are needed, run \
-     `vltava log resend {path}` on one of the brokers that have a copy; then run `rm -r {path}`";
+/// Every replica has a copy, so this names no broker and no path, and is the same for all of them.
+const RESEND: &str = "count the saved records with `vltava log resend --only {topic} --dry-run`; send each once and \
+     delete its copies on all brokers with `vltava log resend --only {topic} --delete`; or, if no saved record of \
+     {topic} is needed, run `vltava log resend --only {topic} --discard`";
+/// The partition may still have these records, so the operator compares them first.
+const RECOVER: &str = "on {reporter}, read the copy with `vltava log dump --records {path}`; if the partition lacks \
+     its records, run `vltava log resend {path}` there; then run `rm -r {path}`";
 
 kinds! {
     /// A replica is [corrupt](../explanation/replicas.md#corruption) and not repaired yet.
@@ -17,23 +22,23 @@ kinds! {
         .never_clears_by_itself()
         .problem("committed records are lost")
         .remedy(
-            "produce them again if they are needed, and check the offsets of their consumers; then dismiss this with \
-             `vltava configs alter --broker-defaults --set vltava.lost.records.dismissed.ms={time}`",
+            "produce them again if they are needed, and check the offsets of their consumers; then dismiss this and \
+             all earlier losses with `vltava configs alter --broker-defaults --set vltava.lost.records.dismissed.ms={time}`",
         );
 
-    /// A broker has a copy of committed records that it [truncated](../explanation/replicas.md#truncated-records).
+    /// A broker has a copy of committed records that it [truncated](../explanation/replicas.md#truncated-records), after a [failback](../how-to/fail-back.md) or an unclean election.
     TRUNCATED_COMMITTED = Kind::error("truncated-committed")
         .never_clears_by_itself()
-        .problem("{reporter} truncated committed records")
+        .problem("committed records were truncated, and are saved in copies")
         .cause("a leader did not have them, as after an unclean election")
-        .remedy(RECOVER);
+        .remedy(RESEND);
 
     /// A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed.
     TRUNCATED_AFTER_OUTAGE = Kind::error("truncated-after-outage")
         .never_clears_by_itself()
-        .problem("{reporter} truncated records that may have been acknowledged")
+        .problem("records that may have been acknowledged were truncated, and are saved in copies")
         .cause("the leader lacked them, and was elected without this log; its disk may hold an older state")
-        .remedy(RECOVER);
+        .remedy(RESEND);
 
     /// A broker has a copy of batches that it truncated because they followed a torn or corrupt one.
     TRUNCATED_UNCONFIRMED = Kind::warning("truncated-unconfirmed")
@@ -78,8 +83,9 @@ kinds! {
     LEADER_UNREACHABLE = Kind::error("leader-unreachable")
         .problem("{reporter} cannot fetch from broker {node}")
         .remedy(
-            "correct the network, the credentials or advertised.listeners of broker {node}; if it is lost for good, run \
-             `vltava cluster drain {node}`",
+            "correct the network, the credentials or advertised.listeners of broker {node}, whose address \
+             `vltava cluster describe` shows; if its machine is lost for good, format a new one with node.id={node}, as in \
+             docs/how-to/replace-a-machine.md",
         )
         .private_cause()
         .after_seconds(8);
@@ -87,7 +93,7 @@ kinds! {
     /// The leader rejects the fetches of one replica, or the replica cannot be written.
     REPLICA_STUCK = Kind::error("replica-stuck")
         .problem("{reporter} cannot replicate partitions")
-        .remedy("remove the cause, or move the broker's replicas away with `vltava cluster drain {node}`")
+        .remedy("remove the cause, and the replica catches up by itself; `vltava topics describe {topic}` shows the ISR")
         .after_seconds(8);
 
     /// A compacted log cannot be compacted, so it grows.
@@ -107,7 +113,10 @@ kinds! {
     COMPACTION_WAITS = Kind::warning("compaction-waits")
         .problem("compacted logs grow on {reporter}")
         .cause("expired tombstones and transaction markers stay until every replica has them")
-        .remedy("start broker {node} or make it reachable; if it is lost for good, run `vltava cluster drain {node}`");
+        .remedy(
+            "start broker {node} or make it reachable, and wait with `vltava cluster health --wait 300`; if its machine is \
+             lost for good, format a new one with node.id={node}, as in docs/how-to/replace-a-machine.md",
+        );
 
     /// A topic has [too many producer ids](limits.md#producers), and rejects new producers.
     PRODUCERS_REJECTED = Kind::warning("producers-rejected")
@@ -121,6 +130,7 @@ kinds! {
 
     /// A partition has evicted [idle producers](limits.md#producers) within the last five minutes.
     PRODUCERS_EVICTED = Kind::warning("producers-evicted")
+        .lingers_minutes(5)
         .problem("{reporter} evicts idle producers of {topic}")
         .cause("too many producer ids have reached vltava.max.producers.per.partition; a retry of an evicted producer \
              can be written twice")

@@ -11,7 +11,7 @@ kinds! {
         .never_clears_by_itself()
         .problem("mirror {mirror} has stopped copying topics")
         .remedy("keep the copy and make it writable with `vltava mirrors failover {mirror} --topics {pattern}`, or \
-             copy it again with `vltava topics delete {topic}`");
+             delete the copy, so that it is copied again, with `vltava topics delete {topic}`");
 
     /// A topic of the source matches a mirror, but is not being copied. A failover would lose all of it.
     MIRROR_TOPIC_NOT_COPIED = Kind::error("mirror-topic-not-copied")

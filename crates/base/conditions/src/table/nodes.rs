@@ -7,16 +7,17 @@ kinds! {
     HUNG_DISK = Kind::error("hung-disk")
         .problem("node {node} is unfit")
         .remedy(
-            "check the volume and the kernel log; the node returns by itself, or \
-             `vltava cluster drain {node}` moves its replicas away",
+            "check the volume and the kernel log, and replace a broken disk; the node returns by itself when the disk \
+             responds, which `vltava cluster health --wait 300` waits for",
         );
 
     /// A log directory rejects producers for lack of space, so the node [is unfit](../explanation/failover.md#unfit-nodes).
+    /// Writes to it have stopped, whereas `disk-low` and `disk-full` only measure the free space.
     FULL_DISK = Kind::error("full-disk")
         .problem("node {node} is unfit")
         .remedy(
             "free disk space, enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
-             `vltava logdirs describe --broker {node}`",
+             `vltava logdirs describe --broker {node}`, which deletes their oldest records",
         );
 
     /// A broker does not apply committed metadata, so it [is unfit](../explanation/failover.md#unfit-nodes).

@@ -42,6 +42,7 @@ kinds! {
 
     /// Within the last five minutes, a share group has failed a dead letter that came from its own dead letter topic.
     DEAD_LETTER_LOOP = Kind::warning("dead-letter-loop")
+        .lingers_minutes(5)
         .problem("dead letters that fail in group {group} would return to {target}")
         .cause("they stay in the topic that the group has read them from, and get no further letter")
         .remedy(
@@ -61,8 +62,8 @@ kinds! {
         .never_clears_by_itself()
         .problem("records of {topic} were deleted before group {group} had processed them")
         .remedy(
-            "produce them again if they are needed, raise the topic's retention or add workers, and dismiss this with \
-             `vltava configs alter --group {group} --set vltava.share.deleted.records.dismissed.ms={time}`; \
+            "produce them again if they are needed, raise the topic's retention or add workers, and dismiss this and the \
+             group's earlier losses with `vltava configs alter --group {group} --set vltava.share.deleted.records.dismissed.ms={time}`; \
              if the group is no longer used, delete it",
         );
 

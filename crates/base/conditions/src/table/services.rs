@@ -42,7 +42,7 @@ kinds! {
 
     /// Rows of a captured table changed without records, as in a skipped TRUNCATE. This is
     /// [stored](connect-tasks.md#copies-that-differ) until a snapshot of the table or a dismissal.
-    /// `vltava tables empty TOPIC` empties an Iceberg table.
+    /// The subcommand `tables empty` empties an Iceberg table.
     COPY_DIFFERS = Kind::warning("copy-differs")
         .never_clears_by_itself()
         .source(Service)

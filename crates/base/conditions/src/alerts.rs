@@ -1,0 +1,230 @@
+//! The Prometheus alert rules, from the table. One cause is one alert, however many nodes report it.
+//!
+//! interop/manual/test_alerts.py runs the rules in `promtool`.
+
+use std::time::Duration;
+
+use crate::generate::{capitalized, sentence};
+use crate::table::{self, logs, nodes};
+use crate::{Kind, Severity, Source, runbooks, template};
+
+/// Where the packages install the manual. The chart replaces it with `prometheusRule.manualUrl`.
+const MANUAL: &str = "file:///usr/share/doc/vltava/docs";
+
+/// The abbreviations in expressions. Each may use those below it.
+const TERMS: [(&str, &str); 11] = [
+    // The scrape targets of the brokers that are down.
+    ("$DOWN_TARGETS", "($IDS and on ($CLUSTER, broker) $DOWN)"),
+    // One series for each broker that is fenced, or is fenced again and again. One restart is up to three changes.
+    (
+        "$DOWN",
+        "max by ($CLUSTER, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{} == 10 \
+         or changes(kafka_controller_kafkacontroller_brokerregistrationstate{}[10m]) > 6) unless on ($TARGET) $FOLLOWERS)",
+    ),
+    // A node that is cut off reports old metadata. So the active controller's view counts, and all views without one.
+    ("$FOLLOWERS", "($ACTIVE == 0 and on ($CLUSTER) $ACTIVE == 1)"),
+    ("$NO_QUORUM", "(sum by ($CLUSTER) ($ACTIVE) == 0)"),
+    ("$ACTIVE", "kafka_controller_kafkacontroller_activecontrollercount{}"),
+    // The node id of each target, as the label `broker`. A dead node no longer reports it.
+    ("$IDS", r#"label_replace(last_over_time(kafka_server_app_info{}[1d]), "broker", "$1", "id", "(.+)")"#),
+    // The nodes that may still be catching up after a restart. One that keeps restarting gets no such time.
+    (
+        "$STARTING",
+        "(time() - process_start_time_seconds{} < 300 unless changes(process_start_time_seconds{}[30m]) > 1)",
+    ),
+    ("$TARGET", "$CLUSTER, instance"),
+    ("$CLUSTER", "namespace, job, cluster"),
+    ("{}", "{$SCOPE}"),
+    // Selects every scraped series. The chart replaces it with the labels of its own pods.
+    ("$SCOPE", r#"job!="""#),
+];
+
+/// The placeholders in the texts of alerts, and the Prometheus templates that fill them.
+const VALUES: [(&str, &str); 9] = [
+    (
+        "{cluster}",
+        "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}",
+    ),
+    // As a label, the address would make a new alert when Prometheus forgets it.
+    (
+        "{address}",
+        "{{ with printf \"last_over_time(kafka_server_app_info{namespace=%q,job=%q,cluster=%q,id=%q}[1d])\" \
+         $labels.namespace $labels.job $labels.cluster $labels.broker | query }} \
+         ({{ . | first | label \"instance\" }}){{ end }}",
+    ),
+    ("{node}", "{{ $labels.broker }}"),
+    ("{instance}", "{{ $labels.instance }}"),
+    ("{directory}", "{{ $labels.logDirectory }}"),
+    ("{group}", "{{ $labels.group }}"),
+    ("{topic}", "{{ $labels.topic }}"),
+    ("{count}", "{{ $value | printf \"%.0f\" }}"),
+    ("{duration}", "{{ $value | humanizeDuration }}"),
+];
+
+/// A target that fails, unless `VltavaBrokerDown` stands for it. If Prometheus does not know the ids of the failing
+/// targets, it compares their number with that of the brokers that are down.
+const NODE_DOWN: &str = "(up{} == 0 and on ($TARGET) $IDS unless on ($TARGET) $DOWN_TARGETS) \
+     or (up{$SCOPE,job=\"vltava\"} == 0 unless on ($TARGET) $IDS \
+     unless on ($CLUSTER) (count by ($CLUSTER) (up{} == 0) <= count by ($CLUSTER) ($DOWN)))";
+
+/// It has no `instance`, so it continues when another broker takes over the series.
+const GROUP_LAGGING: &str = "max by ($CLUSTER, group, topic, type) (vltava_group_lag_seconds{}) > 300";
+
+const HEALTH: &str = "`vltava cluster health` prints the cause and the whole remedy.";
+
+/// One alerting rule. Its texts are Prometheus templates.
+struct Rule {
+    /// In lower case, with hyphens.
+    name: &'static str,
+    severity: Severity,
+    expression: String,
+    wait: Duration,
+    summary: String,
+    description: String,
+    details: String,
+}
+
+/// A Prometheus rule file with one alert for each condition that the metrics show, and those for a node that does not
+/// respond and for consumer lag.
+pub fn alert_rules() -> String {
+    let mut text =
+        "# Generated from crates/base/conditions/src/table.\ngroups:\n  - name: vltava\n    rules:\n".to_owned();
+    for rule in table::all().filter_map(rule).chain([node_down(), group_lagging()]) {
+        text += &rule.to_yaml();
+    }
+    text
+}
+
+fn rule(kind: &Kind) -> Option<Rule> {
+    let name = kind.name;
+    let meaning = without_links(kind.meaning.trim());
+    let (expression, summary, remedy, details) = match kind.source {
+        Source::Cluster(expression) => {
+            let remedy = plain_clauses(kind.remedy, &["node"]);
+            (expression?.to_owned(), filled(&capitalized(kind.problem)), filled(&remedy), HEALTH.to_owned())
+        }
+        Source::Node | Source::Service => {
+            let problem = ["{{ with $labels.problem }}{{ . }}{{ else }}", name, " on {instance}{{ end }}"].concat();
+            let summary = filled(&["In cluster {cluster}: ", problem.as_str()].concat());
+            let details = format!(
+                "`vltava cluster conditions --name {name}` prints each subject with its cause and its whole remedy. So \
+                 does the log of the process that reports it."
+            );
+            (raised(kind), summary, plain_clauses(kind.remedy, &[]), details)
+        }
+    };
+
+    // Many notification templates show only the summary and the description.
+    let parts = [meaning.as_str(), remedy.as_str(), details.as_str()];
+    let description = parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ");
+    Some(Rule { name, severity: kind.severity, expression, wait: kind.alert_wait(), summary, description, details })
+}
+
+/// The expression for a condition that a process raises: one alert for each problem.
+fn raised(kind: &Kind) -> String {
+    let name = kind.name;
+    let series = format!("vltava_condition_problem{{$SCOPE,name=\"{name}\"}}");
+    let is_about_reporter =
+        kind.source == Source::Node && template::placeholders(kind.problem).any(|it| matches!(it, "reporter" | "node"));
+    let mut problems =
+        if is_about_reporter { series.clone() } else { format!("max by ($CLUSTER, problem) ({series})") };
+    // For an earlier build, or a scrape configuration that drops the problems.
+    let mut others = format!("vltava_condition{{$SCOPE,name=\"{name}\"}} > 0 unless on ($TARGET) {series}");
+
+    if [logs::LEADER_UNREACHABLE.name, logs::COMPACTION_WAITS.name].contains(&name) {
+        problems += " unless on ($CLUSTER, broker) $DOWN";
+        others += " unless on ($CLUSTER) $DOWN";
+    }
+
+    let expression = format!("({problems}) or ({others})");
+    // Without a quorum, a dead leader is not fenced.
+    if [logs::LEADER_UNREACHABLE.name, nodes::CONTROLLER_FAILING.name].contains(&name) {
+        return format!("({expression}) unless on ($CLUSTER) $NO_QUORUM");
+    }
+    expression
+}
+
+fn node_down() -> Rule {
+    Rule {
+        name: "node-down",
+        severity: Severity::Error,
+        expression: NODE_DOWN.to_owned(),
+        wait: Duration::from_secs(120),
+        summary: filled("Node {instance} of cluster {cluster} does not respond"),
+        description: format!(
+            "Prometheus cannot scrape the node. Start it, or correct the network or its vltava.metrics.listener. If its \
+             machine is lost for good, format a new one with the same node.id. {HEALTH}"
+        ),
+        details: HEALTH.to_owned(),
+    }
+}
+
+fn group_lagging() -> Rule {
+    // A group's name is not put into a command, because a template cannot quote it for a shell.
+    let details = "`vltava groups list` shows the groups, and the runbook finds the cause.";
+    Rule {
+        name: "group-lagging",
+        severity: Severity::Warning,
+        expression: GROUP_LAGGING.to_owned(),
+        wait: Duration::from_secs(300),
+        summary: filled("Group {group} of cluster {cluster} is {duration} behind in topic {topic}"),
+        description: format!(
+            "The group's consumers have stopped, are stuck, or are slower than the producers. Start or add consumers, or \
+             delete the group if it is no longer used. {details}"
+        ),
+        details: details.to_owned(),
+    }
+}
+
+impl Rule {
+    fn to_yaml(&self) -> String {
+        let name = self.name;
+        let expression =
+            TERMS.iter().fold(self.expression.clone(), |text, (term, meaning)| text.replace(*term, meaning));
+        let wait = match self.wait.as_secs() {
+            seconds if seconds > 0 && seconds % 60 == 0 => format!("{}m", seconds / 60),
+            seconds => format!("{seconds}s"),
+        };
+        let condition = table::kind(name).map(|_| format!("condition: {name}, ")).unwrap_or_default();
+        let page = runbooks::page(name).unwrap_or_else(|| format!("reference/conditions.md#{name}"));
+        let lines = [
+            format!("- alert: Vltava{}", name.split('-').map(capitalized).collect::<String>()),
+            format!("  expr: {}", yaml(&expression)),
+            format!("  for: {wait}"),
+            format!("  labels: {{{condition}severity: {}}}", self.severity.name()),
+            "  annotations:".to_owned(),
+            format!("    summary: {}", yaml(&self.summary)),
+            format!("    description: {}", yaml(&self.description)),
+            format!("    details: {}", yaml(&self.details)),
+            format!("    runbook_url: {}", yaml(&format!("{MANUAL}/{page}"))),
+        ];
+        lines.iter().map(|line| format!("      {line}\n")).collect()
+    }
+}
+
+/// The clauses of a remedy before the first one that needs a value other than the `known` ones, as a sentence.
+fn plain_clauses(remedy: &str, known: &[&str]) -> String {
+    let is_plain = |clause: &&str| template::placeholders(clause).all(|name| known.contains(&name));
+    let clauses: Vec<&str> = remedy.split("; ").take_while(is_plain).collect();
+    if clauses.is_empty() { String::new() } else { sentence(&clauses.join("; ")) }
+}
+
+fn filled(text: &str) -> String {
+    VALUES.iter().fold(text.to_owned(), |text, (placeholder, value)| text.replace(*placeholder, value))
+}
+
+fn yaml(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// `[text](page.md)` becomes `text`.
+fn without_links(mut markdown: &str) -> String {
+    let mut text = String::new();
+    while let Some((before, rest)) = markdown.split_once("](")
+        && let Some((_, after)) = rest.split_once(')')
+    {
+        text += &before.replace('[', "");
+        markdown = after;
+    }
+    text + markdown
+}

@@ -1,0 +1,240 @@
+"""Runs the alert rules in `promtool test rules`. Each case lists every alert that may fire at any time."""
+
+import json
+import subprocess
+from collections import defaultdict
+from pathlib import Path
+
+RULES = Path(__file__).resolve().parents[2] / "deploy/helm/files/alerts.yaml"
+MANUAL = "file:///usr/share/doc/vltava/docs"
+STEP = 30
+# The faults begin at this second, when the nodes no longer count as starting.
+FAULT = 360
+END = 1080
+FENCED, ACTIVE = 10, 30
+
+
+def labels(**values):
+    return "{" + ",".join(f"{name}={json.dumps(str(value))}" for name, value in values.items()) + "}"
+
+
+class Cluster:
+    """The metrics of combined nodes with one partition on all of them. Its methods add faults."""
+
+    def __init__(self, size=3, job="vltava"):
+        self.nodes = range(1, size + 1)
+        self.job = job
+        self.outages = defaultdict(list)
+        self.behind = defaultdict(list)
+        self.extras = []
+        self.has_targets = True
+
+    def stop(self, node, start=FAULT, end=END + 1, catch_up=0):
+        self.outages[node].append((start, end))
+        return self.lag(node, start, end + catch_up)
+
+    def lag(self, node, start=FAULT, end=END + 1):
+        self.behind[node].append((start, end))
+        return self
+
+    def report(self, node, metric, value=1, end=END + 1, **of):
+        self.extras.append((node, metric, of, value, end))
+        return self
+
+    def condition(self, node, name, problem, end=END + 1, **of):
+        self.report(node, "vltava_condition", end=end, name=name)
+        return self.report(node, "vltava_condition_problem", end=end, name=name, problem=problem, **of)
+
+    def samples(self):
+        """Yields the second, the node, the metric, its labels and its value."""
+        fenced, isr = set(), set(self.nodes)
+        for now in range(0, END + 1, STEP):
+            running = [it for it in self.nodes if not any(start <= now < end for start, end in self.outages[it])]
+            has_quorum = 2 * len(running) > len(self.nodes)
+            # Without a quorum, the metadata stays as it was.
+            if has_quorum:
+                fenced = set(self.nodes) - set(running)
+                isr = {it for it in self.nodes if not any(start <= now < end for start, end in self.behind[it])}
+            for node in self.nodes:
+                if node in running or self.has_targets:
+                    yield now, node, "up", {}, int(node in running)
+            for node in running:
+                is_first = node == running[0]
+                for metric, of, value in self.page(node, now, fenced, is_first and has_quorum, is_first and len(isr)):
+                    yield now, node, metric, of, value
+
+    def page(self, node, now, fenced, is_active, in_sync):
+        """One scrape. Only the partition's leader has `in_sync`."""
+        partition = {"topic": "orders", "partition": 0}
+        yield "kafka_server_app_info", {"id": node}, 1
+        yield "process_start_time_seconds", {}, max([0, *(end for _, end in self.outages[node] if end <= now)])
+        yield "kafka_controller_kafkacontroller_activecontrollercount", {}, int(is_active)
+        for broker in self.nodes:
+            state = FENCED if broker in fenced else ACTIVE
+            yield "kafka_controller_kafkacontroller_brokerregistrationstate", {"broker": broker}, state
+        yield "kafka_log_log_logendoffset", partition, 1
+        if in_sync:
+            yield "kafka_cluster_partition_insyncreplicascount", partition, in_sync
+            yield "kafka_server_replicamanager_underreplicatedpartitions", {}, int(in_sync < len(self.nodes))
+        for reporter, metric, of, value, end in self.extras:
+            if reporter == node and FAULT <= now < end:
+                yield metric, of, value
+
+    def series(self, **target):
+        values = defaultdict(dict)
+        for now, node, metric, of, value in self.samples():
+            values[metric + labels(job=self.job, instance=f"{self.job}-{node}:9644", **target, **of)][now] = value
+        times = range(0, END + 1, STEP)
+        return [{"series": name, "values": " ".join(str(at.get(now, "stale")) for now in times)}
+                for name, at in values.items()]
+
+    def without_targets(self):
+        """As in Kubernetes, where a deleted pod is no longer a target."""
+        self.has_targets = False
+        return self
+
+
+def alert(name, job="vltava", **subject):
+    return {"alertname": f"Vltava{name}", "job": job, **subject}
+
+
+def node_down(node):
+    return alert("NodeDown", instance=f"vltava-{node}:9644")
+
+
+def with_dead_third(size=3, job="vltava"):
+    cluster = Cluster(size, job).stop(3)
+    for node in (1, 2):
+        cluster.condition(node, "leader-unreachable", f"broker {node} cannot fetch from broker 3", broker=3)
+        cluster.condition(node, "compaction-waits", f"compacted logs grow on broker {node}", broker=3)
+    return cluster
+
+
+def without_quorum():
+    cluster = Cluster().stop(2).stop(3)
+    cluster.condition(1, "controller-failing", "requests of broker 1 to the controller fail")
+    return cluster.condition(1, "leader-unreachable", "broker 1 cannot fetch from broker 2", broker=2)
+
+
+def crash_loop():
+    cluster = Cluster()
+    for start in range(FAULT, END, 90):
+        cluster.stop(3, start, start + 60, catch_up=30)
+    return cluster
+
+
+def rolling_restart():
+    cluster = Cluster()
+    for node in cluster.nodes:
+        start = FAULT + 210 * (node - 1)
+        cluster.stop(node, start, start + 60, catch_up=150)
+    return cluster
+
+
+THIRD_DOWN = alert("BrokerDown", broker=3)
+OFFLINE = "kafka_controller_kafkacontroller_offlinepartitionscount"
+LAG = "vltava_group_lag_seconds"
+BILLING = {"group": "billing", "topic": "orders", "type": "consumer"}
+STALLED = "mirror dr cannot copy from its source"
+UNREACHABLE = "broker 1 cannot fetch from broker 2"
+# The clusters of each case, and their alerts.
+CASES = {
+    "healthy": ([Cluster()], []),
+    "one dead node": ([with_dead_third()], [THIRD_DOWN]),
+    "a dead active controller": ([Cluster().stop(1)], [alert("BrokerDown", broker=1)]),
+    "a node that was dead before the first scrape": ([Cluster().stop(3, start=0)], [THIRD_DOWN]),
+    "a dead node that returns and catches up": ([Cluster().stop(3, end=660, catch_up=240)], [THIRD_DOWN]),
+    "a crash loop": ([crash_loop()], [THIRD_DOWN]),
+    "a rolling restart": ([rolling_restart()], []),
+    "two of five dead": ([with_dead_third(5).stop(4)], [THIRD_DOWN, alert("BrokerDown", broker=4)]),
+    "two of three dead": ([without_quorum()], [alert("NoQuorum"), node_down(2), node_down(3)]),
+    "a second death": ([Cluster().stop(3).stop(2, start=600)], [THIRD_DOWN, alert("NoQuorum"), node_down(2)]),
+    "all dead": ([Cluster().stop(1).stop(2).stop(3)], [alert("NoQuorum"), *map(node_down, (1, 2, 3))]),
+    "all pods deleted": ([Cluster().stop(1).stop(2).stop(3).without_targets()], [alert("NoQuorum")]),
+    "a dead single node": ([Cluster(1).stop(1)], [node_down(1)]),
+    "a dead node and a slow replica": ([with_dead_third().lag(2)], [THIRD_DOWN, alert("UnderReplicated")]),
+    "a dead node and an offline partition": (
+        [with_dead_third().report(1, OFFLINE).report(2, OFFLINE)], [THIRD_DOWN, alert("Offline")]),
+    "a dead node and rejected writes": (
+        [with_dead_third().report(1, "kafka_server_replicamanager_underminisrpartitioncount")],
+        [THIRD_DOWN, alert("UnderMinIsr")]),
+    "a dead node and lost records": (
+        [with_dead_third().condition(1, "records-lost", "lost", end=FAULT + STEP)],
+        [THIRD_DOWN, alert("RecordsLost", problem="lost")]),
+    "a dead node and another unreachable leader": (
+        [with_dead_third().condition(1, "leader-unreachable", UNREACHABLE, broker=2)],
+        [THIRD_DOWN, alert("LeaderUnreachable", instance="vltava-1:9644", broker=2, problem=UNREACHABLE)]),
+    "a dead node in another cluster": (
+        [with_dead_third(job="standby"), Cluster().lag(3)],
+        [alert("BrokerDown", job="standby", broker=3), alert("UnderReplicated")]),
+    "a follower with old metadata": ([Cluster().report(3, OFFLINE)], []),
+    "one problem on two brokers": (
+        [Cluster().condition(1, "mirror-stalled", STALLED).condition(2, "mirror-stalled", STALLED)],
+        [alert("MirrorStalled", problem=STALLED)]),
+    "a condition without its problem": (
+        [Cluster().report(2, "vltava_condition", name="corrupt-log")], [alert("CorruptLog", instance="vltava-2:9644")]),
+    "conditions that clear by themselves": (
+        [Cluster().condition(1, "hung-disk", "unfit", end=FAULT + 90)
+         .condition(1, "producers-evicted", "evicts", end=FAULT + 300)], []),
+    "a lagging group": (
+        [Cluster().report(1, LAG, 900, **BILLING).report(1, LAG, 20, group="audit")
+         .report(2, LAG, 900, end=FAULT + 240, group="batch")],
+        [alert("GroupLagging", group="billing")]),
+}
+
+
+def run(folder, tests):
+    file = folder / "tests.json"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": f"{STEP}s", "tests": tests}))
+    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_alerts_that_fire(tmp_path):
+    """Each case is a namespace in one Prometheus, so no case may hide the alerts of another."""
+    series, queries = [], []
+    for case, (clusters, alerts) in CASES.items():
+        series += [it for cluster in clusters for it in cluster.series(namespace=case)]
+        fired = f"last_over_time(ALERTS{labels(alertstate='firing', namespace=case)}[{END}s])"
+        queries.append({
+            "expr": f"count by (alertname, job, instance, broker, problem, group) ({fired})",
+            "eval_time": f"{END}s",
+            "exp_samples": [{"labels": labels(**it), "value": 1} for it in alerts],
+        })
+    run(tmp_path, [{"interval": f"{STEP}s", "input_series": series, "promql_expr_test": queries}])
+
+
+def test_texts_have_the_subject_and_the_runbook(tmp_path):
+    cluster = with_dead_third().condition(1, "mirror-paused", "mirror dr is paused").report(1, LAG, 900, **BILLING)
+    health = "`vltava cluster health` prints the cause and the whole remedy."
+    listing = ("`vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole "
+               "remedy. So does the log of the process that reports it.")
+    groups = "`vltava groups list` shows the groups, and the runbook finds the cause."
+    expected = {
+        "BrokerDown": ({"broker": "3", "condition": "broker-down", "severity": "error"}, {
+            "summary": "Broker 3 (vltava-3:9644) of cluster vltava is down",
+            "description": "A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. "
+                           "`cluster health` only warns if it holds no replica. Start it; if its machine is lost for "
+                           "good, format a new one with node.id=3, the same host name and the cluster id that "
+                           f"`vltava cluster describe` shows, and start that. {health}",
+            "details": health,
+            "runbook_url": f"{MANUAL}/how-to/replace-a-machine.md",
+        }),
+        "MirrorPaused": ({"problem": "mirror dr is paused", "condition": "mirror-paused", "severity": "warning"}, {
+            "summary": "In cluster vltava: mirror dr is paused",
+            "description": f"A mirror is paused. {listing}",
+            "details": listing,
+            "runbook_url": f"{MANUAL}/reference/conditions.md#mirror-paused",
+        }),
+        "GroupLagging": ({**BILLING, "severity": "warning"}, {
+            "summary": "Group billing of cluster vltava is 15m 0s behind in topic orders",
+            "description": "The group's consumers have stopped, are stuck, or are slower than the producers. Start or "
+                           f"add consumers, or delete the group if it is no longer used. {groups}",
+            "details": groups,
+            "runbook_url": f"{MANUAL}/how-to/lagging-group.md",
+        }),
+    }
+    checks = [{"eval_time": f"{END}s", "alertname": f"Vltava{name}",
+               "exp_alerts": [{"exp_labels": {"job": "vltava", **of}, "exp_annotations": texts}]}
+              for name, (of, texts) in expected.items()]
+    run(tmp_path, [{"interval": f"{STEP}s", "input_series": cluster.series(), "alert_rule_test": checks}])
