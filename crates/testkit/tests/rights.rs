@@ -107,6 +107,21 @@ async fn apis_between_nodes_need_cluster_action() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_query_for_the_lag_of_groups_needs_cluster_action() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[]).await;
+    let mut bob = Client::login(broker.sasl_address(), "bob").await;
+    let mut request = wire::ListOffsetsRequest { replica_id: 1, ..Default::default() };
+    // One unknown partition, without offsets.
+    request.unknown_tags.push(wire::tags::LAG_LOGS_TAG, vec![0u8; 24].into());
+    for (granted, results) in [(Operation::Alter, 0), (Operation::ClusterAction, 1)] {
+        broker.allow("bob", granted, ResourceType::Cluster, security::CLUSTER_NAME).await;
+        let response = bob.ask(7, &request).await;
+        assert_eq!(response.unknown_tags.as_slice().len(), results, "{granted:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;

@@ -23,6 +23,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
          fetch session. The pause saves CPU time on the broker and the client. 0 disables it."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "The `host:port` of the HTTP endpoint for metrics and health checks. An empty value disables it."
+    "vltava.metrics.max.lag.series" Int = Is("2000"), Between(0, 1000000), Low, ReadOnly, Yes;
+        "The maximum number of pairs of a group and a topic whose lag this broker reports as metrics. Those that are \
+         furthest behind come first. With 0, the lag metrics name no group."
     "vltava.connect.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
         "The `host:port` or URL of a Connect worker inside this node. An empty value disables it. Other keys that \
          begin with `vltava.connect.` are passed to the worker without that prefix."

@@ -82,7 +82,8 @@ pub struct GroupLag {
     pub members: usize,
     /// The topic.
     pub topic: String,
-    /// The unfinished offsets in the partitions with a committed offset, including transaction markers.
+    /// The unfinished offsets in the partitions with a committed offset, from the oldest unread record on. Transaction
+    /// markers behind that record count too.
     pub offsets: i64,
     /// The offsets that the group finishes per second.
     pub rate: f32,

@@ -281,6 +281,12 @@ async fn every_metric_of_the_dashboard_exists() {
     };
     client.ask(3, &hello).await;
     client.ask(9, &testkit::produce_request("t", 0, &["x"])).await;
+    let config = vltava_client::AdminConfig::new(broker.address().to_string().as_str());
+    let admin = vltava_client::Admin::new(config).expect("a valid configuration");
+    let offset = (vltava_client::TopicPartition::new("t", 0), vltava_client::CommittedOffset::new(0));
+    admin.alter_group_offsets("g", [offset]).await.expect("a coordinator responds");
+    let has_lag = async || broker.server().metrics().contains("vltava_group_lag_seconds{");
+    testkit::eventually("the lag is sampled", has_lag).await;
     let page = broker.server().metrics();
     for name in wanted {
         let there = page.lines().any(|line| line.strip_prefix(&name).is_some_and(|rest| rest.starts_with([' ', '{'])));

@@ -58,6 +58,8 @@ pub const LOG_START_TAG: u32 = 10_046;
 pub const CLEAN_ELECTION_TAG: u32 = 10_047;
 /// A log in LogReportData: the leader epoch of its last deletion of records, as an int32.
 pub const DELETION_TAG: u32 = 10_048;
+/// DescribeActivity: a [`CopyRequest`](crate::CopyRequest) or a [`CopyReport`](crate::CopyReport).
+pub const SAVED_COPY_TAG: u32 = 10_049;
 
 /// DescribeActivityRequest: empty. The response: the pushed client metrics, as JSON.
 pub const CLIENT_METRICS_TAG: u32 = 10_050;
@@ -123,6 +125,12 @@ pub const CARRIED_OFFSETS_TAG: u32 = 10_160;
 /// A partition in ListOffsetsRequest: empty. In the response, for a diskless topic: the last stable offset, and the offset
 /// below which all records are in the bucket.
 pub const STORED_END_TAG: u32 = 10_190;
+
+/// ListOffsetsRequest: partitions, each with offsets of groups. The response: the bounds of each log, and the first
+/// unread record behind each offset.
+pub const LAG_LOGS_TAG: u32 = 10_210;
+/// ListOffsetsRequest: share partitions. The response: the start offset and the finished records of each.
+pub const LAG_SHARE_OFFSETS_TAG: u32 = 10_211;
 
 /// ApiVersionsResponse: empty, and identifies Vltava. EnvelopeResponse: the metadata offset that includes the request's
 /// effect. BrokerRegistrationRequest: the broker epoch that it replaces, and a byte that is 1 if the logs are intact.

@@ -11,6 +11,7 @@ mod api;
 mod config_rules;
 mod gauges;
 mod http;
+mod lag;
 mod lifecycle;
 mod publish;
 mod survey;

@@ -28,7 +28,7 @@ pub struct Pending {
 
 /// The consumer group that stores the progress of a share group's redrives.
 pub fn progress_group(group: &str) -> String {
-    format!("vltava-redrive.{group}")
+    format!("{}{group}", types::REDRIVE_GROUP_PREFIX)
 }
 
 /// Reads a share group's progress in each partition of a dead letter topic.

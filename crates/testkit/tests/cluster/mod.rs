@@ -9,6 +9,7 @@ mod coordinators;
 mod disks;
 mod elections;
 pub(crate) mod forwarding;
+mod lag;
 mod librdkafka_restarts;
 mod listeners;
 mod logs;

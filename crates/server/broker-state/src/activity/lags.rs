@@ -1,5 +1,5 @@
-//! The lag of the groups that this broker coordinates: the last sample and the history. `lifecycle/lag_sampler.rs` takes
-//! the samples.
+//! The lag of the groups that this broker coordinates: the last sample and the history, for the console and the
+//! metrics. `lifecycle/lag_sampler.rs` takes the samples.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use traffic::{GroupLag, History, Key};
-use types::{SharedSort, TimestampMs};
+use types::{REDRIVE_GROUP_PREFIX, SharedSort, TimestampMs};
 
 const HISTORY_BYTES: usize = 16 << 20;
 /// Up to this number of rows a sample is so cheap that a request waits for a new one.
@@ -18,6 +18,12 @@ const FEW_ROWS: usize = 1_000;
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// The time between the samples that requests cause, with few rows and with many.
 const MIN_INTERVALS_MS: [TimestampMs; 2] = [1_000, 4_000];
+/// A larger sample extends that time by this much for each row, or for each pair of a group and a partition. So
+/// requests cannot make the sampler take more than a small part of a core.
+const INTERVAL_US_PER_ROW: i64 = 3_000;
+const INTERVAL_US_PER_POSITION: i64 = 500;
+/// A scrape of the metrics requests a sample if the last one is this old.
+const MIN_SCRAPE_INTERVAL_MS: TimestampMs = 10_000;
 /// Consumers commit every five seconds by default, so a rate over a shorter time would jump.
 const MIN_RATE_WINDOW_MS: TimestampMs = 15_000;
 
@@ -29,7 +35,11 @@ pub struct Progress {
     pub partitions: usize,
     pub finished: i64,
     pub lag: i64,
-    /// Whether an offset of a partition is unknown.
+    /// How long the oldest unread record has waited, in the partitions where that is known.
+    pub age_ms: i64,
+    /// Whether it is unknown in a partition with a lag.
+    pub lacks_an_age: bool,
+    /// Whether an offset of a partition is unknown or out of date.
     pub is_incomplete: bool,
 }
 
@@ -65,14 +75,33 @@ impl Row {
         }
         row
     }
+
+    /// The lag in time. Where a search is outstanding, it is at least the time for which the sampler has seen the
+    /// backlog. `None` if nothing is known, because 0 would end an alert.
+    pub fn age_ms(&self) -> Option<i64> {
+        match self.progress.lacks_an_age {
+            true => Some(self.progress.age_ms.max(self.waited_ms)).filter(|it| *it > 0),
+            false => Some(self.progress.age_ms),
+        }
+    }
+
+    /// The larger, the more the metrics need the row. A short wait does not count, so that the order is steadier.
+    fn urgency(&self) -> (i64, i64) {
+        (self.age_ms().filter(|it| *it >= GroupLag::BEHIND_MS).unwrap_or(0), self.progress.lag)
+    }
 }
 
 #[derive(Debug, Default)]
 pub struct LagSample {
     /// In the order of [`GroupLag::rank`], the largest first.
     pub rows: Vec<Row>,
-    /// Whether the broker has more offsets than a sample covers.
-    pub is_truncated: bool,
+    /// The indexes of the rows that the metrics report, the most urgent first.
+    pub for_metrics: Vec<usize>,
+    /// The groups that are left out, because the broker has more offsets than a sample covers.
+    pub skipped_groups: usize,
+    recorded_ms: TimestampMs,
+    /// The shortest time between requested samples of this size.
+    min_interval_ms: TimestampMs,
 }
 
 #[derive(Debug)]
@@ -97,10 +126,15 @@ impl Lags {
 
     /// Requests a sample unless one was just requested.
     pub async fn refresh(&self, now_ms: TimestampMs) {
-        let has_many = self.last().rows.len() > FEW_ROWS;
+        let last = self.last();
+        let has_many = last.rows.len() > FEW_ROWS;
+        let min_interval_ms = match has_many {
+            true => MIN_INTERVALS_MS[1].max(last.min_interval_ms),
+            false => MIN_INTERVALS_MS[0],
+        };
         {
             let mut requested_ms = self.requested_ms.lock();
-            if (now_ms - *requested_ms).abs() < MIN_INTERVALS_MS[usize::from(has_many)] {
+            if (now_ms - *requested_ms).abs() < min_interval_ms {
                 return;
             }
             *requested_ms = now_ms;
@@ -112,7 +146,15 @@ impl Lags {
         }
     }
 
-    pub fn record(&self, sample: BTreeMap<Key, Progress>, is_truncated: bool, now_ms: TimestampMs) {
+    /// Requests a sample for the next scrape, so that the series of a group follow its coordinator within seconds.
+    pub fn request_for_metrics(&self, now_ms: TimestampMs) {
+        let last = self.last();
+        if (now_ms - last.recorded_ms).abs() >= MIN_SCRAPE_INTERVAL_MS.max(last.min_interval_ms) {
+            self.requested.notify_one();
+        }
+    }
+
+    pub fn record(&self, sample: BTreeMap<Key, Progress>, skipped_groups: usize, now_ms: TimestampMs) {
         let last = self.last();
         let last: BTreeMap<&Key, &Row> = last.rows.iter().map(|row| (&row.key, row)).collect();
         let rows = sample.into_iter().map(|(key, progress)| {
@@ -123,7 +165,15 @@ impl Lags {
         let values = |row: &Row| [row.progress.lag as f32, row.rate, f32::from(row.progress.is_incomplete)];
         self.history.lock().record(now_ms, rows.iter().map(|row| (row.key.clone(), values(row))));
         rows.shared_sort_by_key(|row| Reverse(GroupLag::rank(row.waited_ms, row.progress.lag)));
-        *self.last.lock() = Arc::new(LagSample { rows, is_truncated });
+
+        let is_reported = |row: &Row| row.progress.partitions > 0 && !row.key.0.starts_with(REDRIVE_GROUP_PREFIX);
+        let mut for_metrics: Vec<usize> = (0..rows.len()).filter(|index| is_reported(&rows[*index])).collect();
+        for_metrics.shared_sort_by_key(|index| Reverse(rows[*index].urgency()));
+        let positions: usize = rows.iter().map(|row| row.progress.partitions).sum();
+        let min_interval_ms =
+            (rows.len() as i64 * INTERVAL_US_PER_ROW).max(positions as i64 * INTERVAL_US_PER_POSITION) / 1_000;
+        let sample = LagSample { rows, for_metrics, skipped_groups, recorded_ms: now_ms, min_interval_ms };
+        *self.last.lock() = Arc::new(sample);
         self.recorded.notify_waiters();
     }
 }
@@ -141,10 +191,24 @@ mod tests {
             let groups = [("busy", minute * 60_000, 5_000), ("stuck", 7, 2)].map(|(id, finished, lag)| {
                 ((id.into(), Uuid::ZERO), Progress { partitions: 1, finished, lag, ..Progress::default() })
             });
-            lags.record(groups.into(), false, minute * 60_000);
+            lags.record(groups.into(), 0, minute * 60_000);
         }
         let sample = lags.last();
         let rows: Vec<_> = sample.rows.iter().map(|row| (row.key.0.as_str(), row.waited_ms, row.rate)).collect();
         assert_eq!(rows, [("stuck", 120_000, 0.0), ("busy", 0, 1_000.0)]);
+    }
+
+    #[test]
+    fn the_metrics_rank_by_age_and_report_no_age_that_is_unknown() {
+        let lags = Lags::new();
+        let groups = [("large", 9_000, 5, false), ("old", 1, 600_000, false), ("unsearched", 50, 0, true)];
+        let groups = groups.map(|(id, lag, age_ms, lacks_an_age)| {
+            ((id.into(), Uuid::ZERO), Progress { partitions: 1, lag, age_ms, lacks_an_age, ..Progress::default() })
+        });
+        lags.record(groups.into(), 0, 0);
+        let sample = lags.last();
+        let rows = sample.for_metrics.iter().map(|index| &sample.rows[*index]);
+        let ages: Vec<_> = rows.map(|row| (row.key.0.as_str(), row.age_ms())).collect();
+        assert_eq!(ages, [("old", Some(600_000)), ("large", Some(5)), ("unsearched", None)]);
     }
 }

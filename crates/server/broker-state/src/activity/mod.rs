@@ -4,6 +4,7 @@
 //! only `client_rates.rs` runs for each Produce and Fetch request. Elections are in `kraft/history.rs`, and rebalances in
 //! `coordinator/rebalances.rs`.
 
+mod backlogs;
 mod census;
 mod client_rates;
 mod clients;
@@ -11,6 +12,7 @@ mod denials;
 mod lags;
 mod rates;
 
+pub use backlogs::{Backlog, Backlogs, Bounds, PartitionId, Unread};
 pub use census::{LastCensus, is_under_replicated};
 pub use client_rates::{ClientRates, Identity, Meter};
 pub use clients::{ClientUsage, Clients, Connected, Registration};

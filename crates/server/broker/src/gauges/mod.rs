@@ -5,6 +5,7 @@ mod controller;
 mod coordinators;
 mod directories;
 mod integrity;
+mod lag;
 mod object_store;
 mod partitions;
 mod process;
@@ -65,6 +66,7 @@ impl Printer {
             all.iter().for_each(|partition| partitions::one(partition, page));
             partitions::topics(node, page);
             coordinators::groups(node, &self.rates, now, page);
+            lag::print(node, page);
             coordinators::transactions(node, page);
             coordinators::share_state(node, &self.rates, now, page);
             directories::print(node, &all, page);

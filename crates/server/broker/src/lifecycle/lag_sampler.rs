@@ -1,123 +1,184 @@
-//! Samples the lag of the groups that this broker coordinates: once a minute, and when the console requests it.
+//! Samples the lag of the groups that this broker coordinates: once a minute, and when the console or a scrape of the
+//! metrics requests it.
 //!
-//! The committed offsets are in memory. The end offsets come from the leaders, with ListOffsets.
+//! The committed offsets are in memory. The rest takes three rounds of queries (`crate::lag`): the progress of share
+//! groups, the bounds of the logs, and the oldest unread records that `Backlogs` does not know yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_state::activity::Progress;
+use broker_state::activity::{Backlogs, PartitionId, Progress};
 use broker_state::node::Node;
-use coordinators::share_partitions::LogEnd;
+use parking_lot::Mutex;
 use shares::coordinator::ShareKey;
 use tasks::Group;
 use traffic::Key;
-use types::{CONSUMER_OFFSETS, Offset, Uuid};
+use types::{CONSUMER_OFFSETS, Offset};
+
+use crate::lag::{logs, share_offsets};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The pairs of a group and a partition in one sample.
-const MAX_POSITIONS: usize = 200_000;
-/// The task yields to requests after this many partitions.
-const PARTITIONS_AT_ONCE: usize = 1_000;
+const MAX_POSITIONS: usize = 1_000_000;
+
+/// A group in one topic.
+struct Reader {
+    key: Key,
+    is_share: bool,
+    members: usize,
+    positions: Vec<Position>,
+}
 
 /// A group in one partition.
 struct Position {
-    key: Key,
     partition: i32,
-    is_share: bool,
-    members: usize,
-    /// The committed offset. For a share group, the start offset plus the records behind it that are finished.
-    finished: Option<Offset>,
+    /// The committed offset, or a share group's start offset; `None` if that is unknown.
+    offset: Option<Offset>,
+    /// The records behind a share group's start offset that are finished.
+    complete_count: i32,
 }
 
 pub(super) async fn run(node: Arc<Node>, group: Group) {
+    let backlogs = Arc::new(Mutex::new(Backlogs::default()));
     loop {
         let due = tasks::until_multiple(node.clock.now_ms(), INTERVAL);
         tasks::timeout(due, node.activity.lags.requested.notified()).await;
-        let reader = node.clone();
-        // An error means that the work panicked; the next round tries again.
-        let Ok(mut positions) = group.blocking(move || positions(&reader)).await else { continue };
-        let is_truncated = positions.len() >= MAX_POSITIONS;
-        add_share_offsets(&node, &mut positions).await;
-        let ends = end_offsets(&node, &positions).await;
-        let node = node.clone();
-        let record = move || node.activity.lags.record(sums(positions, &ends), is_truncated, node.clock.now_ms());
-        let _ = group.blocking(record).await;
+        // `None` means that blocking work panicked; the next round tries again.
+        let _ = sample(&node, &group, &backlogs).await;
     }
 }
 
-fn positions(node: &Node) -> Vec<Position> {
-    let (image, coordinators) = (node.cluster.image(), &node.broker().groups);
-    let (mut ids, mut positions) = (Vec::new(), Vec::new());
-    let Some(partitions) = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len()) else { return positions };
+async fn sample(node: &Arc<Node>, group: &Group, backlogs: &Arc<Mutex<Backlogs>>) -> Option<()> {
+    let started_ms = node.clock.now_ms();
+    let own = node.clone();
+    let (mut readers, skipped_groups) = group.blocking(move || read_groups(&own)).await.ok()?;
+    add_share_offsets(node, group, &mut readers).await;
+
+    let readers = Arc::new(readers);
+    let all = readers.clone();
+    let partitions = group.blocking(move || partitions_of(&all)).await.ok()?;
+    let measured = logs::query(node, group, partitions).await;
+
+    let (all, known) = (readers.clone(), backlogs.clone());
+    let plan = move || known.lock().plan(measured.iter().map(|it| (it.id, it.bounds)), offsets(&all), started_ms);
+    let searches = group.blocking(plan).await.ok()?;
+    let searched = logs::query(node, group, searches.into_iter().collect()).await;
+
+    let (node, known) = (node.clone(), backlogs.clone());
+    let record = move || {
+        let mut known = known.lock();
+        searched.iter().for_each(|it| known.learn(it.id, &it.unread));
+        node.activity.lags.record(sums(&readers, &known), skipped_groups, node.clock.now_ms());
+    };
+    group.blocking(record).await.ok()
+}
+
+/// Also returns the number of groups beyond [`MAX_POSITIONS`].
+fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
+    let image = node.cluster.image();
+    let coordinators = &node.broker().groups;
+    let Some(partitions) = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len()) else {
+        return (Vec::new(), 0);
+    };
+    let mut ids = Vec::new();
     coordinators.for_each_group_id(&mut |id| ids.push(id.clone()));
-    for id in ids {
-        if positions.len() >= MAX_POSITIONS {
-            break;
+
+    let mut readers: Vec<Reader> = Vec::new();
+    let mut count = 0;
+    for (index, id) in ids.iter().enumerate() {
+        if count >= MAX_POSITIONS {
+            return (readers, ids.len() - index);
         }
-        coordinators.look_at(&id, partitions, |ledger, soft| {
-            let (_, members) = ledger.overview(soft, &id)?;
-            let mut add = |topic, partition, finished: Option<Offset>| {
-                let (key, is_share) = ((id.clone(), topic), finished.is_none());
-                if image.topic_by_id(topic).is_some() {
-                    positions.push(Position { key, partition, is_share, members, finished });
+        coordinators.look_at(id, partitions, |ledger, soft| {
+            let (_, members) = ledger.overview(soft, id)?;
+            let first = readers.len();
+            // The partitions of a topic follow each other.
+            let mut add = |topic, partition, offset: Option<Offset>| {
+                let position = Position { partition, offset, complete_count: 0 };
+                count += 1;
+                match readers[first..].last_mut().filter(|last| last.key.1 == topic) {
+                    Some(reader) => reader.positions.push(position),
+                    None => {
+                        let key = (id.clone(), topic);
+                        readers.push(Reader { key, is_share: offset.is_none(), members, positions: vec![position] });
+                    }
                 }
             };
-            for (topic, partition, committed) in ledger.committed_offsets(soft, &id) {
+            for (topic, partition, committed) in ledger.committed_offsets(soft, id) {
                 if let Some(topic) = image.topic(topic).filter(|_| committed.offset >= 0) {
                     add(topic.id, partition, Some(committed.offset));
                 }
             }
-            for (topic, numbers) in ledger.share_group(&id)?.initialized().iter() {
-                numbers.iter().for_each(|partition| add(*topic, *partition, None));
+            for (topic, numbers) in ledger.share_group(id)?.initialized().iter() {
+                if image.topic_by_id(*topic).is_some() {
+                    numbers.iter().for_each(|partition| add(*topic, *partition, None));
+                }
             }
             Some(())
         });
     }
-    positions
+    (readers, 0)
 }
 
-async fn add_share_offsets(node: &Node, positions: &mut Vec<Position>) {
-    let shared = positions.iter().filter(|it| it.is_share);
-    let key = |it: &Position| ShareKey { group: it.key.0.clone(), topic_id: it.key.1, partition: it.partition };
-    let keys: Vec<ShareKey> = shared.map(key).collect();
+async fn add_share_offsets(node: &Arc<Node>, group: &Group, readers: &mut Vec<Reader>) {
+    let mut keys = Vec::new();
+    for reader in readers.iter().filter(|it| it.is_share) {
+        for position in &reader.positions {
+            keys.push(ShareKey { group: reader.key.0.clone(), topic_id: reader.key.1, partition: position.partition });
+        }
+    }
     if keys.is_empty() {
         return;
     }
-    let mut summaries = node.broker().persister.summaries(keys).await.into_iter();
-    positions.retain_mut(|position| {
-        let Some(Ok(state)) = position.is_share.then(|| summaries.next()).flatten() else { return true };
-        position.finished = Some(state.start_offset.saturating_add(state.complete_count.max(0).into()));
-        // The group has not started to read a partition without a start offset.
-        state.start_offset >= 0
-    });
-}
-
-async fn end_offsets(node: &Node, positions: &[Position]) -> BTreeMap<(Uuid, i32), Offset> {
-    let mut ends = BTreeMap::new();
-    for chunk in positions.chunks(PARTITIONS_AT_ONCE) {
-        let partitions = chunk.iter().map(|it| (it.key.1, it.partition));
-        let unknown: BTreeSet<(Uuid, i32)> = partitions.filter(|it| !ends.contains_key(it)).collect();
-        ends.extend(
-            node.broker().share_partitions.log_offsets(&node.broker().coordinators, LogEnd::Latest, &unknown).await,
-        );
-        tokio::task::yield_now().await;
+    let mut results = share_offsets::query(node, group, keys).await.into_iter();
+    for reader in readers.iter_mut().filter(|it| it.is_share) {
+        reader.positions.retain_mut(|position| {
+            let Some((start_offset, complete_count)) = results.next().flatten() else { return true };
+            position.offset = Some(start_offset);
+            position.complete_count = complete_count.max(0);
+            // The group has not started to read a partition without a start offset.
+            start_offset >= 0
+        });
     }
-    ends
+    readers.retain(|reader| !reader.positions.is_empty());
 }
 
-fn sums(positions: Vec<Position>, ends: &BTreeMap<(Uuid, i32), Offset>) -> BTreeMap<Key, Progress> {
-    let mut sums: BTreeMap<Key, Progress> = BTreeMap::new();
-    for Position { key, partition, is_share, members, finished } in positions {
-        let end = ends.get(&(key.1, partition));
-        let sum = sums.entry(key).or_insert(Progress { is_share, members, ..Progress::default() });
-        let Some((finished, end)) = finished.zip(end) else {
+fn offsets(readers: &[Reader]) -> impl Iterator<Item = (PartitionId, Offset)> {
+    readers.iter().flat_map(|reader| {
+        reader.positions.iter().filter_map(move |it| Some(((reader.key.1, it.partition), it.offset?)))
+    })
+}
+
+/// Each partition once, without offsets to search from.
+fn partitions_of(readers: &[Reader]) -> Vec<(PartitionId, Vec<Offset>)> {
+    let mut partitions = BTreeSet::new();
+    partitions.extend(offsets(readers).map(|(id, _)| id));
+    partitions.into_iter().map(|id| (id, Vec::new())).collect()
+}
+
+fn sums(readers: &[Reader], backlogs: &Backlogs) -> BTreeMap<Key, Progress> {
+    readers.iter().map(|reader| (reader.key.clone(), sum(reader, backlogs))).collect()
+}
+
+fn sum(reader: &Reader, backlogs: &Backlogs) -> Progress {
+    let mut sum = Progress { is_share: reader.is_share, members: reader.members, ..Progress::default() };
+    for position in &reader.positions {
+        let backlog = position.offset.and_then(|offset| backlogs.behind((reader.key.1, position.partition), offset));
+        let Some((offset, backlog)) = position.offset.zip(backlog) else {
             sum.is_incomplete = true;
             continue;
         };
+        let finished = offset.saturating_add(position.complete_count.into());
+        let lag = backlog.offsets.end.saturating_sub(finished.max(backlog.offsets.start)).max(0);
         sum.partitions += 1;
         sum.finished = sum.finished.saturating_add(finished);
-        sum.lag = sum.lag.saturating_add(end.saturating_sub(finished).max(0));
+        sum.lag = sum.lag.saturating_add(lag);
+        sum.is_incomplete |= backlog.is_stale;
+        if lag > 0 {
+            sum.age_ms = sum.age_ms.max(backlog.age_ms.unwrap_or(0));
+            sum.lacks_an_age |= backlog.age_ms.is_none();
+        }
     }
-    sums
+    sum
 }

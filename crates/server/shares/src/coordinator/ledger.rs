@@ -78,6 +78,11 @@ impl ShareCoordinator {
         offset <= self.replay_from
     }
 
+    /// The stored state of one share partition.
+    pub fn stored_state(&self, key: &ShareKey) -> Option<&ShareState> {
+        self.entries.get(key).map(|entry| &entry.current.state)
+    }
+
     /// The stored state of each share partition.
     pub fn states(&self) -> impl Iterator<Item = (&ShareKey, &ShareState)> {
         self.entries.iter().map(|(key, entry)| (key, &entry.current.state))

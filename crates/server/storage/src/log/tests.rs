@@ -19,6 +19,7 @@ mod slow_disk;
 mod tail;
 mod tiered;
 mod txn_indexes;
+mod unread;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

@@ -6,6 +6,7 @@
 //! older, looked for inside compressed batches. A special timestamp that the version does not know: UNSUPPORTED_VERSION.
 //! Other replica ids than a consumer's see up to the log end, and the debugging id −2 may query a follower.
 //! Version notes: 4+ leader epochs are checked and told; 5+ OFFSET_NOT_AVAILABLE. A partition that is named twice: INVALID_REQUEST.
+//! A broker's request may instead have a query for the lag of groups in a tagged field (`crate::lag`).
 //! Authorization: Describe on each topic, or ClusterAction on the cluster for a follower.
 
 use std::sync::Arc;
@@ -38,6 +39,9 @@ const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
     let is_follower = request.replica_id >= 0 && context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
+    if is_follower && let Some(unknown_tags) = crate::lag::respond(&context.node, &request.unknown_tags) {
+        return ListOffsetsResponse { unknown_tags, ..ListOffsetsResponse::default() };
+    }
     let mut seen = Seen::default();
     let (mut topics, mut searches) = (Vec::with_capacity(request.topics.len()), Vec::new());
     for topic in request.topics {

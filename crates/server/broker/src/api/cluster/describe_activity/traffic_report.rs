@@ -105,7 +105,7 @@ impl<'a> Builder<'a> {
 
     fn lags(&mut self, selection: &Selection) -> Vec<GroupLag> {
         let (sample, filter) = (self.context.node.activity.lags.last(), Filter::new(selection));
-        self.is_truncated |= sample.is_truncated;
+        self.is_truncated |= sample.skipped_groups > 0;
         let rows = sample.rows.iter().filter_map(|row| {
             let (group, topic) = (&row.key.0, self.topic_name(row.key.1)?);
             let is_listed = filter.matches(group, topic)

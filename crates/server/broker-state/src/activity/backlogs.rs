@@ -1,0 +1,285 @@
+//! What the lag sampler knows about the logs that groups read: their ends, and the oldest unread record behind each
+//! committed offset. It does no I/O.
+//!
+//! Only a search in the leader's log finds that record. Groups at the same offset share a search, and its result is
+//! kept while a group stays there. So a group that has caught up or stands still causes no search.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+
+use types::{Offset, TimestampMs, Uuid};
+
+/// The searches of one minute, and of one sample.
+const MAX_SEARCHES: i64 = 10_000;
+const MINUTE_MS: i64 = 60_000;
+/// The earlier high watermarks that are kept of each partition, about a minute apart.
+const MAX_EARLIER_ENDS: usize = 10;
+
+/// A topic's id and a partition's number.
+pub type PartitionId = (Uuid, i32);
+
+/// The log start offset, the last stable offset and the high watermark of a partition.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Bounds {
+    pub start: Offset,
+    pub stable: Offset,
+    pub end: Offset,
+}
+
+impl Bounds {
+    /// Where the log ends for a group at `from`. Only a `read_uncommitted` consumer passes an open transaction.
+    fn limit(&self, from: Offset) -> Offset {
+        if from <= self.stable { self.stable } else { self.end }
+    }
+}
+
+/// The result of a search: there is nothing to read before `offset`. With a timestamp, a record is at `offset`.
+#[derive(Clone, Copy, Debug)]
+pub struct Unread {
+    pub offset: Offset,
+    pub timestamp: Option<TimestampMs>,
+}
+
+/// What a group has left to read in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// From the oldest unread record to the high watermark.
+    pub offsets: std::ops::Range<Offset>,
+    /// How long that record has waited; `None` until a search has found it.
+    pub age_ms: Option<i64>,
+    /// The leader has not responded, so the values are those of its last response.
+    pub is_stale: bool,
+}
+
+#[derive(Debug)]
+struct Entry {
+    unread: Unread,
+    /// The first and the last sample in which a group was at this offset.
+    first_sample: u64,
+    last_sample: u64,
+}
+
+#[derive(Debug, Default)]
+struct KnownLog {
+    bounds: Bounds,
+    measured_ms: TimestampMs,
+    /// The last sample in which the leader responded, and the last in which a group had an offset here.
+    measured_in: u64,
+    used_in: u64,
+    /// Times with the high watermark at each, the oldest first.
+    earlier_ends: VecDeque<(TimestampMs, Offset)>,
+    /// By the offset of a group.
+    entries: BTreeMap<Offset, Entry>,
+}
+
+impl KnownLog {
+    fn measure(&mut self, bounds: Bounds, sample: u64, now_ms: TimestampMs) {
+        // After a truncation, the same offsets get other records.
+        if bounds.end < self.bounds.end {
+            self.entries.clear();
+            self.earlier_ends.clear();
+        }
+        match self.earlier_ends.back_mut() {
+            Some(last) if last.1 == bounds.end => last.0 = now_ms,
+            Some(last) if now_ms - last.0 < MINUTE_MS / 10 * 9 => {}
+            _ => self.earlier_ends.push_back((now_ms, bounds.end)),
+        }
+        if self.earlier_ends.len() > MAX_EARLIER_ENDS {
+            self.earlier_ends.pop_front();
+        }
+        self.bounds = bounds;
+        self.measured_ms = now_ms;
+        self.measured_in = sample;
+    }
+
+    /// Producers choose timestamps. A record has not waited since before it was appended, and it waits from now on at
+    /// the latest.
+    fn waiting_since(&self, offset: Offset, timestamp: TimestampMs) -> TimestampMs {
+        let absent_at = self.earlier_ends.iter().rev().find(|(_, end)| *end <= offset).map(|(time, _)| *time);
+        timestamp.max(absent_at.unwrap_or(timestamp)).min(self.measured_ms)
+    }
+}
+
+/// The logs that the groups of this broker read. Its size follows the offsets of the last sample.
+#[derive(Debug, Default)]
+pub struct Backlogs {
+    logs: BTreeMap<PartitionId, KnownLog>,
+    sample: u64,
+    /// The searches that are allowed, and when that was computed.
+    allowance: i64,
+    allowed_ms: TimestampMs,
+}
+
+impl Backlogs {
+    /// Starts a sample with the leaders' responses and the groups' offsets. Returns the offsets to search from.
+    pub fn plan(
+        &mut self,
+        measured: impl IntoIterator<Item = (PartitionId, Bounds)>,
+        positions: impl IntoIterator<Item = (PartitionId, Offset)>,
+        now_ms: TimestampMs,
+    ) -> BTreeMap<PartitionId, Vec<Offset>> {
+        self.sample += 1;
+        let sample = self.sample;
+        for (id, bounds) in measured {
+            self.logs.entry(id).or_default().measure(bounds, sample, now_ms);
+        }
+
+        for (id, offset) in positions {
+            let Some(log) = self.logs.get_mut(&id) else { continue };
+            log.used_in = sample;
+            let from = offset.max(log.bounds.start);
+            if from < log.bounds.end {
+                let unread = Unread { offset: from, timestamp: None };
+                let new = Entry { unread, first_sample: sample, last_sample: sample };
+                log.entries.entry(from).or_insert(new).last_sample = sample;
+            }
+        }
+        self.logs.retain(|_, log| {
+            log.entries.retain(|_, entry| entry.last_sample == sample);
+            log.used_in == sample
+        });
+
+        let elapsed_ms = now_ms.saturating_sub(self.allowed_ms).clamp(0, MINUTE_MS);
+        self.allowance = MAX_SEARCHES.min(self.allowance + elapsed_ms * MAX_SEARCHES / MINUTE_MS);
+        self.allowed_ms = now_ms;
+        self.choose_searches()
+    }
+
+    /// If there are too many, the offsets at which a group has stood longest come first, and then the largest backlogs.
+    fn choose_searches(&mut self) -> BTreeMap<PartitionId, Vec<Offset>> {
+        let mut wanted = Vec::new();
+        for (id, log) in self.logs.iter().filter(|(_, log)| log.measured_in == self.sample) {
+            for (from, entry) in &log.entries {
+                let Unread { offset, timestamp } = entry.unread;
+                if timestamp.is_none() && offset < log.bounds.limit(*from) {
+                    wanted.push((entry.first_sample, Reverse(log.bounds.end - offset), *id, offset));
+                }
+            }
+        }
+        let allowed = self.allowance as usize;
+        if wanted.len() > allowed {
+            wanted.select_nth_unstable(allowed);
+            wanted.truncate(allowed);
+        }
+        self.allowance -= wanted.len() as i64;
+
+        let mut searches: BTreeMap<PartitionId, Vec<Offset>> = BTreeMap::new();
+        for (_, _, id, offset) in wanted {
+            searches.entry(id).or_default().push(offset);
+        }
+        searches
+    }
+
+    /// Stores the results of a partition's searches, by the offset from which each started.
+    pub fn learn(&mut self, id: PartitionId, results: &BTreeMap<Offset, Unread>) {
+        let Some(log) = self.logs.get_mut(&id) else { return };
+        let mut entries = std::mem::take(&mut log.entries);
+        for (from, entry) in entries.iter_mut().filter(|(_, entry)| entry.unread.timestamp.is_none()) {
+            let Some(found) = results.get(&entry.unread.offset) else { continue };
+            let limit = log.bounds.limit(*from);
+            // A record beyond the limit is new, or its transaction may still abort.
+            let timestamp = found.timestamp.filter(|_| found.offset < limit);
+            entry.unread = Unread {
+                offset: found.offset.min(limit).max(*from),
+                timestamp: timestamp.map(|it| log.waiting_since(found.offset, it)),
+            };
+        }
+        log.entries = entries;
+    }
+
+    /// The backlog behind an offset of this sample; `None` if the partition's leader has never responded.
+    pub fn behind(&self, id: PartitionId, offset: Offset) -> Option<Backlog> {
+        let log = self.logs.get(&id)?;
+        let from = offset.max(log.bounds.start);
+        let is_stale = log.measured_in != self.sample;
+        let unread = log.entries.get(&from).map_or(Unread { offset: from, timestamp: None }, |entry| entry.unread);
+        let age_ms = match unread.timestamp {
+            // While a partition is offline the age stands still, because no consumer could read the record.
+            Some(since_ms) => Some(log.measured_ms.saturating_sub(since_ms).max(0)),
+            None if is_stale || unread.offset >= log.bounds.limit(from) => Some(0),
+            None => None,
+        };
+        Some(Backlog { offsets: unread.offset.min(log.bounds.end)..log.bounds.end, age_ms, is_stale })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: PartitionId = (Uuid::ZERO, 0);
+    const START_MS: i64 = 100 * MINUTE_MS;
+
+    fn until(end: Offset) -> Option<Bounds> {
+        Some(Bounds { start: 0, stable: end, end })
+    }
+
+    /// Takes a sample in which each search finds a record with this timestamp at once. Returns the number of searches.
+    fn sample(backlogs: &mut Backlogs, minute: i64, bounds: Option<Bounds>, offsets: &[Offset], time: i64) -> usize {
+        let positions = offsets.iter().map(|offset| (ID, *offset));
+        let mut searches = backlogs.plan(bounds.map(|it| (ID, it)), positions, START_MS + minute * MINUTE_MS);
+        let searched = searches.remove(&ID).unwrap_or_default();
+        let results = searched.iter().map(|&offset| (offset, Unread { offset, timestamp: Some(time) }));
+        backlogs.learn(ID, &results.collect());
+        searched.len()
+    }
+
+    fn lag(backlogs: &Backlogs, offset: Offset) -> (i64, Option<i64>) {
+        let backlog = backlogs.behind(ID, offset).expect("the leader has responded");
+        (backlog.offsets.end - backlog.offsets.start, backlog.age_ms.map(|it| it / MINUTE_MS))
+    }
+
+    #[test]
+    fn groups_share_a_search_and_repeat_it_only_when_retention_passes_them() {
+        let mut backlogs = Backlogs::default();
+        assert_eq!(sample(&mut backlogs, 0, until(50), &[10, 10, 50, 70], 0), 1);
+        assert_eq!([10, 50, 70].map(|it| lag(&backlogs, it)), [(40, Some(100)), (0, Some(0)), (0, Some(0))]);
+        assert_eq!(sample(&mut backlogs, 1, until(60), &[10], 0), 0);
+        assert_eq!(lag(&backlogs, 10), (50, Some(101)));
+
+        let retained = Some(Bounds { start: 30, stable: 60, end: 60 });
+        assert_eq!(sample(&mut backlogs, 2, retained, &[10, 20], START_MS), 1);
+        assert_eq!(lag(&backlogs, 10), (30, Some(2)));
+        sample(&mut backlogs, 3, retained, &[], 0);
+        assert!(backlogs.logs.is_empty());
+    }
+
+    #[test]
+    fn an_offline_partition_keeps_its_last_values() {
+        let mut backlogs = Backlogs::default();
+        sample(&mut backlogs, 0, until(50), &[10], 0);
+        assert_eq!(sample(&mut backlogs, 9, None, &[10], 0), 0);
+        assert_eq!(lag(&backlogs, 10), (40, Some(100)));
+        assert!(backlogs.behind(ID, 10).unwrap().is_stale);
+    }
+
+    #[test]
+    fn only_a_group_that_has_passed_an_open_transaction_ages_behind_it() {
+        let mut backlogs = Backlogs::default();
+        sample(&mut backlogs, 0, Some(Bounds { start: 0, stable: 10, end: 50 }), &[10, 20], 0);
+        assert_eq!([10, 20].map(|it| lag(&backlogs, it)), [(40, Some(0)), (30, Some(100))]);
+        sample(&mut backlogs, 1, until(51), &[10], 0);
+        assert_eq!(lag(&backlogs, 10), (41, Some(101)));
+    }
+
+    #[test]
+    fn timestamps_of_the_past_and_the_future_give_way_to_what_the_sampler_has_seen() {
+        for (timestamp, minutes) in [(0, 3), (i64::MAX, 2)] {
+            let mut backlogs = Backlogs::default();
+            for (minute, end) in [(0, 10), (1, 20), (3, 20)] {
+                sample(&mut backlogs, minute, until(end), &[10], timestamp);
+            }
+            assert_eq!(lag(&backlogs, 10), (10, Some(minutes)));
+        }
+    }
+
+    #[test]
+    fn searches_beyond_the_limit_wait_for_the_next_minute() {
+        let mut backlogs = Backlogs::default();
+        let offsets = Vec::from_iter(0..MAX_SEARCHES + 5);
+        assert_eq!(sample(&mut backlogs, 0, until(50_000), &offsets, 0), MAX_SEARCHES as usize);
+        assert_eq!((lag(&backlogs, 0).1, lag(&backlogs, MAX_SEARCHES).1), (Some(100), None));
+        assert_eq!(sample(&mut backlogs, 0, until(50_000), &offsets, 0), 0);
+        assert_eq!(sample(&mut backlogs, 1, until(50_000), &offsets, 0), 5);
+    }
+}

@@ -1,0 +1,50 @@
+//! The lag of the groups that this broker coordinates, from the lag sampler's last sample.
+
+use std::collections::BTreeSet;
+
+use broker_state::node::Node;
+use observe::{Page, escape};
+use types::CONSUMER_OFFSETS;
+
+pub(super) fn print(node: &Node, page: &mut Page) {
+    let max_series = node.settings.get_int("vltava.metrics.max.lag.series") as usize;
+    let lags = &node.activity.lags;
+    if max_series > 0 {
+        lags.request_for_metrics(node.clock.now_ms());
+    }
+
+    let sample = lags.last();
+    let image = node.cluster.image();
+    let partitions = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
+    let mut printed = BTreeSet::new();
+    let mut omitted = sample.skipped_groups;
+    for (rank, index) in sample.for_metrics.iter().enumerate() {
+        if printed.len() == max_series {
+            omitted += sample.for_metrics.len() - rank;
+            break;
+        }
+        let row = &sample.rows[*index];
+        let id = &row.key.0;
+        // Since the sample, the topic or the group may have been deleted, or the group's coordinator may have moved.
+        let Some(topic) = image.topic_by_id(row.key.1) else { continue };
+        let is_here =
+            |count| node.broker().groups.look_at(id, count, |ledger, soft| ledger.overview(soft, id)).is_some();
+        if !partitions.is_some_and(is_here) {
+            continue;
+        }
+
+        // Two ids can give the same label, and Prometheus accepts each series only once.
+        let group = escape::escaped(escape::shortened(id), |it| it != '\n' && escape::is_unsafe(it));
+        let kind = if row.progress.is_share { "share" } else { "consumer" };
+        if !printed.insert((group.clone(), row.key.1, kind)) {
+            omitted += 1;
+            continue;
+        }
+        let labels = [("group", &*group), ("topic", topic.name.as_str()), ("type", kind)];
+        page.gauge("vltava_group_lag_records", &labels, row.progress.lag as f64);
+        if let Some(age_ms) = row.age_ms() {
+            page.gauge("vltava_group_lag_seconds", &labels, (age_ms / 1_000) as f64);
+        }
+    }
+    page.gauge("vltava_group_lag_omitted_series", &[], omitted as f64);
+}
