@@ -20,6 +20,7 @@ mod floors;
 mod growth;
 mod instructions;
 mod jars;
+mod lag;
 mod leg;
 mod loads;
 mod machine;
@@ -69,8 +70,10 @@ enum Verb {
     Controller(controller::Options),
     /// Compares one step at the usual size and at ten times that, for each thing that piles up in a cluster.
     Growth(growth::Options),
-    /// Counts the instructions of a fetch in a session of 10 and of 10,000 partitions; needs Valgrind.
+    /// Counts the instructions of small Produce requests, and of a fetch in a session of 10 and of 10,000 partitions; needs Valgrind.
     Instructions(instructions::Options),
+    /// Measures the CPU time of the lag metrics with 20,000 groups.
+    Lag(lag::Options),
     /// Measures tiered and diskless topics, and a restore.
     Store(store::Options),
     /// Measures a mirror against Apache's MirrorMaker 2.
@@ -112,6 +115,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         Verb::Controller(options) => controller::run(&options),
         Verb::Growth(options) => growth::run(&options),
         Verb::Instructions(options) => instructions::run(&options),
+        Verb::Lag(options) => lag::run(&options),
         Verb::Store(options) => store::run(&options),
         Verb::Mirror(options) => mirror::run(&options),
         Verb::Proxy(options) => proxy::run(&options),
