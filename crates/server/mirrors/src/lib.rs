@@ -106,6 +106,11 @@ fn unavailable(message: impl Into<Str>) -> Refusal {
     Refusal::new(ErrorCode::BrokerNotAvailable, message)
 }
 
+/// The rehearsal of a restore has the production cluster's mirrors and their credentials, and must not use them.
+fn rehearses_restore(image: &ClusterImage) -> bool {
+    image.store_claim().is_some_and(|it| it.is_read_only)
+}
+
 /// An error that the operator must correct.
 fn invalid(message: impl Into<Str>) -> Refusal {
     Refusal::new(ErrorCode::InvalidConfig, message)
@@ -178,8 +183,10 @@ impl Mirrors {
         let mut started: BTreeMap<Str, (Configs, DropGuard)> = BTreeMap::new();
         loop {
             let (changed, image) = (self.next_image(), self.image());
+            let is_running = !rehearses_restore(&image);
+            let mirrors = image.mirrors().filter(|_| is_running);
             let wanted: BTreeMap<Str, Configs> =
-                image.mirrors().map(|(name, stored)| (name.into(), settings::without_state(stored))).collect();
+                mirrors.map(|(name, stored)| (name.into(), settings::without_state(stored))).collect();
             drop(image);
             started.retain(|name, (settings, _)| wanted.get(name) == Some(settings));
             self.running.lock().retain(|name, _| wanted.contains_key(name));
@@ -237,6 +244,10 @@ impl Mirrors {
     }
 
     fn source(&self, name: &str, stored: &Configs) -> Result<Source> {
+        if rehearses_restore(&self.image()) {
+            let message = "the cluster is the read-only rehearsal of a restore, and contacts no source";
+            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        }
         let allowed = self.parts.logs.settings.get_list(settings::ALLOWED_LOCATIONS);
         process_login::check(stored, allowed)?;
         Ok(Source::new(&self.parts.peers, MirrorSettings::parse(name, stored, allowed)?))
