@@ -14,7 +14,18 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
     check_limits(settings, errors);
     check_replication(settings, errors);
     check_groups(settings, errors);
+    check_backup(settings, errors);
     crate::memory::check(settings, errors);
+}
+
+/// Without this rule, the key would promise a backup that nothing writes.
+fn check_backup(settings: &Settings, errors: &mut Vec<ConfigError>) {
+    let key = "vltava.backup.all.topics";
+    let has_backup = !settings.get_str("vltava.store.url").is_empty() && settings.get_bool("vltava.backup.enable");
+    if settings.get_bool(key) && !has_backup {
+        let reason = "it needs vltava.store.url and vltava.backup.enable=true on every broker and controller";
+        errors.push(ConfigError::conflict(key, "true", reason));
+    }
 }
 
 fn check_node(settings: &Settings, errors: &mut Vec<ConfigError>) {

@@ -7,6 +7,7 @@ use broker_state::telemetry::Subscription;
 use config::{BrokerLayers, ConfigError, Scope, Settings};
 use metadata::controller::{ConfigRules, EffectiveConfig};
 use metadata::image::{Configs, ResourceType};
+use metadata::state::all_topics;
 use metadata::{ClusterImage, ConfigResource, Refusal};
 use metadata_link::live_config::{LiveConfig, in_file};
 use object_storage::catalog_topic::{self, CATALOG_TOPIC};
@@ -137,6 +138,10 @@ fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(),
                 // Kafka keeps broker keys that it does not know: plug-ins read them.
                 Err(ConfigError::Unknown { .. }) => {}
                 checked => checked.map_err(invalid_config)?,
+            }
+            if name.as_str() == all_topics::KEY && !resource.name.is_empty() {
+                let message = format!("{name} applies to the whole cluster; set it with --broker-defaults");
+                return Err(Refusal::new(ErrorCode::InvalidConfig, message));
             }
             check_login(name, value)?;
             check_name_rules(name, value)
@@ -295,6 +300,19 @@ mod tests {
 
     fn configs(text: &str) -> Configs {
         text.split_whitespace().filter_map(|it| it.split_once('=')).map(|(a, b)| (a.into(), b.into())).collect()
+    }
+
+    #[test]
+    fn backup_of_all_topics_needs_a_store_and_the_whole_cluster() {
+        let mut pairs = Settings::zero_configuration_properties();
+        pairs.push(("vltava.store.url".to_owned(), "file:///bucket".to_owned()));
+        let with_store = KeyTable::new(Arc::new(Settings::from_properties(&pairs).unwrap().0));
+        let without_store = KeyTable::new(Arc::new(Settings::zero_configuration()));
+
+        let setting = configs("vltava.backup.all.topics=true");
+        assert_eq!(with_store.check(&ConfigResource::cluster(), &setting), Ok(()));
+        assert!(with_store.check(&ConfigResource::broker(1), &setting).is_err());
+        assert!(without_store.check(&ConfigResource::cluster(), &setting).is_err());
     }
 
     #[test]

@@ -11,6 +11,16 @@ kinds! {
              or accept the loss by setting diskless.enable=false",
         );
 
+    /// The cluster [backs up all topics](../how-to/back-up.md#choose-the-topics), but the controller could not add this one.
+    TOPIC_NOT_BACKED_UP = Kind::warning("topic-not-backed-up")
+        .problem("a restore would bring topics back empty")
+        .remedy(
+            "run `vltava configs alter --topic {topic} --set diskless.enable=true --set vltava.diskless.direct=always \
+             --set local.retention.ms=-2 --set local.retention.bytes=-2`, or accept the loss by setting \
+             diskless.enable=false",
+        )
+        .after_seconds(15);
+
     /// A mirror copies a group's offsets, but not [a topic that the group's application needs](../explanation/cluster-state.md#mirrors).
     STATE_NOT_MIRRORED = Kind::warning("state-not-mirrored")
         .problem("mirror {mirror} does not copy a topic that holds state")

@@ -38,6 +38,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.backup.enable" Bool = Is("true"), Any, Medium, ReadOnly, Yes;
         "Whether a node with a store uploads the metadata and group offsets that `vltava restore` needs. The metadata \
          contains SCRAM credentials and dynamically configured passwords."
+    "vltava.backup.all.topics" Bool = Is("false"), Any, High, ClusterWide, Yes;
+        "Whether the controller puts the records of all existing and later topics into the backup, by making them \
+         diskless in the mode `always`. A topic with `diskless.enable=false` stays out. Turning this off changes no \
+         topic. A topic that cannot be added raises the condition `topic-not-backed-up`."
     "vltava.backup.metadata.interval.ms" Int = Is("10000"), AtLeast(1), Low, ReadOnly, Yes;
         "The longest time between a change of the metadata and its upload, in milliseconds."
     "vltava.backup.offsets.interval.ms" Int = Is("60000"), AtLeast(1), Low, ReadOnly, Yes;

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use records::{ClearElrRecord, MetadataRecord, PartitionChangeRecord};
 use types::{ErrorCode, NodeId, Str};
 
+use super::backup_all;
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use crate::Refusal;
 use crate::image::{ConfigResource, Configs, NO_LEADER_CHANGE, ResourceType, size};
-use crate::state::StateTopic;
+use crate::state::{StateTopic, all_topics};
 
 /// The longest value, in bytes.
 pub const MAX_CONFIG_VALUE_LENGTH: usize = i16::MAX as usize;
@@ -145,7 +146,8 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The configs that put a topic with a service's state into the backup. A mirrored topic is only tiered until its switch.
+/// The configs that put a topic with a service's state into the backup, or that keep any topic there under
+/// `vltava.backup.all.topics`. A mirrored topic is only tiered until its switch.
 pub(super) fn backup_configs(
     draft: &Draft<'_>,
     resource: &ConfigResource,
@@ -155,7 +157,11 @@ pub(super) fn backup_configs(
     if resource.kind != ResourceType::TOPIC || !draft.options().configs.has_backup() {
         return Vec::new();
     }
-    StateTopic::backup_configs(&resource.name, present, configs)
+    let of_state = StateTopic::backup_configs(&resource.name, present, configs);
+    if of_state.is_empty() && backup_all::is_on(draft.image(), draft.options()) {
+        return all_topics::kept_configs(&resource.name, present, configs);
+    }
+    of_state
 }
 
 /// Forgets the eligible leader replicas of a topic, or of all topics. A partition that nobody leads and whose in-sync set is

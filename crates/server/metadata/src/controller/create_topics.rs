@@ -9,6 +9,7 @@ use records::{MetadataRecord, TopicRecord};
 use types::{CLUSTER_METADATA, ErrorCode, NodeId, Str, Uuid, validate_topic_name};
 
 use super::alter_configs::{backup_configs, check_value};
+use super::backup_all;
 use super::config_rules::EffectiveConfig;
 use super::draft::Draft;
 use super::placement::{Placer, check_chosen_replicas, new_partition};
@@ -177,10 +178,25 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
     }
     let resource = ConfigResource::topic(&topic.name);
     configs.extend(backup_configs(draft, &resource, &Configs::new(), &configs));
-    if !configs.is_empty() {
-        draft.options().configs.check(&resource, &configs)?;
+
+    // A topic that is valid only as a classic one is created as such, and raises `topic-not-backed-up`.
+    let added = backup_all::added_configs(draft, &topic.name, &configs);
+    if !added.is_empty() {
+        let mut backed_up = configs.clone();
+        backed_up.extend(added);
+        if let Ok(stored) = configs_to_store(draft, &resource, backed_up) {
+            return Ok(stored);
+        }
     }
-    for (name, value) in draft.options().configs.check_transition(&resource, &Configs::new(), &configs)? {
+    configs_to_store(draft, &resource, configs)
+}
+
+/// Checks a new topic's configs together, and adds those that they imply.
+fn configs_to_store(draft: &Draft<'_>, resource: &ConfigResource, mut configs: Configs) -> Result<Configs, Refusal> {
+    if !configs.is_empty() {
+        draft.options().configs.check(resource, &configs)?;
+    }
+    for (name, value) in draft.options().configs.check_transition(resource, &Configs::new(), &configs)? {
         configs.insert(name, value);
     }
     for (name, value) in &configs {

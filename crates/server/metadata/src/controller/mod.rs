@@ -20,6 +20,7 @@ mod alter_configs;
 mod alter_partition;
 mod alter_partition_reassignments;
 mod assign_replicas_to_dirs;
+mod backup_all;
 mod best_log;
 mod bootstrap;
 mod broker_heartbeat;
@@ -185,6 +186,7 @@ impl Ledger for Controller {
         fencing::fence_one_stale_broker(&mut draft, soft, now);
         elections::elect_from_time_to_time(&mut draft, soft, now);
         delegation_tokens::remove_expired(&mut draft, soft, now);
+        backup_all::add_existing_topics(&mut draft, soft, now);
         Decision { records: draft.into_records(), answers: Vec::new() }
     }
 

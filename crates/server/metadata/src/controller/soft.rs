@@ -9,6 +9,7 @@ use std::time::Duration;
 use machine::Now;
 use types::{NodeId, Offset};
 
+use super::backup_all;
 use super::best_log::Reports;
 use super::hints::Hints;
 use super::options::ControllerOptions;
@@ -22,6 +23,10 @@ pub struct Soft {
     pub(super) reports: Reports,
     next_elections: Option<Duration>,
     next_token_check: Option<Duration>,
+    /// When to look for topics that `vltava.backup.all.topics` has not reached yet.
+    pub(super) next_backup_check: Duration,
+    /// The image of the last such check, if that found nothing to change.
+    pub(super) backup_checked: Option<Box<ClusterImage>>,
 }
 
 /// What is known of a broker's incarnation by its heartbeats.
@@ -155,7 +160,8 @@ impl Soft {
         self.next_elections = Some(now.monotonic);
     }
 
-    /// When `expire` has something to do: a session ends, elections are due, tokens are to be looked at, or a broker has no session yet.
+    /// When `expire` has something to do: a session ends, elections are due, tokens or topics are to be looked at, or a
+    /// broker has no session yet.
     pub(super) fn deadline(&self, image: &ClusterImage, options: &ControllerOptions) -> Option<Duration> {
         if image.brokers().is_empty() {
             return None;
@@ -165,7 +171,9 @@ impl Soft {
             _ => Duration::ZERO,
         });
         let tokens = (!image.delegation_tokens().is_empty()).then(|| self.next_token_check.unwrap_or(Duration::ZERO));
-        ends.chain([self.next_elections.unwrap_or(Duration::ZERO)]).chain(tokens).chain(self.hints.deadline()).min()
+        let backup = backup_all::is_on(image, options).then_some(self.next_backup_check);
+        let periodic = [self.next_elections.unwrap_or(Duration::ZERO)].into_iter().chain(tokens).chain(backup);
+        ends.chain(periodic).chain(self.hints.deadline()).min()
     }
 }
 

@@ -133,6 +133,11 @@ impl ClusterImage {
         &self.controllers
     }
 
+    /// Whether both images have the same topics and configs. That takes constant time if neither was changed.
+    pub(crate) fn has_same_topics_and_configs(&self, other: &ClusterImage) -> bool {
+        self.topic_ids == other.topic_ids && self.configs == other.configs
+    }
+
     /// A topic by its name.
     #[inline]
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {

@@ -1,5 +1,6 @@
 //! The cluster's state beside its records, and what a restore or a switch of clusters does with it.
 
+pub mod all_topics;
 pub mod lineage;
 mod table;
 mod topics;

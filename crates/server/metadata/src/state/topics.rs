@@ -6,7 +6,7 @@ use types::Str;
 use crate::image::Configs;
 use crate::{ClusterImage, ConfigResource};
 
-const DISKLESS: &str = "diskless.enable";
+pub(super) const DISKLESS: &str = "diskless.enable";
 /// With one of these keys, the operator has chosen where the topic is stored.
 const STORAGE_KEYS: [&str; 3] = [DISKLESS, "remote.storage.enable", "remote.log.copy.disable"];
 
@@ -27,7 +27,7 @@ pub enum StateTopic {
     DeadLetters,
 }
 
-fn is_true(configs: &Configs, key: &str) -> bool {
+pub(super) fn is_true(configs: &Configs, key: &str) -> bool {
     configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 

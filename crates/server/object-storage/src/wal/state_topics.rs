@@ -1,18 +1,21 @@
-//! Names the state that the backup lacks: as a condition beforehand, and in the report of a restore.
+//! Names the state and the topics that the backup lacks: as a condition beforehand, and in the report of a restore.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use conditions::Condition;
-use conditions::table::state::STATE_NOT_BACKED_UP;
-use metadata::ClusterImage;
-use metadata::state::{StateKind, StateTopic};
+use conditions::table::state::{STATE_NOT_BACKED_UP, TOPIC_NOT_BACKED_UP};
+use metadata::image::Configs;
+use metadata::state::{StateKind, StateTopic, all_topics};
+use metadata::{ClusterImage, ConfigResource};
 use metadata_link::live_config::is_enabled;
 
 use super::{Wal, first_active_broker};
 
 /// The pause between two looks at all topics, while the metadata keeps changing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The most topics that raise `topic-not-backed-up`. Its cause has their whole number.
+const MAX_NAMED_TOPICS: usize = 20;
 
 impl Wal {
     pub(super) async fn watch_state_topics(self: Arc<Self>) {
@@ -20,8 +23,12 @@ impl Wal {
         let raiser = self.logs.conditions.raiser();
         while self.logs.settings.get_bool("vltava.backup.enable") {
             let offset = cluster.published_offset();
-            let is_first = first_active_broker(&cluster.image()) == Some(self.logs.node);
-            raiser.set(if is_first { unprotected(&cluster.image()) } else { Vec::new() });
+            let mut found = Vec::new();
+            if first_active_broker(&cluster.image()) == Some(self.logs.node) {
+                found = unprotected(&cluster.image());
+                found.extend(forgotten(&cluster.image(), self.logs.settings.explicit(all_topics::KEY)));
+            }
+            raiser.set(found);
             tasks::sleep(CHECK_INTERVAL).await;
             cluster.reached(offset + 1).await;
         }
@@ -37,6 +44,34 @@ fn unprotected(image: &ClusterImage) -> Vec<Condition> {
         STATE_NOT_BACKED_UP.because(cause).topic(name)
     });
     conditions.collect()
+}
+
+/// The ordinary topics without any records in the store, although `vltava.backup.all.topics` is on. Without that
+/// setting, a mix of diskless and classic topics is normal. `in_file` is this node's own value of it.
+fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
+    let setting = image.config(&ConfigResource::cluster(), all_topics::KEY).map(|it| it.as_str()).or(in_file);
+    if !setting.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+        return Vec::new();
+    }
+
+    let no_configs = Configs::new();
+    let mut names = Vec::new();
+    for name in image.topic_names() {
+        let configs = image.configs_of(&ConfigResource::topic(name)).map_or(&no_configs, |it| &**it);
+        // A state topic becomes diskless by itself, and has its own condition.
+        if StateTopic::of(name, configs).is_some() || image.read_only_topic(name).is_some() {
+            continue;
+        }
+        if all_topics::is_undecided(name, configs) && !is_enabled(image, name, "remote.storage.enable") {
+            names.push(name);
+        }
+    }
+
+    let cause = match names.len() {
+        1 => "its records are not uploaded".to_owned(),
+        count => format!("the records of {count} topics are not uploaded"),
+    };
+    names.into_iter().take(MAX_NAMED_TOPICS).map(|name| TOPIC_NOT_BACKED_UP.because(&cause).topic(name)).collect()
 }
 
 /// What a restore of this metadata does not bring back, with the effect on applications.
@@ -69,4 +104,44 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
         }
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use records::{ConfigRecord, MetadataRecord, TopicRecord};
+    use types::Uuid;
+
+    use super::*;
+
+    fn set(image: &mut ClusterImage, resource: ConfigResource, key: &str, value: &str) {
+        let record = ConfigRecord {
+            resource_type: resource.kind.0,
+            resource_name: resource.name,
+            name: key.into(),
+            value: Some(value.into()),
+            ..Default::default()
+        };
+        image.apply(&MetadataRecord::Config(record)).expect("the record fits the image");
+    }
+
+    #[test]
+    fn topic_is_reported_only_with_the_setting_and_until_the_operator_decides() {
+        let mut image = ClusterImage::default();
+        for (number, name) in [(1, "orders"), (2, "later"), (3, "scrap"), (4, "__consumer_offsets")] {
+            let topic_id = Uuid::from_random([number; 16]);
+            let record = TopicRecord { name: name.into(), topic_id, ..Default::default() };
+            image.apply(&MetadataRecord::Topic(record)).unwrap();
+        }
+        assert_eq!(forgotten(&image, None).len(), 0);
+        assert_eq!(forgotten(&image, Some("true")).len(), 3);
+
+        set(&mut image, ConfigResource::topic("orders"), "diskless.enable", "true");
+        assert_eq!(forgotten(&image, None).len(), 0);
+        set(&mut image, ConfigResource::cluster(), all_topics::KEY, "true");
+        assert_eq!(forgotten(&image, None).len(), 2);
+        set(&mut image, ConfigResource::topic("scrap"), "diskless.enable", "false");
+        assert_eq!(forgotten(&image, None).len(), 1);
+        set(&mut image, ConfigResource::cluster(), all_topics::KEY, "false");
+        assert_eq!(forgotten(&image, Some("true")).len(), 0);
+    }
 }
