@@ -1,5 +1,7 @@
 //! `vltava restore`: formats a node of a new cluster from the bucket of an old one.
 
+mod rehearsal;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,17 +23,30 @@ use types::{NodeId, Uuid};
 
 Examples:
   vltava restore s3://bucket/prefix --dry-run     lists each partition's offsets and gaps, and changes nothing
-  vltava restore s3://bucket/prefix --read-only   a rehearsal, while the old cluster keeps running
+  vltava restore --rehearse -c server.properties  runs a temporary read-only node, while the old cluster keeps running
   vltava restore s3://bucket/prefix               one node, with its data in ./vltava-data
   vltava restore s3://bucket/prefix -c server.properties -t MkU3OEVBNTcwNTJENDM2Qg"
 )]
 pub struct Restore {
-    /// The old cluster's vltava.store.url.
-    url: String,
+    /// The old cluster's vltava.store.url. With --rehearse, the default is the one in the file.
+    #[arg(required_unless_present = "rehearse")]
+    url: Option<String>,
+    /// Restore into a temporary read-only node on a loopback port, and run it until Ctrl-C. It takes a production node's
+    /// file as it is, and changes neither the bucket nor that node.
+    #[arg(long, conflicts_with_all = [
+        "dry_run", "take_over", "cluster_id", "brokers", "standalone", "initial_controllers", "no_initial_controllers",
+        "from_env",
+    ])]
+    rehearse: bool,
+    /// With --rehearse: a new directory for the node's files, which is deleted at the end. The default is
+    /// ./vltava-rehearsal.
+    #[arg(long, value_name = "DIRECTORY", requires = "rehearse")]
+    dir: Option<PathBuf>,
     /// Report what the bucket holds, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Rehearse: the new cluster only reads the bucket and rejects producers, and the old one can keep running.
+    /// For a rehearsal on nodes that you configure: the new cluster only reads the bucket and rejects producers, and
+    /// the old one can keep running.
     #[arg(long, conflicts_with = "take_over")]
     read_only: bool,
     /// Take the bucket although its cluster still runs. `vltava store claim` gives it back.
@@ -82,9 +97,13 @@ pub struct Restore {
 impl Restore {
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
+        if self.rehearse {
+            return rehearsal::run(&self);
+        }
+
         // A configuration that is valid only with the URL has no store of its own.
         let configured = self.settings().ok().and_then(|it| it.store());
-        self.set.push(format!("vltava.store.url={}", self.url));
+        self.set.push(format!("vltava.store.url={}", self.url.as_deref().unwrap_or_default()));
         let settings = self.settings()?;
         let store = Store::open(&settings.store().ok_or_else(|| Failure::usage("the URL is empty"))?)?;
         if let Some(other) = configured.filter(|it| !self.dry_run && it.url != store.url())
@@ -110,7 +129,7 @@ impl Restore {
         (restore.dry_run, restore.accept_loss) = (self.dry_run, self.accept_loss);
         restore.read_only = self.read_only;
         restore.take_over = self.take_over;
-        restore.verify_bytes = self.verify_gib.map(|gib| u64::from(gib) << 30);
+        restore.verify_bytes = self.verify_bytes();
         restore.brokers = if is_alone { vec![settings.node_id()] } else { self.brokers };
         restore.format = broker::Format {
             cluster_id: self.cluster_id.unwrap_or_else(|| Uuid::from_random(runtime::random_bytes()).to_string()),
@@ -144,10 +163,13 @@ impl Restore {
             report.set("read_only", self.read_only);
             report.set("cluster_id", cluster_id);
         } else if restored.has_loss() && !self.accept_loss {
-            let remedy = "objects are missing or corrupt, so the node was not formatted; put the objects back, or add --accept-loss";
-            report.refuse("bucket", store.url(), remedy);
+            refuse_loss(&mut report, &store);
         }
         Ok(report.print(self.json)?)
+    }
+
+    fn verify_bytes(&self) -> Option<u64> {
+        self.verify_gib.map(|gib| u64::from(gib) << 30)
     }
 
     fn settings(&self) -> Result<config::Settings, Failure> {
@@ -156,6 +178,12 @@ impl Restore {
             false => config_file::load(self.config.as_deref(), &self.set)?.0,
         })
     }
+}
+
+fn refuse_loss(report: &mut Report, store: &Store) {
+    let remedy =
+        "objects are missing or corrupt, so the node was not formatted; put the objects back, or add --accept-loss";
+    report.refuse("bucket", store.url(), remedy);
 }
 
 fn describe(restored: &Restored) -> Report {
