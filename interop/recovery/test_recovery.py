@@ -14,13 +14,13 @@ from harness.pages import Shell, Step, steps
 from harness.ports import reserve_address
 from harness.topics import await_leaders
 from harness.waiting import wait_for
+from mirrors.standby_pages import Commands, without_security
 from mirrors.support import client_file, describe, vltava
 from recovery.application import Application
 from recovery.jobs import registry_of
 from streams.brokers import SHORT_SESSIONS
 from streams.programs import example, java
 
-RUNBOOK = "how-to/disaster-recovery.md"
 DISKLESS = "--config diskless.enable=true"
 
 
@@ -101,7 +101,7 @@ def test_restore(folder):
             node.kill()
         shutil.rmtree(node.data)
         shutil.copy(node.properties, folder / "server.properties")
-        restore = next(it for it in steps("how-to/restore.md#restoring-a-cluster") if "--dry-run" in it.commands)
+        restore = next(it for it in steps("how-to/object-storage.md#try-a-restore") if "--dry-run" in it.commands)
         printed = shell.run(Step(restore.commands))
         assert re.search(r"words-counts-changelog +0 +diskless", printed)
         assert "rolls the state back" in printed
@@ -135,15 +135,16 @@ def test_failover_and_the_way_back(folder):
     queue = application.queue
     with site("primary", folder, has_store=True) as primary, site("standby", folder, has_store=True) as standby:
         node = primary.brokers[0]
-        with terminal(folder, {"data/orders-": f"{node.data}/jobs-", "data/*": f"{node.data}/*"}) as shell:
+        pages = Commands()
+        with closing(Shell(folder, {}, lambda text: without_security(text).replace("orders", "jobs"))) as shell:
             application.install(primary, DISKLESS)
-            shell.follow(f"{RUNBOOK}#prepare")
+            shell.run(pages.prepare)
             with application.running(primary):
                 application.check_pipeline(primary)
                 await_flush(primary)
                 with application.load(primary):
                     await_groups(standby)
-                    rehearse(shell, standby)
+                    rehearse(shell, pages, standby)
                     application.await_progress()
                     await_groups(standby)
                     # The standby then lacks records of every topic.
@@ -154,15 +155,14 @@ def test_failover_and_the_way_back(folder):
                     vltava(primary, f"schemas register late late.avsc {registry_of(primary)}")
                     node.kill()
 
-            fail_over, accept = steps(f"{RUNBOOK}#fail-over")
             before_switch = time.time()
-            printed = shell.run(fail_over)
+            printed = shell.run(pages.fail_over)
             seconds = float(re.findall(r"accepted in the ([\d.]+) s before the switch", printed)[-1])
             assert "words-counts-changelog: the Streams state can be newer" in printed
             queue.note_loss(standby)
             survivors = queue.stored(standby)
             check(application, standby)
-            shell.run(accept)
+            shell.run(pages.accept)
 
             node.start()
             await_leaders(primary, "jobs")
@@ -170,21 +170,27 @@ def test_failover_and_the_way_back(folder):
             lost = [it for job, it in accepted.items() if job not in survivors]
             # The command rounds its seconds.
             assert lost and all(it.appended_ms / 1000 >= before_switch - seconds - 1 for it in lost)
-            go_back, promote, resend, protect = steps(f"{RUNBOOK}#go-back")
-            with promotion(application, standby, shell, promote):
-                shell.run(go_back)
-            assert f"{len(lost)} records sent" in shell.run(resend)
+            with promotion(application, standby, shell, pages.promote):
+                shell.run(pages.go_back)
+            assert f"{len(lost)} records sent" in shell.run(pages.resend)
             assert accepted.keys() <= queue.stored(primary).keys()
             check(application, primary)
             assert re.search(r"diskless.enable\W+true", vltava(primary, "configs describe --topic jobs"))
-            shell.run(protect)
+            discard_copies(primary)
+            shell.run(pages.protect)
             await_mirroring(standby, "primary")
 
 
-def rehearse(shell, standby):
-    begin, end = steps(f"{RUNBOOK}#rehearse")
-    shell.run(begin)
+def discard_copies(nodes):
+    """The copies that are left are of topics that the application has written again."""
+    topics = {path.name.rsplit(".", 1)[0].rsplit("-", 1)[0] for path in nodes.brokers[0].data.glob("*-stray")}
+    assert topics and "jobs" not in topics
+    vltava(nodes, f"log resend --only {','.join(topics)} --unconfirmed --discard")
+
+
+def rehearse(shell, pages, standby):
+    shell.run(pages.rehearse)
     for topic in ("words.input", "dlq.jobs"):
         vltava(standby, f"produce {topic}", lines="drill\n")
-    shell.run(end)
+    shell.run(pages.rejoin)
     await_mirroring(standby, "primary")

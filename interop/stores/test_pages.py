@@ -13,5 +13,6 @@ def test_set_up_rehearse_and_restore(folder):
         return with_ports(text, ports).replace("node.id=1", "node.id=1 vltava.metrics.listener=")
 
     with closing(Shell(folder, {"VLTAVA_BROKERS": f"localhost:{ports[9092]}"}, adapt)) as shell:
-        shell.follow("how-to/object-storage.md")
-        shell.follow("how-to/restore.md")
+        shell.follow("how-to/object-storage.md#try-it-with-a-directory")
+        shell.follow("reference/restore.md#a-rehearsal-on-nodes-that-you-configure")
+        shell.follow("how-to/object-storage.md#try-a-restore")

@@ -48,7 +48,7 @@ kinds! {
         )
         .private_cause();
 
-    /// The store [is empty](../how-to/restore.md#after-the-loss-of-the-bucket), although the cluster has used it.
+    /// The store [is empty](restore.md#after-the-loss-of-the-bucket), although the cluster has used it.
     STORE_LOST = Kind::error("store-lost")
         .problem("the object store of {reporter} lacks the cluster's objects")
         .remedy(
@@ -67,7 +67,7 @@ kinds! {
         )
         .private_cause();
 
-    /// A restore or a rebuild has [lost records](../how-to/restore.md#restoring-a-cluster). The WAL objects after them are kept.
+    /// A restore or a rebuild has [lost records](restore.md#missing-or-corrupt-objects). The WAL objects after them are kept.
     STORE_RECORDS_LOST = Kind::warning("store-records-lost")
         .never_clears_by_itself()
         .problem("partitions were rebuilt from an incomplete bucket")
