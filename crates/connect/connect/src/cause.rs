@@ -2,6 +2,7 @@
 //!
 //! The error may quote a record, and more principals see a condition than a connector's status. So the cause copies no text
 //! from the error. It only lists the well-known phrases and Kafka error codes that occur in it.
+//! Advice and names are not searched, because they mention things that have not failed.
 
 use vltava_client::ErrorCode;
 
@@ -16,13 +17,57 @@ const PHRASES: &[&str] = &[
     "504 gateway timeout",
     "authentication failed", "access denied", "not authorized", "too many connections", "shutting down", "deadlock",
     "duplicate", "constraint", "does not exist", "replication slot", "binlog", "oplog",
-    "schema registry", "dead letter queue", "too large", "panicked",
+    "schema registry", "too large", "panicked",
 ];
+
+/// What converters and the worker say, in lower case, and what it means.
+const REASONS: &[(&str, &str)] = &[
+    ("invalid json", "the data is not JSON"),
+    ("the first byte is 0", "the data starts like Avro, Protobuf or JSON Schema"),
+    ("requires an object with only", "the JSON lacks the schema and the payload that schemas.enable requires"),
+    ("not in the schema registry's wire format", "the data has no schema id"),
+    ("has no schema with", "the schema id is unknown"),
+    ("cannot decode the payload", "the data does not match its schema"),
+    ("does not match the schema", "the data does not match its schema"),
+    ("the schema has the type", "the data does not match its schema"),
+    ("its schema is required", "a required value is missing"),
+    ("are not a binary", "the data has the wrong size for the converter"),
+    ("cannot write to the dead letter queue", "the dead letter queue cannot be written"),
+];
+
+/// A clause that starts with one of these words is advice.
+#[rustfmt::skip]
+const IMPERATIVES: &[&str] = &[
+    "add", "cast", "check", "choose", "correct", "create", "delete", "disable", "drop", "enable", "give", "grant",
+    "lower", "make", "move", "or", "raise", "remove", "restart", "run", "see", "set", "use",
+];
+
+/// The error in lower case, without its advice.
+fn symptoms(error: &str) -> String {
+    let lower = error.to_ascii_lowercase();
+    let is_advice = |clause: &str| clause.split_once(' ').is_some_and(|(verb, _)| IMPERATIVES.contains(&verb));
+    let clauses = lower.split("; ").flat_map(|it| it.split(". ")).enumerate();
+    let kept = clauses.filter(|(index, clause)| *index == 0 || !is_advice(clause));
+    kept.map(|(_, clause)| clause).collect::<Vec<_>>().join("; ")
+}
+
+/// Whether the phrase occurs outside names, such as the partition `binlog-0` or the key `ssl.certificate`.
+fn mentions(text: &str, phrase: &str) -> bool {
+    text.match_indices(phrase).any(|(start, _)| {
+        let (before, after) = (&text[..start], &text[start + phrase.len()..]);
+        let continues = after.strip_prefix('.').is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
+        !before.ends_with(['-', '_', '.']) && !after.starts_with(['-', '_']) && !continues
+    })
+}
 
 /// `what` has happened, followed by what is safe to show of `error`.
 pub(crate) fn summary(what: &str, error: &str) -> String {
-    let lower = error.to_ascii_lowercase();
-    let mut found: Vec<&str> = PHRASES.iter().copied().filter(|phrase| lower.contains(phrase)).collect();
+    let symptoms = symptoms(error);
+    let reasons = REASONS.iter().filter(|(phrase, _)| mentions(&symptoms, phrase));
+    let mut found: Vec<&str> = reasons.map(|(_, reason)| *reason).collect();
+    found.dedup();
+    found.extend(PHRASES.iter().copied().filter(|phrase| mentions(&symptoms, phrase)));
+
     let words: Vec<&str> = error.split(|it: char| !it.is_ascii_uppercase() && it != '_').collect();
     let codes = ErrorCode::ALL.iter().filter(|code| !code.is_none()).map(|code| code.name());
     found.extend(codes.filter(|code| words.contains(code)));
@@ -38,5 +83,18 @@ mod tests {
         let error = "row (alice@example.com, SECRET_WORD): Connection refused; NOT_ENOUGH_REPLICAS_AFTER_APPEND";
         assert_eq!(summary("it fails", error), "it fails (connection refused, NOT_ENOUGH_REPLICAS_AFTER_APPEND)");
         assert_eq!(summary("it fails", "alice is no number"), "it fails");
+    }
+
+    #[test]
+    fn advice_and_names_are_no_causes() {
+        let error = "binlog-0 at offset 0: value.converter failed: invalid JSON: expected a value at byte 0. Make \
+                     `value.converter` and its keys fit the data, or move such records to a dead letter queue with \
+                     `errors.deadletterqueue.topic.name` and `errors.tolerance=all`";
+        assert_eq!(summary("it fails", error), "it fails (the data is not JSON)");
+        let error = "connection reset; check the certificate, and whether the schema registry runs";
+        assert_eq!(summary("it fails", error), "it fails (connection reset)");
+        assert_eq!(summary("it fails", "`ssl.certificate` of duplicate_rows is empty"), "it fails");
+        let error = "cannot write to the dead letter queue: timed out";
+        assert_eq!(summary("it fails", error), "it fails (the dead letter queue cannot be written, timed out)");
     }
 }
