@@ -444,6 +444,8 @@ class ConsoleTest(BrowserTest):
         expect(its_page.locator("#offline")).to_contain_text("does not respond")
         expect(self.page.locator(".stats")).to_contain_text("2 of 3")
         expect(self.page.get_by_label("Problems")).to_contain_text("Broker 3 is down")
+        expect(self.page.locator(".findings .effect").first).to_be_visible()
+        expect(self.page.get_by_label("Graphs")).to_contain_text("lack broker 3")
         self.save("node-down")
         for path in ("operations", "topics/orders", "records/orders", "groups"):
             self.open(path, 1)

@@ -1,13 +1,16 @@
 //! The findings of the `health` crate, as pages show them.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
 use conditions::{Active, Listing, Subject};
 use health::finding::{Finding, Severity, some_of};
-use health::{ReadError, Style};
+use health::{ReadError, Style, problems};
 use serde::Serialize;
 use types::SharedSort;
 
 use crate::frame::{Context, Error, fmt, url};
+use crate::pages::Pages;
 
 pub(crate) const STYLE: Style = Style { error: |error| error.to_string(), size: fmt::bytes, progress: |_, _, _| () };
 
@@ -15,6 +18,9 @@ pub(crate) const STYLE: Style = Style { error: |error| error.to_string(), size: 
 const WORST_CHECKS: [&str; 4] = ["no-quorum", "offline", "under-min-isr", "under-replicated"];
 
 const MAX_LINKS: usize = 5;
+/// How the labels of links start.
+const TOPIC: &str = "Topic ";
+const GROUP: &str = "Group ";
 const MASKED_CAUSE: &str = "the error can quote masked fields; the connector's page shows it if no rule applies";
 
 /// Findings, the worst first. A template shows them with `{{ findings|safe }}`.
@@ -44,22 +50,65 @@ pub(crate) struct Row {
     /// The labels and the links of the first few subjects.
     #[serde(skip)]
     pub(crate) subjects: Vec<(String, String)>,
+    /// The index of the row that explains this one.
+    effect_of: Option<usize>,
+    /// The page of the manual, if it is a problem of a health check.
+    runbook: Option<String>,
 }
 
 impl Findings {
-    pub(crate) fn new(context: &Context, mut findings: Vec<Finding>) -> Findings {
-        let rank = |it: &Finding| WORST_CHECKS.iter().position(|check| *check == it.check).unwrap_or(usize::MAX);
-        findings.shared_sort_by_key(|it| (it.severity, rank(it)));
-        Findings { rows: findings.into_iter().map(|finding| Row::new(context, finding)).collect() }
+    pub(crate) fn new(context: &Context, findings: Vec<Finding>) -> Findings {
+        Findings { rows: worst_first(findings).into_iter().map(|finding| Row::new(context, finding)).collect() }
     }
 
-    pub(crate) fn of_conditions(context: &Context, conditions: Vec<Active>) -> Findings {
-        Findings::new(context, health::conditions::findings(Listing { conditions, ..Listing::default() }))
+    /// The findings of a health check. Each cause is followed by its effects.
+    pub(crate) async fn by_cause(context: &Context, findings: Vec<Finding>) -> Findings {
+        let findings = worst_first(findings);
+        let row = |index: usize| Row::new(context, findings[index].clone());
+        let mut rows = Vec::new();
+        for problem in problems::group(&findings) {
+            let effect_of = Some(rows.len());
+            let runbook = problems::runbook(findings[problem.cause].check);
+            rows.push(Row { is_error: problem.severity == Severity::Error, runbook, ..row(problem.cause) });
+            rows.extend(problem.effects.iter().map(|index| Row { effect_of, ..row(*index) }));
+        }
+        Findings { rows }.without_dead_links(context).await
+    }
+
+    pub(crate) async fn of_conditions(context: &Context, conditions: Vec<Active>) -> Findings {
+        let findings = health::conditions::findings(Listing { conditions, ..Listing::default() });
+        Findings::new(context, findings).without_dead_links(context).await
     }
 
     /// The conditions of a subject, for its page.
     pub(crate) async fn of(context: &Context, subject: Subject) -> Findings {
-        Findings::of_conditions(context, health::conditions::read(&context.admin(), &subject).await)
+        let conditions = health::conditions::read(&context.admin(), &subject).await;
+        Findings::of_conditions(context, conditions).await
+    }
+
+    /// A condition may be about a topic or a group that does not exist.
+    pub(crate) async fn without_dead_links(mut self, context: &Context) -> Findings {
+        let (topics, groups) = (self.linked(TOPIC), self.linked(GROUP));
+        let pages = Pages::find(context, topics, groups).await;
+        for row in &mut self.rows {
+            row.subjects.retain(|(label, _)| {
+                label.strip_prefix(TOPIC).is_none_or(|name| pages.has_topic(name))
+                    && label.strip_prefix(GROUP).is_none_or(|id| pages.has_group(id))
+            });
+        }
+        self
+    }
+
+    fn linked(&self, noun: &str) -> BTreeSet<String> {
+        let links = self.rows.iter().flat_map(|row| &row.subjects);
+        links.filter_map(|(label, _)| label.strip_prefix(noun)).map(str::to_owned).collect()
+    }
+
+    /// The rows that no other explains, each with its effects.
+    pub(crate) fn problems(&self) -> Vec<(&Row, Vec<&Row>)> {
+        let causes = self.rows.iter().enumerate().filter(|(_, row)| row.effect_of.is_none());
+        let effects = |index: usize| self.rows.iter().filter(|it| it.effect_of == Some(index)).collect::<Vec<_>>();
+        causes.map(|(index, row)| (row, effects(index))).collect()
     }
 
     pub(crate) fn has_error(&self) -> bool {
@@ -76,6 +125,12 @@ impl Findings {
     }
 }
 
+fn worst_first(mut findings: Vec<Finding>) -> Vec<Finding> {
+    let rank = |it: &Finding| WORST_CHECKS.iter().position(|check| *check == it.check).unwrap_or(usize::MAX);
+    findings.shared_sort_by_key(|it| (it.severity, rank(it)));
+    findings
+}
+
 impl Row {
     fn new(context: &Context, mut finding: Finding) -> Row {
         let config = context.config();
@@ -83,7 +138,7 @@ impl Row {
         let is_of_connector = finding.conditions.iter().any(|it| it.subject.connector.is_some());
         let is_masked = is_of_connector && config.masking.hides(context.principal(), None);
         // A name in the remedy's text may contain backticks, so a condition's own command comes first.
-        let quoted = finding.remedy.split('`').skip(1).step_by(2).find(|it| it.starts_with("vltava "));
+        let quoted = finding.commands().next();
         let command = finding.conditions.first().map(|it| it.command.as_str()).filter(|it| !it.is_empty()).or(quoted);
         let cause = if is_masked { MASKED_CAUSE.to_owned() } else { finding.cause.clone() };
         Row {
@@ -98,6 +153,8 @@ impl Row {
             remedy: finding.remedy,
             partition_count: finding.partitions.len(),
             partitions: some_of(&finding.partitions),
+            effect_of: None,
+            runbook: None,
         }
     }
 
@@ -110,9 +167,9 @@ impl Row {
 fn subject_links(conditions: &[Active]) -> Vec<(String, String)> {
     let mut links = Vec::new();
     for Subject { connector, group, topic, mirror, .. } in conditions.iter().map(|it| &it.subject) {
-        let pages = [("Connector", "connect", connector), ("Group", "groups", group), ("Topic", "topics", topic)];
+        let pages = [("Connector ", "connect", connector), (GROUP, "groups", group), (TOPIC, "topics", topic)];
         let pages = pages.into_iter().filter_map(|(noun, path, name)| {
-            name.as_ref().map(|name| (format!("{noun} {name}"), format!("{path}/{}", url::segment(name))))
+            name.as_ref().map(|name| (format!("{noun}{name}"), format!("{path}/{}", url::segment(name))))
         });
         for link in pages.chain(mirror.iter().map(|name| (format!("Mirror {name}"), "mirrors".to_owned()))) {
             if links.len() < MAX_LINKS && !links.contains(&link) {

@@ -2,6 +2,7 @@
 //! apply the user's ACLs to it.
 
 use askama::Template;
+use health::finding::named;
 use serde::Serialize;
 use traffic::{Axis, DAY_MS, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
 use types::SharedSort;
@@ -10,6 +11,7 @@ use wire::tags::TRAFFIC_TAG;
 
 use crate::frame::chart::Chart;
 use crate::frame::{Context, Link, fmt};
+use crate::survey::Survey;
 
 pub(crate) const HOUR_MS: i64 = 3_600_000;
 /// The steps of a graph of up to an hour, and of a longer one.
@@ -17,6 +19,8 @@ const SHORT_STEP_MS: i64 = 20_000;
 pub(crate) const LONG_STEP_MS: i64 = 300_000;
 /// An axis starts with the first value, but has at least this many points.
 const MIN_POINTS: usize = 15;
+/// Brokers that start within this time have started together. It is the interval of their samples.
+const SAME_START_MS: i64 = 10_000;
 
 pub(crate) type Line = Vec<Option<Values>>;
 
@@ -25,6 +29,8 @@ pub(crate) type Line = Vec<Option<Values>>;
 #[template(path = "graphs.html")]
 pub(crate) struct Panel {
     charts: Vec<Chart>,
+    /// What the graphs lack.
+    notes: Vec<String>,
     #[serde(skip)]
     link: Link,
     #[serde(skip)]
@@ -32,8 +38,57 @@ pub(crate) struct Panel {
 }
 
 impl Panel {
-    pub(crate) fn new(context: &Context, charts: Vec<Chart>) -> Panel {
-        Panel { charts, link: context.link(), is_hour: span_ms(context) == HOUR_MS }
+    pub(crate) fn new(context: &Context, charts: Vec<Chart>, gaps: &Gaps) -> Panel {
+        let notes = charts.first().map(|chart| gaps.notes(chart.start_ms())).unwrap_or_default();
+        // The page shows the notes beside the graphs. A program finds all that a response lacks in `missing`.
+        if context.wants_json() {
+            notes.iter().for_each(|note| context.missing(note.as_str()));
+        }
+        Panel { charts, notes, link: context.link(), is_hour: span_ms(context) == HOUR_MS }
+    }
+}
+
+/// The brokers whose part of the history is missing. Each keeps its part in memory, so a restart loses it.
+#[derive(Default)]
+pub(crate) struct Gaps {
+    /// Those that are down or have not responded.
+    absent: Vec<i32>,
+    /// Those that have started after the first one, with the time of their start.
+    restarted: Vec<(i32, i64)>,
+}
+
+impl Gaps {
+    pub(crate) fn of(survey: &Survey) -> Gaps {
+        let ids = survey.cluster.nodes.iter().map(|it| it.node.id);
+        let absent = ids.filter(|id| !survey.results.get(id).is_some_and(Result::is_ok)).collect();
+        Gaps::new(absent, survey.responses().map(|(id, response)| (id, response.started_at_ms)).collect())
+    }
+
+    fn new(absent: Vec<i32>, mut starts: Vec<(i32, i64)>) -> Gaps {
+        let first_ms = starts.iter().map(|(_, at_ms)| *at_ms).min().unwrap_or(0);
+        starts.retain(|(_, at_ms)| at_ms.saturating_sub(first_ms) > SAME_START_MS);
+        Gaps { absent, restarted: starts }
+    }
+
+    /// The time until which a value that combines all brokers is incomplete.
+    pub(crate) fn until_ms(&self) -> i64 {
+        let last_start_ms = self.restarted.iter().map(|(_, at_ms)| *at_ms).max();
+        if self.absent.is_empty() { last_start_ms.unwrap_or(i64::MIN) } else { i64::MAX }
+    }
+
+    fn notes(&self, start_ms: i64) -> Vec<String> {
+        let mut notes = Vec::new();
+        if !self.absent.is_empty() {
+            notes.push(format!("The graphs lack {}, from which there is no response.", named("broker", &self.absent)));
+        }
+        let (ids, times): (Vec<i32>, Vec<i64>) = self.restarted.iter().copied().filter(|it| it.1 > start_ms).unzip();
+        if let Some(last_ms) = times.into_iter().max() {
+            let (time, brokers) = (fmt::time(last_ms), named("broker", &ids));
+            notes.push(format!(
+                "Before {time} UTC the graphs lack {brokers}: a broker's history begins with its start."
+            ));
+        }
+        notes
     }
 }
 
@@ -50,27 +105,29 @@ pub(crate) fn request(mut request: DescribeActivityRequest, query: &Query) -> De
 
 /// The reports of the active brokers.
 #[derive(Default)]
-pub(crate) struct Reports(Each<i32, Report>);
+pub(crate) struct Reports {
+    by_broker: Each<i32, Report>,
+    gaps: Gaps,
+}
 
 impl Reports {
     pub(crate) async fn read(context: &Context, query: &Query) -> Reports {
-        let admin = context.admin();
-        let Ok(cluster) = admin.describe_cluster(false).await else { return Reports::default() };
-        let brokers: Vec<i32> = cluster.nodes.iter().map(|it| it.node.id).collect();
-        let responses = admin.describe_activity(&brokers, &request(Default::default(), query)).await;
-        let reports = responses.into_iter().map(|(id, response)| {
+        let request = request(Default::default(), query);
+        let Ok(survey) = Survey::take(context, &request).await else { return Reports::default() };
+        let gaps = Gaps::of(&survey);
+        let reports = survey.results.into_iter().map(|(id, response)| {
             let report = response.and_then(|response| {
                 let json = wire::activity_tags::text(&response.unknown_tags, TRAFFIC_TAG).unwrap_or_default();
                 serde_json::from_str(json).map_err(|_| AdminError::Invalid("its version records none".to_owned()))
             });
             (id, report)
         });
-        Reports(reports.collect())
+        Reports { by_broker: reports.collect(), gaps }
     }
 
     /// Adds a notice for each broker whose part is missing. `what` is a plural, such as "graphs".
     pub(crate) fn report_missing(&self, context: &Context, what: &str) {
-        for (id, report) in &self.0 {
+        for (id, report) in &self.by_broker {
             match report {
                 Ok(report) if report.is_truncated => {
                     context.missing(format!("Some {what} of broker {id}: it has more than its limits allow."));
@@ -82,7 +139,7 @@ impl Reports {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Report> {
-        self.0.values().flatten()
+        self.by_broker.values().flatten()
     }
 
     /// The lags of all brokers, those that need attention most first.
@@ -123,9 +180,11 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
     let reports = Reports::read(context, &query).await;
     reports.report_missing(context, "graphs");
     let lines = query.graphs.iter().enumerate().map(|(index, graph)| (graph.axis, reports.line(&query, index)));
-    let Some((axis, line)) = fit(lines.collect()) else { return Panel::new(context, Vec::new()) };
+    let Some((axis, line)) = fit(lines.collect()) else { return Panel::new(context, Vec::new(), &reports.gaps) };
     let chart = |title, unit| Chart::new(title, axis.start_ms, axis.step_ms, unit);
     let values = |index: usize| line.iter().map(|values| values.map(|it| f64::from(it[index]))).collect();
+    // One broker has all of a group's lag at a time, so what it has lost is a gap in the line already.
+    let until_ms = if matches!(subject, Subject::Group(_)) { i64::MIN } else { reports.gaps.until_ms() };
     let charts = match subject {
         Subject::Topic(_) => [
             chart("Throughput", fmt::byte_rate).series("In", values(0)).series("Out", values(1)),
@@ -140,7 +199,7 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
             chart("Records", fmt::rate).series("Written", values(2)),
         ],
     };
-    Panel::new(context, charts.into())
+    Panel::new(context, charts.map(|chart| chart.incomplete_until(until_ms)).into(), &reports.gaps)
 }
 
 /// Takes lines with longer and longer axes. Returns the first one that has all values, without its empty start.
@@ -168,5 +227,18 @@ mod tests {
         };
         assert_eq!([fitted(-1), fitted(0)], [None, Some((SHORT_STEP_MS, MIN_POINTS))]);
         assert_eq!([fitted(HOUR_MS / 2), fitted(DAY_MS)], [Some((SHORT_STEP_MS, 91)), Some((LONG_STEP_MS, 288))]);
+    }
+
+    #[test]
+    fn history_is_incomplete_until_the_last_restart_and_while_a_broker_is_down() {
+        let together = Gaps::new(Vec::new(), vec![(1, 0), (2, 3_000)]);
+        assert_eq!((together.until_ms(), together.notes(0).len()), (i64::MIN, 0));
+
+        let restarted = Gaps::new(Vec::new(), vec![(1, 0), (2, 90_000), (3, 60_000)]);
+        assert_eq!(restarted.until_ms(), 90_000);
+        assert!(restarted.notes(70_000)[0].contains("lack broker 2:") && restarted.notes(90_000).is_empty());
+
+        let down = Gaps::new(vec![3], vec![(1, 0)]);
+        assert!(down.until_ms() == i64::MAX && down.notes(0)[0].contains("lack broker 3,"));
     }
 }

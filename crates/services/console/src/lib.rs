@@ -45,6 +45,7 @@ mod history;
 mod mirrors;
 mod operations;
 mod overview;
+mod pages;
 mod records;
 mod schemas;
 mod security;

@@ -6,6 +6,7 @@ use types::SharedSort;
 
 use crate::findings::Findings;
 use crate::frame::{Context, Listing, Outcome, Route, fmt, url};
+use crate::pages::Pages;
 use crate::survey::is_unsupported;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -19,6 +20,8 @@ struct Mirrors {
     mirrors: Vec<Mirror>,
     listing: Listing,
     topics: Vec<Topic>,
+    #[serde(skip)]
+    pages: Pages,
 }
 
 #[derive(Serialize)]
@@ -82,5 +85,8 @@ async fn list(context: Context) -> Outcome {
     let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
     let findings =
         Findings::new(&context, all.iter().flat_map(|it| health::mirrors::findings_with(it, &conditions)).collect());
-    context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics })
+    let findings = findings.without_dead_links(&context).await;
+    let names = topics.iter().map(|it| it.name.clone()).collect();
+    let pages = Pages::of_topics(&context, names).await;
+    context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics, pages })
 }

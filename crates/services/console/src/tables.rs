@@ -11,6 +11,7 @@ use types::SharedSort;
 
 use crate::findings::Findings;
 use crate::frame::{Context, Error, Form, Listing, Outcome, RestClient, Route, fmt, url};
+use crate::pages::Pages;
 
 /// The start of the names of the table service's conditions.
 const CONDITION_PREFIX: &str = "table-";
@@ -92,6 +93,8 @@ struct Page {
     table: Table,
     findings: Findings,
     can_resume: bool,
+    #[serde(skip)]
+    pages: Pages,
     form: Form,
 }
 
@@ -141,7 +144,7 @@ async fn list(context: Context) -> Outcome {
         _ => {}
     }
     let tables = listing.page_of(tables);
-    let findings = Findings::of_conditions(&context, table_conditions(&context, None).await);
+    let findings = Findings::of_conditions(&context, table_conditions(&context, None).await).await;
     context.page("Tables", &List { is_configured: service.is_some(), findings, listing, tables })
 }
 
@@ -151,7 +154,9 @@ async fn load(context: &Context, form: Form) -> Result<Page, Error> {
     let conditions = table_conditions(context, Some(topic)).await;
     // A running table has a cause if it may differ from its topic.
     let can_resume = table.state == "stopped" || (table.state == "running" && table.cause.is_some());
-    Ok(Page { table, findings: Findings::of_conditions(context, conditions), can_resume, form })
+    let findings = Findings::of_conditions(context, conditions).await;
+    let pages = Pages::of_topics(context, [topic.to_owned()].into()).await;
+    Ok(Page { table, findings, can_resume, pages, form })
 }
 
 async fn show(context: Context) -> Outcome {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use types::{NodeId, SharedSort};
+use types::{NodeId, SharedSort, TopicPartition};
 use vltava_client::{Admin, AdminError, LogDir};
 
 use crate::finding::{Finding, Severity, named, named_are, some_of};
 use crate::snapshot::{Liveness, Partition, Parts, Snapshot, throttled_topics};
 use crate::voters::{self, Voters, majority, replacement_steps};
-use crate::{ReadError, Style};
+use crate::{ReadError, Style, remedies};
 
 /// A disk with less free space than this, in percent, is a warning or an error.
 const LOW_DISK_PERCENT: u64 = 10;
@@ -20,11 +20,17 @@ const FULL_DISK_BYTES: u64 = 1 << 30;
 pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snapshot), ReadError> {
     let voters = voters::read_or_finding(admin, style).await?;
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
-    let snapshot = Snapshot::read(admin, parts, style).await?;
+    let mut snapshot = Snapshot::read(admin, parts, style).await?;
     let mut alerts = crate::alerts::read(admin, &snapshot.alive()).await;
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
-    let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
+    let quorum = match voters {
+        Ok(voters) => {
+            snapshot.voters = Some(voters);
+            quorum_findings(&snapshot)
+        }
+        Err(finding) => vec![voters::with_stopped_voters(admin, &snapshot, finding).await],
+    };
     let all = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
     let mut all = crate::conditions::without_duplicates(all);
     debug_assert!(all.iter().all(|it| conditions::table::kind(it.check).is_some()), "a check has no row: {all:?}");
@@ -45,12 +51,27 @@ pub fn faults(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
     let unexplained = snapshot.brokers.keys().filter(|id| !snapshot.cannot_replicate(**id));
     found.extend(unexplained.filter_map(|id| stopped_broker(snapshot, *id)));
     for (id, broker) in &snapshot.brokers {
-        found.extend(
-            broker.directories.iter().filter_map(|(path, directory)| disk(*id, path, directory.as_ref(), style)),
-        );
+        let directories = broker.directories.iter();
+        found.extend(directories.filter_map(|(path, directory)| disk(snapshot, *id, path, directory.as_ref(), style)));
     }
     found.extend(replication(snapshot));
     found
+}
+
+/// The [`voter_findings`] of a snapshot. A node that is no broker has no other finding, so this one says how to replace
+/// it.
+pub fn quorum_findings(snapshot: &Snapshot) -> Vec<Finding> {
+    let Some(voters) = &snapshot.voters else { return Vec::new() };
+    let mut findings = voter_findings(voters);
+    for finding in &mut findings {
+        if let [id] = finding.nodes[..]
+            && !snapshot.brokers.contains_key(&id)
+            && !voters.replaced().contains(&id)
+        {
+            finding.remedy += &format!("; if it is lost for good, {}", remedies::replacement(snapshot, id));
+        }
+    }
+    findings
 }
 
 /// Voters that are behind.
@@ -86,21 +107,24 @@ fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
         Liveness::Unlisted => "partitions are assigned to it, but it is not among the active brokers",
     };
     let finding = match snapshot.partitions.iter().any(|it| it.replicas.contains(&id)) {
-        true => Finding::error("broker-down", format!("broker {id} is down"))
-            .remedy(format!("start it; if it is lost for good, run `vltava cluster drain {id}`")),
-        false => Finding::warning("broker-down", format!("broker {id} is down and holds no replica"))
-            .remedy(format!("start it, or remove it with `vltava cluster unregister {id}`")),
+        true => Finding::error("broker-down", format!("broker {id} is down")),
+        false => Finding::warning("broker-down", format!("broker {id} is down and holds no replica")),
     };
-    Some(finding.cause(cause).nodes([id]))
+    Some(finding.cause(cause).remedy(remedies::stopped_broker(snapshot, id)).nodes([id]))
 }
 
-fn disk(id: NodeId, path: &str, directory: Result<&LogDir, &AdminError>, style: Style) -> Option<Finding> {
+fn disk(
+    snapshot: &Snapshot,
+    id: NodeId,
+    path: &str,
+    directory: Result<&LogDir, &AdminError>,
+    style: Style,
+) -> Option<Finding> {
     let directory = match directory {
         Ok(directory) => directory,
         Err(error) => {
             let finding = Finding::error("disk-failed", format!("log directory {path} of broker {id} is offline"));
-            let remedy = "repair or replace the disk and restart the broker, which then fetches its replicas again";
-            return Some(finding.cause((style.error)(error)).remedy(remedy).nodes([id]));
+            return Some(finding.cause((style.error)(error)).remedy(remedies::failed_disk(snapshot)).nodes([id]));
         }
     };
     let (free, total) = (directory.usable_bytes?, directory.total_bytes?);
@@ -111,7 +135,7 @@ fn disk(id: NodeId, path: &str, directory: Result<&LogDir, &AdminError>, style: 
     };
     let finding = Finding::new(severity, check, format!("log directory {path} of broker {id} is {state}"))
         .cause(format!("{} of {} are free", (style.size)(free), (style.size)(total)))
-        .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
+        .remedy(remedies::full_disk(snapshot, id));
     Some(finding.nodes([id]))
 }
 
@@ -160,7 +184,8 @@ fn replication(snapshot: &Snapshot) -> Vec<Finding> {
 fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId>) -> (String, String) {
     let (running, down): (Vec<NodeId>, Vec<NodeId>) = absent.iter().partition(|id| snapshot.is_alive(**id));
     if damage == Damage::Offline && !running.is_empty() {
-        return explain_waiting_election(&running, &down);
+        let can_elect = |it: &Partition| it.leader.is_none() && it.replicas.iter().any(|id| snapshot.is_alive(*id));
+        return explain_waiting_election(&running, &down, &snapshot.select(can_elect));
     }
     let (mut causes, mut remedies) = (Vec::new(), Vec::new());
     let unfit: Vec<NodeId> = absent.iter().copied().filter(|id| snapshot.cannot_replicate(*id)).collect();
@@ -184,7 +209,7 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
 }
 
 /// Why the controller elects none of the replicas that run.
-fn explain_waiting_election(running: &[NodeId], down: &[NodeId]) -> (String, String) {
+fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[TopicPartition]) -> (String, String) {
     let (awaited, remedy) = match down {
         [] => (
             "a replica that is corrupt, lacks segments, is on a failed or replaced disk, or diverges from the others"
@@ -200,16 +225,18 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId]) -> (String, Str
         "the election waits for {awaited}, which may hold more records; {} running but not known to have all",
         named_are("broker", running)
     );
-    let command = "`vltava partitions elect --unclean --all` elects the best running replica, and may lose records";
-    (cause, format!("{remedy}; as a last resort, {command}"))
+    (cause, format!("{remedy}; as a last resort, {}", remedies::unclean_election(partitions)))
 }
 
 /// Partitions that are interrupted by every restart of one of their brokers.
 pub fn no_redundancy(snapshot: &Snapshot) -> Option<Finding> {
+    let is_affected = |it: &Partition| snapshot.brokers.len() > 1 && it.needs_every_replica();
+    let affected = snapshot.partitions.iter().filter(|it| is_affected(it));
+    let first = affected.min_by_key(|it| it.key.topic.starts_with('_'))?;
     Finding::warning("no-redundancy", "partitions do not tolerate the stop of one broker")
         .cause("their replication factor is not greater than min.insync.replicas")
-        .remedy("add replicas with `vltava partitions reassign`, or lower min.insync.replicas")
-        .affecting(snapshot.select(|it| snapshot.brokers.len() > 1 && it.needs_every_replica()))
+        .remedy(remedies::redundancy(snapshot, first))
+        .affecting(snapshot.select(is_affected))
 }
 
 fn shared_racks(snapshot: &Snapshot) -> Option<Finding> {
@@ -221,7 +248,7 @@ fn shared_racks(snapshot: &Snapshot) -> Option<Finding> {
     let is_crowded = |ids: Vec<NodeId>| racks_of(&ids).is_some_and(|racks| racks < all.min(ids.len()));
     Finding::warning("shared-rack", "partitions use fewer racks than they could")
         .cause("several of their replicas are in one rack, and another rack has none")
-        .remedy("run `vltava cluster rebalance`")
+        .remedy(remedies::rebalance(snapshot))
         .affecting(snapshot.select(|it| is_crowded(it.target())))
 }
 
@@ -274,7 +301,7 @@ mod tests {
         let found = findings(&snapshot);
         assert!(found[1..].iter().all(|it| it.partitions.len() == 1));
         assert!(found[1].cause.starts_with("the election waits for broker 3, which may hold more records"));
-        assert!(found[1].remedy.contains("vltava partitions elect --unclean"));
+        assert!(found[1].remedy.contains("vltava partitions elect --unclean t:0`"));
         assert_eq!(found[2].cause, "broker 3 is down; broker 2 is running but not in sync");
     }
 

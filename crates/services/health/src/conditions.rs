@@ -111,7 +111,13 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
     let has_no_quorum = checks.iter().any(|it| it.check == table::cluster::NO_QUORUM.name);
     for finding in raised {
         match checks[..count].iter_mut().find(|it| it.check == finding.check && it.nodes == finding.nodes) {
-            Some(check) => check.conditions.extend(finding.conditions),
+            Some(check) => {
+                // Only the node knows the path of its configuration file.
+                if check.check == table::nodes::DENIED_STORE.name {
+                    check.remedy = finding.remedy;
+                }
+                check.conditions.extend(finding.conditions);
+            }
             None if has_no_quorum && finding.check == table::nodes::CONTROLLER_FAILING.name => {}
             None => checks.push(finding),
         }

@@ -41,6 +41,11 @@ impl Finding {
         self.conditions.first().map(|it| it.since_ms).filter(|since_ms| *since_ms > 0)
     }
 
+    /// The commands in its remedy.
+    pub fn commands(&self) -> impl Iterator<Item = &str> {
+        self.remedy.split('`').skip(1).step_by(2).filter(|it| it.starts_with("vltava "))
+    }
+
     /// The same for an error.
     pub fn error(check: &'static str, problem: impl Into<String>) -> Finding {
         Finding::new(Severity::Error, check, problem)

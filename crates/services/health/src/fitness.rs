@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use types::NodeId;
 use vltava_client::Admin;
-use wire::fitness::{FITNESS_TAG, Problem};
+use wire::fitness::{Cause, FITNESS_TAG, Problem};
 use wire::{DescribeActivityRequest, DescribeActivityResponse, FitnessData};
 
 use crate::finding::{Finding, Severity};
+use crate::remedies::NODE_FILE;
 
 /// The problems of each unfit node.
 pub type Unfit = BTreeMap<NodeId, Vec<Problem>>;
@@ -43,9 +44,15 @@ pub fn unfit<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityRe
 pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item = Finding> {
     let problems = unfit.iter().flat_map(|(id, problems)| problems.iter().map(move |problem| (*id, problem)));
     problems.map(move |(id, problem)| {
+        let remedy = match problem.cause {
+            Cause::DeniedStore => {
+                format!("run `vltava store check {NODE_FILE}` on the node, and correct its credentials or its network")
+            }
+            other => other.remedy().to_owned(),
+        };
         Finding::new(severity, problem.cause.name(), format!("node {id} is unfit"))
             .cause(problem.describe())
-            .remedy(format!("{}; the node then returns by itself", problem.cause.remedy()))
+            .remedy(format!("{remedy}; the node then returns by itself"))
             .nodes([id])
     })
 }
@@ -53,7 +60,7 @@ pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item 
 #[cfg(test)]
 mod tests {
     use wire::Message;
-    use wire::fitness::{Cause, Report, Stage};
+    use wire::fitness::{Report, Stage};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! What is wrong with a cluster, and whether a node can be stopped. The command line and the web console show the results.
 //!
 //! The checks use only the admin client, so they also work against Apache Kafka. `snapshot` and `voters` read the cluster,
-//! and `checks` and `safe_to_stop` turn what was read into findings.
+//! and `checks` and `safe_to_stop` turn what was read into findings. `problems` groups those by their cause.
 
 pub mod alerts;
 pub mod checks;
@@ -9,6 +9,8 @@ pub mod conditions;
 pub mod finding;
 pub mod fitness;
 pub mod mirrors;
+pub mod problems;
+pub mod remedies;
 pub mod safe_to_stop;
 pub mod snapshot;
 pub mod tiers;

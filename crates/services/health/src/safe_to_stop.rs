@@ -72,7 +72,7 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
             .affecting(snapshot.select(|it| suffers(it) && remaining(it) != Some(0) && !is_unavoidable(it))),
         Finding::new(unavoidable, "no-redundancy", "partitions would be offline or reject acks=all writes")
             .cause("their replication factor is not greater than min.insync.replicas, so waiting does not help")
-            .remedy(format!("add replicas, run `vltava cluster drain {id}`, or pass --accept-unavoidable"))
+            .remedy("add replicas, move them to other brokers, or pass --accept-unavoidable")
             .affecting(snapshot.select(is_unavoidable)),
         no_writer(Severity::Error, "diskless partitions could not upload their records", &is_diskless),
         no_writer(Severity::Warning, "tiered partitions would keep their segments on the disks", &is_only_tiered),

@@ -12,6 +12,7 @@ use wire::fitness::{Cause, Stage};
 
 use crate::finding::{Finding, Severity};
 use crate::fitness::{self, Unfit};
+use crate::voters::Voters;
 use crate::{ReadError, Style};
 
 /// A broker that accepts no connection within this time counts as unreachable.
@@ -126,6 +127,10 @@ pub struct Parts {
 /// The state of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// The controller quorum, if the caller has added it. A health check leaves it out only if it has no leader.
+    pub voters: Option<Voters>,
     /// The registered brokers, and those that partitions name.
     pub brokers: BTreeMap<NodeId, Broker>,
     /// The nodes that cannot work.
@@ -148,8 +153,7 @@ impl Snapshot {
     pub async fn read(admin: &Admin, parts: Parts, style: Style) -> Result<Snapshot, ReadError> {
         let step = |number, what: &str| (style.progress)(number, 5, &format!("reading {what}"));
         step(0, "the brokers");
-        let (brokers, unfit) = read_brokers(admin, style).await?;
-        let mut snapshot = Snapshot { brokers, unfit, ..Snapshot::default() };
+        let mut snapshot = read_brokers(admin, style).await?;
         step(1, "the topic settings");
         let count_before = snapshot.count_partitions(admin).await;
         let topics: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
@@ -184,7 +188,7 @@ impl Snapshot {
         style: Style,
     ) -> Result<Snapshot, ReadError> {
         // The request for the log directories shows which brokers are unreachable.
-        let mut snapshot = Snapshot { brokers: list_brokers(admin).await?, ..Snapshot::default() };
+        let mut snapshot = list_brokers(admin).await?;
         if let Some(topic) = topic {
             snapshot.add_topics(admin, vec![topic.to_owned()], true).await?;
             snapshot.read_directories(admin, Some(&snapshot.select(|_| true)), style).await?;
@@ -282,6 +286,11 @@ impl Snapshot {
         value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     }
 
+    /// A topic's `min.insync.replicas`, which may exceed its replication factor.
+    pub(crate) fn configured_min_isr(&self, topic: &str) -> usize {
+        self.topic_configs.get(topic).and_then(|configs| configs.get(MIN_ISR)?.parse().ok()).unwrap_or(1)
+    }
+
     /// The brokers that run.
     pub fn alive(&self) -> Vec<NodeId> {
         self.brokers.keys().copied().filter(|id| self.is_alive(*id)).collect()
@@ -353,8 +362,7 @@ impl Snapshot {
     }
 
     fn add_topic(&mut self, topic: TopicDescription, reassignments: &mut BTreeMap<TopicPartition, Reassignment>) {
-        let configured = self.topic_configs.get(&topic.name).and_then(|configs| configs.get(MIN_ISR)?.parse().ok());
-        let min_isr: usize = configured.unwrap_or(1);
+        let min_isr = self.configured_min_isr(&topic.name);
         let first = TopicPartition::new(topic.name, 0);
         for it in topic.partitions {
             let key = TopicPartition { partition: it.partition, ..first.clone() };
@@ -377,8 +385,9 @@ pub fn throttled_topics(snapshot: &Snapshot) -> BTreeSet<String> {
 }
 
 /// Lists the brokers and connects to each: a broker that has just died stays unfenced until its session times out.
-async fn read_brokers(admin: &Admin, style: Style) -> Result<(BTreeMap<NodeId, Broker>, Unfit), AdminError> {
-    let (mut brokers, admin) = (list_brokers(admin).await?, admin.within(PROBE_TIMEOUT));
+async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminError> {
+    let Snapshot { cluster_id, mut brokers, .. } = list_brokers(admin).await?;
+    let admin = admin.within(PROBE_TIMEOUT);
     let listed: Vec<NodeId> = brokers.iter().filter(|(_, it)| it.liveness == Liveness::Alive).map(|it| *it.0).collect();
     let (probes, unfit) = tokio::join!(admin.api_versions(), fitness::read(&admin, &listed));
     let probes = probes?;
@@ -393,11 +402,11 @@ async fn read_brokers(admin: &Admin, style: Style) -> Result<(BTreeMap<NodeId, B
             None => Liveness::Fenced,
         };
     }
-    Ok((brokers, unfit))
+    Ok(Snapshot { cluster_id, brokers, unfit, ..Snapshot::default() })
 }
 
 /// Every unfenced broker counts as alive.
-async fn list_brokers(admin: &Admin) -> Result<BTreeMap<NodeId, Broker>, AdminError> {
+async fn list_brokers(admin: &Admin) -> Result<Snapshot, AdminError> {
     let cluster = match admin.describe_cluster(true).await {
         // Apache Kafka before 4.0 does not list fenced brokers.
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
@@ -407,7 +416,7 @@ async fn list_brokers(admin: &Admin) -> Result<BTreeMap<NodeId, Broker>, AdminEr
         let liveness = if it.is_fenced { Liveness::Fenced } else { Liveness::Alive };
         (it.node.id, Broker { rack: it.node.rack, liveness, ..Broker::default() })
     });
-    Ok(brokers.collect())
+    Ok(Snapshot { cluster_id: cluster.cluster_id, brokers: brokers.collect(), ..Snapshot::default() })
 }
 
 #[cfg(any(test, feature = "examples"))]

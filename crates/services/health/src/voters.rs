@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use types::{NodeId, TimestampMs};
-use vltava_client::{Admin, AdminError, QuorumDescription, QuorumReplica};
+use vltava_client::{Admin, AdminError, ConfigResource, DescribeConfigs, QuorumDescription, QuorumReplica};
 
 use crate::Style;
-use crate::finding::Finding;
+use crate::finding::{Finding, named, named_are};
+use crate::remedies::NODE_FILE;
+use crate::snapshot::Snapshot;
 
 /// A voter that has not had the leader's whole log for this long is behind. This is the default of
 /// `controller.quorum.fetch.timeout.ms`. A running voter fetches at least every 500 ms.
@@ -80,6 +82,11 @@ impl Voters {
         self.members.iter().any(|it| it.id == id)
     }
 
+    /// Whether voters can be added and removed. Those of a static quorum have no directory id.
+    pub fn is_dynamic(&self) -> bool {
+        self.members.iter().any(|it| it.directory_id != types::Uuid::ZERO)
+    }
+
     /// The voters that are not caught up.
     pub fn behind(&self) -> Vec<NodeId> {
         self.members.iter().filter(|it| !it.is_caught_up).map(|it| it.id).collect()
@@ -119,9 +126,38 @@ pub fn no_quorum(error: &AdminError, style: Style) -> Finding {
         .remedy("start a majority of the voters; until then no leader is elected and no ISR changes")
 }
 
+/// Adds the voters that are down to the finding of [`no_quorum`]. Without a leader, only a running broker's
+/// configuration shows which nodes vote.
+pub async fn with_stopped_voters(admin: &Admin, snapshot: &Snapshot, finding: Finding) -> Finding {
+    let down: Vec<NodeId> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
+    let Some(running) = snapshot.alive().first().copied().filter(|_| !down.is_empty()) else { return finding };
+    let described = admin.describe_configs([ConfigResource::broker(running)], DescribeConfigs::default()).await;
+    let configs = described.into_values().next().and_then(Result::ok).unwrap_or_default();
+    let value =
+        |key: &str| configs.iter().find(|it| it.name == key).and_then(|it| it.value.clone()).unwrap_or_default();
+
+    let stopped = voters_among(down, &value("controller.quorum.voters"), &value("process.roles"));
+    if stopped.is_empty() {
+        return finding;
+    }
+    let remedy = format!(
+        "start {}; until a majority of the voters runs, no leader is elected and no ISR changes; if their disks are \
+         lost for good, format nothing before you have read the runbook",
+        named("node", &stopped)
+    );
+    finding.cause(format!("{} down", named_are("node", &stopped))).remedy(remedy).nodes(stopped)
+}
+
+/// A dynamic quorum has no list. The brokers then count as voters if the running one is also a controller.
+fn voters_among(mut brokers: Vec<NodeId>, list: &str, roles: &str) -> Vec<NodeId> {
+    let listed: Vec<NodeId> = list.split(',').filter_map(|it| it.split_once('@')?.0.trim().parse().ok()).collect();
+    brokers.retain(|id| if listed.is_empty() { roles.contains("controller") } else { listed.contains(id) });
+    brokers
+}
+
 /// What makes a controller with a new directory id a voter again.
 pub fn replacement_steps(id: NodeId) -> String {
-    format!("run `vltava quorum remove {id}`, then `vltava quorum add` with its configuration file")
+    format!("run `vltava quorum remove {id}`, then `vltava quorum add {NODE_FILE}` on that node")
 }
 
 /// The leader reports its clock as the time at which it was itself caught up.
@@ -153,5 +189,17 @@ impl Voters {
             is_replaced: false,
         };
         Voters { leader: 1, members: caught_up.iter().zip(1..).map(voter).collect(), observers: BTreeSet::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stopped_brokers_are_voters_by_the_list_or_else_by_the_roles() {
+        assert_eq!(voters_among(vec![2, 4], "1@a:9093, 2@b:9093", "broker"), [2]);
+        assert_eq!(voters_among(vec![2, 3], "", "broker,controller"), [2, 3]);
+        assert!(voters_among(vec![2, 3], "", "broker").is_empty());
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use health::finding::Finding;
 use health::snapshot::{Broker, Partition, Snapshot};
+use health::voters::majority;
 use types::{NodeId, TopicPartition};
 
-use crate::plan::{self, Obstacle, Obstacles, State};
+use crate::plan::{self, Goal, Obstacle, Obstacles, State};
 
 /// A plan leaves this percentage of each disk free.
 const RESERVE_PERCENT: u64 = 5;
@@ -84,6 +85,30 @@ pub fn stuck(snapshot: &Snapshot) -> Option<Finding> {
         .affecting(snapshot.select(|it| adding(it).any(|id| !snapshot.is_alive(*id))))
 }
 
+/// Adds a drain to the remedy of each broker that is down, if the drain would be accepted now. `snapshot` has all
+/// partitions and their sizes.
+pub fn offer_drains(findings: &mut [Finding], snapshot: &Snapshot) {
+    for finding in findings.iter_mut().filter(|it| it.check == "broker-down") {
+        if let Some(command) = finding.nodes.first().and_then(|id| drain_command(snapshot, *id)) {
+            finding.remedy += &format!("; without a new machine, `{command}` moves its replicas to the other brokers");
+        }
+    }
+}
+
+fn drain_command(snapshot: &Snapshot, id: NodeId) -> Option<String> {
+    let voters = snapshot.voters.as_ref()?;
+    if snapshot.hidden_partitions > 0 || stuck(snapshot).is_some() {
+        return None;
+    }
+    let (brokers, partitions) = planner_input(snapshot, &Placement::default());
+    plan::plan(&brokers, &partitions, Goal::Drain(id)).ok().filter(|moves| !moves.is_empty())?;
+
+    let (others, caught_up) = voters.others(id);
+    let can_leave = voters.is_dynamic() && caught_up >= majority(others);
+    let flag = if voters.contains(id) && !can_leave { " --keep-voter" } else { "" };
+    Some(format!("vltava cluster drain {id}{flag}"))
+}
+
 /// One finding for each kind of obstacle. `size` formats a number of bytes.
 pub fn explain(obstacles: Obstacles, brokers: &[plan::Broker], size: fn(u64) -> String) -> Vec<Finding> {
     let mut kinds: BTreeMap<Obstacle, Vec<TopicPartition>> = BTreeMap::new();
@@ -100,11 +125,11 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
     match obstacle {
         Obstacle::BrokerDown(id) => Finding::error("broker-down", format!("broker {id} is down"))
             .cause("a rebalance needs every broker that holds a replica")
-            .remedy(format!("start it; if it is lost for good, run `vltava cluster drain {id}`"))
+            .remedy("start it; if it is lost for good, `vltava cluster health` shows how to replace it")
             .nodes([id]),
         Obstacle::KeepsLostReplica(id) => Finding::error("broker-down", format!("broker {id} is down too"))
             .cause("a move completes only when all the partition's replicas are in the ISR")
-            .remedy("start it, or replace both replicas of these partitions in one `vltava partitions reassign`")
+            .remedy("start it; if it is lost for good, `vltava cluster health` shows how to replace it")
             .nodes([id]),
         Obstacle::KeepsCordonedReplica(id) => Finding::error("cordoned", format!("broker {id} is cordoned"))
             .cause("the controller rejects every assignment that keeps a replica on it")
@@ -119,7 +144,7 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
             .remedy("bring them online first; `vltava cluster health` shows how"),
         Obstacle::TooFewBrokers => Finding::error("too-few-brokers", "too few brokers remain")
             .cause("every other broker has a replica of these partitions already, or is down, excluded or cordoned")
-            .remedy("add a broker, or remove replicas with `vltava partitions reassign`"),
+            .remedy("add a broker first, or reassign these partitions to fewer replicas"),
         Obstacle::TooFewRacks => Finding::error("too-few-racks", "too few racks remain")
             .cause("only brokers in racks that have a replica already could take these partitions")
             .remedy("add a broker in this node's rack or in a new one, or pass --ignore-racks"),
@@ -142,10 +167,10 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
 #[cfg(test)]
 mod tests {
     use health::snapshot::Liveness;
+    use health::voters::Voters;
     use vltava_client::{LogDirReplica, Reassignment};
 
     use super::*;
-    use crate::plan::Goal;
 
     /// Broker 1 has a partition of 20 GiB, and broker 2 has two log directories with this many GiB free.
     fn cluster(free: [u64; 2]) -> Snapshot {
@@ -211,5 +236,19 @@ mod tests {
         assert!(stuck(&snapshot).is_none());
         snapshot.brokers.get_mut(&2).unwrap().liveness = Liveness::Fenced;
         assert!(stuck(&snapshot).is_some());
+    }
+
+    #[test]
+    fn drain_is_offered_only_where_it_is_accepted() {
+        let offer = |brokers| {
+            let mut snapshot = Snapshot::example(brokers, &[(&[1, 2, 3], &[1, 2], 2)]);
+            snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
+            snapshot.voters = Some(Voters::example(&[true, true, false]));
+            let mut findings = [Finding::error("broker-down", "").nodes([3])];
+            offer_drains(&mut findings, &snapshot);
+            findings[0].commands().map(str::to_owned).collect::<Vec<_>>()
+        };
+        assert!(offer(3).is_empty());
+        assert_eq!(offer(4), ["vltava cluster drain 3 --keep-voter"]);
     }
 }

@@ -128,6 +128,12 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     let health = operator.json("health", 3).await;
     assert_eq!(errors(&health), ["voter-behind", "broker-down", "under-replicated"]);
     assert_eq!((&health["healthy"], &health["findings"][2]["nodes"]), (&json!(false), &json!([3])));
+    let problem = &health["problems"][0];
+    assert_eq!((&problem["finding"], &problem["effects"]), (&json!(1), &json!([0, 2])));
+    let text = operator.text("health", 3).await;
+    assert!(text.starts_with("error: broker 3 is down\n") && text.matches("error: ").count() == 1, "{text}");
+    assert!(text.contains("  runbook  docs/how-to/replace-a-machine.md\n  effect   voter 3 is not"), "{text}");
+    assert!(text.contains("`vltava format --cluster-id=") && !text.contains("drain"), "{text}");
     operator.json("health --ignore voter-behind,broker-down", 3).await;
     let ignored = operator.json("health --ignore voter-behind,broker-down,under-replicated", 0).await;
     assert_eq!(errors(&ignored), errors(&health));
@@ -347,7 +353,7 @@ async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
     let (directory, address) =
         (observer().await.unwrap().directory_id.to_string(), cluster.controller_address(id).to_string());
 
-    let steps = format!("run `vltava quorum remove {id}`, then `vltava quorum add`");
+    let steps = format!("run `vltava quorum remove {id}`, then `vltava quorum add /etc/vltava/server.properties`");
     let health = operator.text("health", 3).await;
     assert!(health.contains("directory id has changed") && health.contains(&steps), "{health}");
     let error = add_voter(servers, (id, &directory, &address), "", 1).await;

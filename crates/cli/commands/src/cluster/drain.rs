@@ -1,6 +1,7 @@
 //! `vltava cluster drain ID`: move all replicas off a node, and remove it from the voters.
 
 use clap::Args;
+use health::remedies::{NODE_FILE, replacement};
 use health::safe_to_stop::unknown_node;
 use health::voters::{Voters, majority};
 use metadata::features::KRAFT_VERSION;
@@ -39,8 +40,9 @@ pub(super) struct Drain {
 impl Drain {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
         let id = self.id;
-        let snapshot = moving::read(admin).await?;
+        let mut snapshot = moving::read(admin).await?;
         let voters = Voters::read(admin, STYLE).await?;
+        snapshot.voters = Some(voters.clone());
         let removes_voter = voters.contains(id) && !self.keep_voter && !self.flags.cancel;
         let mut run = Run::new(&self.flags, Goal::Drain(id), &snapshot)?;
         run.findings.extend(unknown_node(&snapshot, &voters, id));
@@ -49,6 +51,7 @@ impl Drain {
             run.findings.extend(needed_voter(&voters, id, level.is_some_and(|level| level > 0)));
             run.findings.extend(rejoining_voter(&snapshot, id));
         }
+        offer_replacement(&mut run.findings, &snapshot, id);
         let status = run.execute(admin).await?;
         if status == Status::Done {
             ensure_empty(admin, id, &run).await?;
@@ -95,14 +98,29 @@ impl Drain {
     }
 }
 
+/// A lost node whose replicas no broker can take needs a new machine instead of a drain.
+fn offer_replacement(findings: &mut [Finding], snapshot: &Snapshot, id: NodeId) {
+    let lacks_target = |it: &&mut Finding| matches!(it.check, "too-few-brokers" | "too-few-racks" | "no-space");
+    if let Some(finding) = findings.iter_mut().find(lacks_target).filter(|_| !snapshot.is_alive(id)) {
+        finding.remedy += &format!("; a lost machine is replaced without a drain: {}", replacement(snapshot, id));
+    }
+}
+
 /// An error if the quorum needs this voter, or a warning if it tolerates no failure without it.
 fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding> {
     let (others, caught_up) = voters.others(id);
     let needed = Finding::error("needed-voter", format!("node {id} is a voter that cannot be removed")).nodes([id]);
-    let add = "add a controller with `vltava quorum add`";
+    let add = format!("start a further controller and run `vltava quorum add {NODE_FILE}` on it");
     if !is_dynamic {
-        let remedy =
-            "pass --keep-voter to move only its replicas, or run `vltava features upgrade kraft.version=1` first";
+        // The upgrade is rejected while a voter is down.
+        let remedy = match voters.behind().is_empty() {
+            true => {
+                "pass --keep-voter to move only its replicas, or run `vltava features upgrade kraft.version=1` first"
+            }
+            false => {
+                "pass --keep-voter to move only its replicas; the quorum can become dynamic only while all voters run"
+            }
+        };
         Some(needed.cause("the quorum is static: controller.quorum.voters fixes its members").remedy(remedy))
     } else if others == 0 {
         Some(needed.cause("it is the only voter").remedy(format!("{add}, or pass --keep-voter")))
@@ -175,5 +193,12 @@ mod tests {
         assert_eq!(check(&[true], 1, true), Some("needed-voter"));
         assert_eq!(check(&[true, true, false], 2, true), Some("needed-voter"));
         assert_eq!(check(&[true, true, false], 3, true), Some("few-voters"));
+    }
+
+    #[test]
+    fn static_quorum_is_upgraded_only_while_all_voters_run() {
+        let commands =
+            |caught_up: &[bool]| needed_voter(&Voters::example(caught_up), 3, false).unwrap().commands().count();
+        assert_eq!([commands(&[true; 3]), commands(&[true, true, false])], [1, 0]);
     }
 }

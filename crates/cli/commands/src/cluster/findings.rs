@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 pub(super) use health::finding::{Finding, Severity, named, some_of};
+use health::problems::{self, runbook};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, time};
@@ -64,24 +65,61 @@ pub(super) fn has_error(findings: &[Finding]) -> bool {
 
 /// Adds the findings to the text and to the document, errors first.
 pub(super) fn add(report: &mut Report, findings: &[Finding]) {
-    let mut sorted: Vec<&Finding> = findings.iter().collect();
-    sorted.shared_sort_by_key(|it| it.severity);
-    for it in &sorted {
-        report.line(format!("{}: {}", it.severity.name(), it.problem));
-        if !it.partitions.is_empty() {
-            report.line(format!(
-                "  affects  {}: {}",
-                counted(it.partitions.len(), "partition"),
-                some_of(&it.partitions)
-            ));
+    let sorted = errors_first(findings);
+    sorted.iter().for_each(|it| describe(report, it, it.severity));
+    report.set("findings", sorted.iter().map(document).collect::<Vec<_>>());
+}
+
+/// The same with one entry for each cause. The document keeps all findings, and its `problems` refer to them by index.
+fn add_by_cause(report: &mut Report, findings: &[Finding]) {
+    let sorted = errors_first(findings);
+    let mut documents = Vec::new();
+    for problem in problems::group(&sorted) {
+        let cause = &sorted[problem.cause];
+        let runbook = runbook(cause.check);
+        describe(report, cause, problem.severity);
+        if let Some(page) = &runbook {
+            report.line(format!("  runbook  {page}"));
         }
-        if let Some(since_ms) = it.since_ms() {
-            report.line(format!("  since    {}", time::format(since_ms)));
+
+        let with_remedy = problem.effects_with_own_remedy(&sorted);
+        for index in &problem.effects {
+            let effect = &sorted[*index];
+            let partitions = affected(effect).map(|text| format!(" ({text})")).unwrap_or_default();
+            report.line(format!("  effect   {}{partitions}", effect.problem));
+            if with_remedy.contains(index) {
+                report.line(format!("           remedy: {}", effect.remedy));
+            }
         }
-        report.line(format!("  cause    {}", it.cause));
-        report.line(format!("  remedy   {}", it.remedy));
+        documents.push(json!({
+            "severity": problem.severity.name(), "check": cause.check, "problem": cause.problem, "runbook": runbook,
+            "finding": problem.cause, "effects": problem.effects,
+        }));
     }
-    report.set("findings", sorted.iter().map(|it| document(it)).collect::<Vec<_>>());
+    report.set("findings", sorted.iter().map(document).collect::<Vec<_>>());
+    report.set("problems", documents);
+}
+
+fn errors_first(findings: &[Finding]) -> Vec<Finding> {
+    let mut sorted = findings.to_vec();
+    sorted.shared_sort_by_key(|it| it.severity);
+    sorted
+}
+
+fn describe(report: &mut Report, finding: &Finding, severity: Severity) {
+    report.line(format!("{}: {}", severity.name(), finding.problem));
+    if let Some(partitions) = affected(finding) {
+        report.line(format!("  affects  {partitions}"));
+    }
+    if let Some(since_ms) = finding.since_ms() {
+        report.line(format!("  since    {}", time::format(since_ms)));
+    }
+    report.line(format!("  cause    {}", finding.cause));
+    report.line(format!("  remedy   {}", finding.remedy));
+}
+
+fn affected(Finding { partitions, .. }: &Finding) -> Option<String> {
+    (!partitions.is_empty()).then(|| format!("{}: {}", counted(partitions.len(), "partition"), some_of(partitions)))
 }
 
 /// The flags of the subcommands that only check.
@@ -96,6 +134,9 @@ pub(super) struct CheckFlags {
     /// The checks whose findings do not count. Only `health` offers this, because the others decide what is safe.
     #[arg(skip)]
     pub(super) ignore: Vec<String>,
+    /// Lists effects under their cause. The other checks find what a change would break, and not what is broken.
+    #[arg(skip)]
+    pub(super) groups_by_cause: bool,
     /// Has no effect, because this command never changes the cluster.
     #[arg(long)]
     dry_run: bool,
@@ -137,7 +178,10 @@ impl CheckFlags {
             tokio::time::sleep(RETRY_INTERVAL.max(began.elapsed() / 20).min(20 * RETRY_INTERVAL)).await;
         };
         let has_passed = self.blocker(&findings).is_none();
-        add(&mut report, &findings);
+        match self.groups_by_cause {
+            true => add_by_cause(&mut report, &findings),
+            false => add(&mut report, &findings),
+        }
         report.line(if has_passed { verdict.passed } else { verdict.failed });
         report.set(verdict.field, has_passed);
         report.set("dry_run", self.dry_run);

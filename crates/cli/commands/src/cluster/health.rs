@@ -2,7 +2,7 @@
 
 use clap::Args;
 use health::snapshot::Snapshot;
-use planner::placement::{Placement, planner_input};
+use planner::placement::{Placement, offer_drains, planner_input};
 use planner::plan::{Goal, plan};
 use terminal::exit::Failure;
 use vltava_client::Admin;
@@ -37,6 +37,7 @@ impl Health {
             passed += &format!(" (ignored: {})", self.ignore.join(", "));
         }
         self.flags.ignore = self.ignore;
+        self.flags.groups_by_cause = true;
         self.flags.run(Verdict { field: "healthy", passed, failed }, async || examine(admin).await).await
     }
 }
@@ -44,6 +45,7 @@ impl Health {
 async fn examine(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let (mut findings, snapshot) = health::checks::examine(admin, STYLE).await.map_err(failure)?;
     findings.extend(uneven(&snapshot));
+    offer_drains(&mut findings, &snapshot);
     Ok(findings)
 }
 

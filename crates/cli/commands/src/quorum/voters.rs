@@ -90,8 +90,8 @@ async fn explain_rejection(admin: &Admin, error: AdminError) -> Failure {
         && features.finalized.get(KRAFT_VERSION).is_none_or(|level| *level == 0)
     {
         return Failure::new(
-            "the quorum is static: controller.quorum.voters fixes its members; to make it dynamic, run \
-             `vltava features upgrade kraft.version=1`",
+            "the quorum is static: controller.quorum.voters fixes its members; to make it dynamic, start all voters \
+             and run `vltava features upgrade kraft.version=1`",
         );
     }
     error.into()

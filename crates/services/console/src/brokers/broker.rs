@@ -79,7 +79,7 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
     });
     Ok(Page {
         node,
-        findings: Findings::of_conditions(context, conditions),
+        findings: Findings::of_conditions(context, conditions).await,
         graphs: Graphs::of(context, &survey, Some(id)),
         directories: directories.collect(),
         entries: listing.page_of(entries),

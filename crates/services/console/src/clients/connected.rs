@@ -11,6 +11,7 @@ use vltava_client::describe_activity_response::Client;
 
 use crate::frame::{Context, Listing, Outcome, fmt, url};
 use crate::history::Reports;
+use crate::pages::Pages;
 use crate::survey::Survey;
 
 /// The most clients that one broker reports. A search finds the others.
@@ -91,13 +92,16 @@ async fn add_rates(context: &Context, rows: &mut [Row]) {
     let names = Some(rows.iter().map(|row| row.who.client_id.clone()).collect());
     let clients = Some(Selection { names, limit: MAX_RATES_PER_BROKER, ..Selection::default() });
     let reports = Reports::read(context, &Query { clients, ..Query::default() }).await;
+    // The rates outlast a deleted topic.
+    let topics = reports.iter().flat_map(|report| &report.clients).map(|it| it.topic.clone()).collect();
+    let pages = Pages::of_topics(context, topics).await;
     for rate in reports.iter().flat_map(|report| &report.clients) {
         let is_same =
             |it: &Identity| [&it.client_id, &it.principal, &it.host] == [&rate.client_id, &rate.principal, &rate.host];
         if let Some(row) = rows.iter_mut().find(|row| is_same(&row.who)) {
             row.bytes_in_per_second += f64::from(rate.rates[0]);
             row.bytes_out_per_second += f64::from(rate.rates[1]);
-            row.topics.insert(rate.topic.clone());
+            row.topics.extend(pages.has_topic(&rate.topic).then(|| rate.topic.clone()));
         }
     }
 }

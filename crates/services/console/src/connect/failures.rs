@@ -8,6 +8,8 @@ use crate::frame::Context;
 
 pub(crate) struct Failure {
     link: String,
+    /// The consumer group, if it is a sink.
+    group: Option<String>,
     condition: Active,
 }
 
@@ -16,7 +18,8 @@ pub(crate) async fn failures(context: &Context) -> Vec<Failure> {
     let failures = connectors.iter().filter(|it| it.has_failed()).map(|connector| {
         let cause = connector.first_error().unwrap_or("the worker reports no error".to_owned());
         let condition = CONNECTOR_FAILED.because(cause).connector(&connector.name).with("url", &connector.worker_url);
-        Failure { link: connector.link(), condition: condition.describe("Connect", None, 0) }
+        let group = connector.is_sink().then(|| connector.group.clone());
+        Failure { link: connector.link(), group, condition: condition.describe("Connect", None, 0) }
     });
     failures.collect()
 }
@@ -28,6 +31,11 @@ impl Failure {
         let is_new = |new: &&Active| !raised.clone().any(|it| it.subject.connector == new.subject.connector);
         let conditions = failures.iter().map(|it| &it.condition).filter(is_new).cloned().collect();
         health::conditions::findings(Listing { conditions, ..Listing::default() })
+    }
+
+    /// Whether a failed sink consumes with this group.
+    pub(crate) fn has_group(failures: &[Failure], group: &str) -> bool {
+        failures.iter().any(|it| it.group.as_deref() == Some(group))
     }
 
     /// Points the link to a failed connector at its own Connect cluster.

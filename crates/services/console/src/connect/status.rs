@@ -1,11 +1,12 @@
 //! The list of connectors, and one connector with its tasks, errors, topics and configuration.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use askama::Template;
 use futures_util::future::join3;
 use regex::Regex;
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 use serde::Serialize;
 use serde_json::Value;
 use types::{SharedSort, TopicPartition};
@@ -17,6 +18,7 @@ use crate::findings::Findings;
 use crate::frame::{Connect, Context, Error, Listing, Outcome, fmt, url};
 use crate::groups::lag::{self, Lag};
 use crate::history::{self, Panel};
+use crate::pages::{self, Pages, Position};
 
 const FAILED: &str = "FAILED";
 /// The list shows this much of the first line of an error.
@@ -37,6 +39,11 @@ struct Job {
     trace: Option<String>,
     /// The label and the link of the record at which it has failed.
     record: Option<(String, String)>,
+    #[serde(skip)]
+    position: Option<Position>,
+    /// Whether that record is deleted. Only the connector's own page checks it.
+    #[serde(skip)]
+    is_record_gone: bool,
     restart_count: Option<u64>,
     next_restart_ms: Option<i64>,
     details: Config,
@@ -62,6 +69,10 @@ impl Job {
             state: text(&status["state"]),
             worker: text(&status["worker_id"]),
             trace: trace.map(shown),
+            position: position
+                .as_ref()
+                .and_then(|it| Some((TopicPartition::new(&it[1], it[2].parse().ok()?), it[3].parse().ok()?))),
+            is_record_gone: false,
             record: position
                 .map(|it| (it[0].to_owned(), format!("records/{}/{}/{}", url::segment(&it[1]), &it[2], &it[3]))),
             restart_count: status["restart_count"].as_u64(),
@@ -242,24 +253,59 @@ struct Detail {
     topics: Vec<String>,
     /// With masked secrets.
     config: Config,
+    #[serde(skip)]
+    pages: Pages,
+}
+
+/// Conditions and dead letters link to connectors whose worker the console cannot ask.
+#[derive(Serialize, Template)]
+#[template(path = "connect/without_worker.html")]
+struct WithoutWorker {
+    name: String,
+    reason: String,
+    findings: Findings,
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
-    let (worker, name) = (worker(&context)?, context.name("connector"));
+    let error = match show_from_worker(&context).await {
+        Err(error) if error.status == StatusCode::NOT_FOUND || error.status.is_server_error() => error,
+        shown => return shown,
+    };
+    let name = context.name("connector");
+    let subject = conditions::Subject { connector: Some(name.to_owned()), ..Default::default() };
+    let findings = Findings::of(&context, subject).await;
+    if findings.rows.is_empty() && context.connect()?.is_some() {
+        return Err(error);
+    }
+    context.page(name, &WithoutWorker { name: name.to_owned(), reason: error.message, findings })
+}
+
+async fn show_from_worker(context: &Context) -> Outcome {
+    let (worker, name) = (worker(context)?, context.name("connector"));
     let (status, topics) = (part(&worker, name, "status"), part(&worker, name, "topics"));
     let (config, status, topics) = join3(stored_config(&worker, name), status, topics).await;
     let config = config?;
-    let connector = Connector::of(&context, name, &status?, &config);
+    let mut connector = Connector::of(context, name, &status?, &config);
+    let positions: BTreeSet<Position> = connector.tasks.iter().filter_map(|task| task.position.clone()).collect();
+    let absent = pages::absent_records(&context.admin(), positions).await;
+    for task in &mut connector.tasks {
+        task.is_record_gone = task.position.as_ref().is_some_and(|it| absent.contains(it));
+    }
     // The worker's topic tracking may be off.
-    let topics = items(&topics.unwrap_or_default()[name]["topics"]).iter().map(text).collect();
+    let topics: Vec<String> = items(&topics.unwrap_or_default()[name]["topics"]).iter().map(text).collect();
     let config = masker(&worker, &connector.class).await.mask_all(&config);
     let subject = match connector.is_sink() {
         true => traffic::Subject::Group(connector.group.clone()),
         false => traffic::Subject::Connector(name.to_owned()),
     };
-    let (findings, lag, graphs) =
-        tokio::join!(findings(&context, &connector), lag_of(&context, &connector), history::graphs(&context, subject));
-    context.page(name, &Detail { connector, findings, lag, graphs, topics, config })
+    let linked = topics.iter().chain(&connector.configured.dead_letters).cloned().collect();
+    let (findings, lag, graphs, pages) = tokio::join!(
+        findings(context, &connector),
+        lag_of(context, &connector),
+        history::graphs(context, subject),
+        Pages::of_topics(context, linked),
+    );
+    context.page(name, &Detail { connector, findings, lag, graphs, topics, config, pages })
 }
 
 async fn findings(context: &Context, connector: &Connector) -> Findings {

@@ -27,6 +27,8 @@ pub(crate) struct Chart {
 struct Series {
     name: String,
     values: Vec<Option<f64>>,
+    /// The number of values at the start that lack a broker's part, so that the true values may be higher.
+    incomplete_points: usize,
 }
 
 impl Chart {
@@ -38,8 +40,24 @@ impl Chart {
     /// Adds a line. `None` leaves a gap.
     #[must_use]
     pub(crate) fn series(mut self, name: impl Into<String>, values: Vec<Option<f64>>) -> Chart {
-        self.series.push(Series { name: name.into(), values });
+        self.series.push(Series { name: name.into(), values, incomplete_points: 0 });
         self
+    }
+
+    /// Marks the points that begin before this time as incomplete, in all lines.
+    #[must_use]
+    pub(crate) fn incomplete_until(mut self, until_ms: i64) -> Chart {
+        let count =
+            (0..self.len()).take_while(|index| self.start_ms + self.step_ms * (*index as i64) < until_ms).count();
+        for series in &mut self.series {
+            series.incomplete_points = count.min(series.values.len());
+        }
+        self
+    }
+
+    /// The time of the first point.
+    pub(crate) fn start_ms(&self) -> i64 {
+        self.start_ms
     }
 
     fn len(&self) -> usize {
@@ -66,19 +84,30 @@ impl Chart {
     }
 
     fn shape(&self, series: &Series) -> Shape {
-        Shape::of(&series.values, self.len(), self.top())
+        let mut complete = series.values.clone();
+        complete[..series.incomplete_points].fill(None);
+        Shape::of(&complete, self.len(), self.top())
+    }
+
+    fn incomplete_line(&self, series: &Series) -> String {
+        Shape::of(&series.values[..series.incomplete_points], self.len(), self.top()).line
+    }
+
+    fn text(&self, series: &Series, index: usize) -> Option<String> {
+        let text = series.values.get(index).copied().flatten().map(self.unit)?;
+        Some(if index < series.incomplete_points { format!("≥ {text}") } else { text })
     }
 
     fn latest(&self, series: &Series) -> String {
-        series.values.iter().rev().find_map(|value| *value).map(self.unit).unwrap_or_default()
+        (0..series.values.len()).rev().find_map(|index| self.text(series, index)).unwrap_or_default()
     }
 
     /// The left edge, the width and the text of the tooltip of each point in time.
     fn columns(&self) -> Vec<(String, String, String)> {
         let width = WIDTH / self.len().saturating_sub(1).max(1) as f64;
         let column = |index: usize| {
-            let values = self.series.iter().filter_map(|it| Some((&it.name, (*it.values.get(index)?)?)));
-            let lines: String = values.map(|(name, value)| format!("\n{name}: {}", (self.unit)(value))).collect();
+            let values = self.series.iter().filter_map(|it| Some((&it.name, self.text(it, index)?)));
+            let lines: String = values.map(|(name, value)| format!("\n{name}: {value}")).collect();
             let time = fmt::time(self.start_ms + self.step_ms * index as i64);
             let left = (index as f64 - 0.5) * width;
             (!lines.is_empty()).then(|| (format!("{left:.1}"), format!("{width:.1}"), format!("{time} UTC{lines}")))
@@ -145,5 +174,15 @@ mod tests {
         assert_eq!(chart.value_labels(), ["4 KiB", "2 KiB", "0 B"]);
         assert_eq!(chart.shape(&chart.series[0]).line.matches('M').count(), 2);
         assert!(chart.to_string().contains("&#60;img&#62;") && !chart.to_string().contains("<img>"));
+    }
+
+    #[test]
+    fn incomplete_points_keep_their_values_and_show_as_lower_bounds() {
+        let chart = Chart::new("In", 0, 10, fmt::bytes).series("In", vec![Some(4.0), Some(4.0), Some(6.0)]);
+        let marked = chart.clone().incomplete_until(15);
+        assert_eq!(marked.series[0].values, [Some(4.0), Some(4.0), Some(6.0)]);
+        assert_eq!(marked.series[0].incomplete_points, 2);
+        assert!(marked.to_string().contains("line incomplete") && marked.to_string().contains("≥ 4 B"));
+        assert!(!chart.incomplete_until(i64::MIN).to_string().contains("incomplete"));
     }
 }

@@ -12,6 +12,7 @@ use vltava_client::ProducerConfig;
 
 use super::{Head, describe};
 use crate::frame::{Context, Error, Form, Outcome, fmt, url};
+use crate::pages::Pages;
 use crate::records::Letters;
 
 /// The records of one submission of the form. The next continues behind them.
@@ -26,6 +27,8 @@ struct Page {
     /// `None` if the group has no dead letter topic.
     topic: Option<String>,
     letters: Letters,
+    #[serde(skip)]
+    pages: Pages,
     /// `None` if the user may not read the progress of redrives.
     #[serde(skip)]
     pending: Option<Vec<Pending>>,
@@ -38,7 +41,9 @@ impl Page {
     async fn load(context: &Context, form: Form, count: Option<String>) -> Result<Page, Error> {
         let (group, admin) = (Head::new(&describe(context).await?, "dead-letters"), context.admin());
         let topic = redrive::dead_letter_topic(&admin, &group.id).await?;
-        let mut page = Page { group, topic, letters: Letters::default(), pending: None, count, form };
+        let names: BTreeSet<String> = topic.iter().cloned().collect();
+        let pages = Pages::of_topics(context, names).await;
+        let mut page = Page { group, topic, pages, letters: Letters::default(), pending: None, count, form };
         if let Some(topic) = &page.topic {
             let id = &page.group.id;
             let (letters, pending) =

@@ -40,8 +40,9 @@ struct Node {
 }
 
 pub(super) async fn health(context: Context) -> Outcome {
-    let (findings, snapshot) = health::checks::examine(&context.admin(), STYLE).await?;
-    let findings = Findings::new(&context, findings);
+    let (mut findings, snapshot) = health::checks::examine(&context.admin(), STYLE).await?;
+    planner::placement::offer_drains(&mut findings, &snapshot);
+    let findings = Findings::by_cause(&context, findings).await;
     let (brokers, partitions) = (snapshot.brokers.len(), snapshot.partitions.len());
     let is_healthy = !findings.has_error();
     context.page("Health check", &Health { checked_at_ms: context.now_ms(), is_healthy, brokers, partitions, findings })

@@ -7,7 +7,7 @@ use vltava_client::describe_activity_response::Sample;
 
 use crate::frame::chart::Chart;
 use crate::frame::{Context, fmt};
-use crate::history::{self, HOUR_MS, LONG_STEP_MS, Panel};
+use crate::history::{self, Gaps, HOUR_MS, LONG_STEP_MS, Panel};
 use crate::survey::Survey;
 
 /// The axis covers what the brokers know, and at least this time.
@@ -51,6 +51,8 @@ impl Graphs {
         let latency = if broker.is_some() { "Latency" } else { "Latency of the slowest broker" };
         let chart = |title, unit| Chart::new(title, history.start_ms, history.step_ms, unit);
         let millis = |micros: fn(&Sample) -> i64| history.combine(|it| micros(it) as f64 / 1e3, f64::max);
+        let gaps = if broker.is_some() { Gaps::default() } else { Gaps::of(survey) };
+        let until_ms = gaps.until_ms();
         Some(Graphs {
             bytes_in_per_sec: latest(|it| it.bytes_in_per_sec),
             bytes_out_per_sec: latest(|it| it.bytes_out_per_sec),
@@ -58,14 +60,21 @@ impl Graphs {
             panel: Panel::new(
                 context,
                 vec![
-                    chart("Throughput", fmt::byte_rate).series("In", bytes_in).series("Out", bytes_out),
-                    chart("Records", fmt::rate).series("In", history.sum(|it| it.records_in_per_sec)),
+                    chart("Throughput", fmt::byte_rate)
+                        .series("In", bytes_in)
+                        .series("Out", bytes_out)
+                        .incomplete_until(until_ms),
+                    chart("Records", fmt::rate)
+                        .series("In", history.sum(|it| it.records_in_per_sec))
+                        .incomplete_until(until_ms),
                     chart(latency, fmt::duration)
                         .series("Produce p50", millis(|it| it.produce_p50_micros))
                         .series("Produce p99", millis(|it| it.produce_p99_micros))
-                        .series("Fetch p99", millis(|it| it.fetch_p99_micros)),
-                    history.add_disk_lines(chart("Disk use", fmt::bytes), log_bytes),
+                        .series("Fetch p99", millis(|it| it.fetch_p99_micros))
+                        .incomplete_until(until_ms),
+                    history.add_disk_lines(chart("Disk use", fmt::bytes), log_bytes, until_ms),
                 ],
+                &gaps,
             ),
         })
     }
@@ -118,9 +127,9 @@ impl<'a> History<'a> {
         self.combine(value, |a, b| a + b)
     }
 
-    fn add_disk_lines(&self, chart: Chart, sum: Line) -> Chart {
+    fn add_disk_lines(&self, chart: Chart, sum: Line, incomplete_until_ms: i64) -> Chart {
         if self.brokers.len() > MAX_LINES {
-            return chart.series("All brokers", sum);
+            return chart.series("All brokers", sum).incomplete_until(incomplete_until_ms);
         }
         let line = |samples| self.line(samples, |it| it.log_bytes as f64);
         self.brokers.iter().fold(chart, |chart, (id, samples)| chart.series(format!("Broker {id}"), line(samples)))

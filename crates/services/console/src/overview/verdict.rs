@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use health::checks;
 use health::finding::{Finding, named, named_are, some_of};
-use health::snapshot::{Broker, Liveness, Snapshot};
-use health::voters::{Voters, no_quorum};
+use health::snapshot::{Broker, Liveness, Partition, Snapshot};
+use health::voters::{Voters, no_quorum, with_stopped_voters};
 use serde::Serialize;
 use types::SharedSort;
 use vltava_client::describe_activity_response::LogDir as ReportedDir;
@@ -50,15 +50,23 @@ pub(super) async fn examine(
         }
     };
     found.extend(Failure::not_among(&connectors, &found));
-    let mut findings = Findings::new(context, found);
+    let mut findings = Findings::by_cause(context, found).await;
     findings.rows.iter_mut().flat_map(|row| &mut row.subjects).for_each(|link| Failure::relink(&connectors, link));
     let mut tone = findings.tone();
     let mut details = Vec::new();
+    let problems = findings.problems();
+    let effects = problems.first().map_or(0, |(_, effects)| effects.len());
+    // The group of a failed sink is behind because of that failure.
+    let count = problems.len() + groups.iter().filter(|group| !Failure::has_group(&connectors, group.label())).count();
     let sentence = match (stopped_writes, findings.rows.first(), groups) {
         (Some((sentence, detail)), ..) => {
             tone = "bad";
             details.push(detail);
             sentence
+        }
+        (None, Some(worst), _) if effects > 0 && (worst.is_error || groups.is_empty()) => {
+            details.push(format!("It has {}.", fmt::plural(effects, "effect")));
+            format!("{}.", worst.problem)
         }
         (None, Some(worst), _) if worst.is_error || groups.is_empty() => {
             let affected = fmt::plural(worst.partition_count, "partition");
@@ -81,26 +89,29 @@ pub(super) async fn examine(
             "The cluster is healthy.".to_owned()
         }
     };
-    let problems = findings.rows.len() + groups.len();
-    details.extend((problems > 1).then(|| format!("{} are listed below.", fmt::plural(problems, "problem"))));
+    details.extend((count > 1).then(|| format!("{} are listed below.", fmt::plural(count, "problem"))));
     details.extend(rejection.map(|error| if is_unsupported(error) { NOT_VLTAVA } else { NOT_ALLOWED }.to_owned()));
     Verdict { tone, sentence, detail: details.join(" "), findings }
 }
 
-/// The findings, and a sentence with its detail if writes have stopped.
+/// The findings, and a sentence with its detail if writes fail.
 async fn examine_cluster(
     context: &Context,
     survey: &Survey,
     quorum: Result<&QuorumDescription, &AdminError>,
 ) -> (Vec<Finding>, Option<(String, String)>) {
     let unfit = health::fitness::unfit(survey.responses());
-    let mut snapshot = Snapshot { brokers: brokers(survey), unfit, ..Snapshot::default() };
+    let (cluster_id, voters) = (survey.cluster.cluster_id.clone(), quorum.ok().map(Voters::of));
+    let mut snapshot = Snapshot { cluster_id, voters, brokers: brokers(survey), unfit, ..Snapshot::default() };
     let down: Vec<i32> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
     let mut found = match quorum {
-        Ok(quorum) => checks::voter_findings(&Voters::of(quorum)),
+        Ok(_) => checks::quorum_findings(&snapshot),
         Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => vec![no_quorum(error, STYLE)],
         Err(error) if down.is_empty() => vec![no_quorum(error, STYLE).cause("no controller responds as the leader")],
-        Err(error) => vec![no_quorum(error, STYLE).cause(format!("{} down", named_are("node", &down)))],
+        Err(error) => {
+            let finding = no_quorum(error, STYLE).cause(format!("{} down", named_are("node", &down)));
+            vec![with_stopped_voters(&context.admin(), &snapshot, finding).await]
+        }
     };
     found.extend(health::alerts::findings(survey.responses()));
     // The brokers' metadata can differ for a moment. The one that knows of most problems decides.
@@ -114,30 +125,50 @@ async fn examine_cluster(
         found.extend(add_topics(context, &mut snapshot, report, others, quorum.is_ok()).await);
     }
     let findings = checks::faults(&snapshot, STYLE).into_iter().chain(found).collect();
-    (health::conditions::without_duplicates(findings), stopped_writes(context, &snapshot, &down, quorum.is_ok()))
+    let total = survey.responses().map(|(_, it)| usize::try_from(it.status.partition_count).unwrap_or(0)).max();
+    let stopped = stopped_writes(&snapshot, total.unwrap_or(0), |topic| context.config().is_internal(topic));
+    (health::conditions::without_duplicates(findings), stopped)
 }
 
-fn stopped_writes(context: &Context, snapshot: &Snapshot, down: &[i32], has_quorum: bool) -> Option<(String, String)> {
+/// The headline and its detail if writes fail in some of the cluster's `total` partitions.
+fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) -> bool) -> Option<(String, String)> {
+    let has_quorum = snapshot.voters.is_some();
+    let mut down: Vec<i32> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
     // While there is a quorum, a broker that does not respond is fenced within seconds, or only the console misses it.
-    let unreachable = if has_quorum { &[] } else { down };
-    let stopped =
-        snapshot.partitions.iter().filter(|it| writes::obstacle(it.leader, &it.isr, it.min_isr, unreachable).is_some());
-    let mut topics: Vec<&str> = stopped.map(|it| &*it.key.topic).collect();
-    let partitions = fmt::plural(topics.len(), "partition");
-    topics.shared_sort_by_key(|topic| (context.config().is_internal(topic), *topic));
-    topics.dedup();
-    let cause = match (has_quorum, down) {
+    let unreachable = if has_quorum { Vec::new() } else { down.clone() };
+    let is_stopped = |it: &&Partition| writes::obstacle(it.leader, &it.isr, it.min_isr, &unreachable).is_some();
+    let stopped: Vec<&Partition> = snapshot.partitions.iter().filter(is_stopped).collect();
+    down.retain(|id| !has_quorum || stopped.iter().any(|it| it.replicas.contains(id)));
+    let cause = match (has_quorum, &down[..]) {
         (true, []) => "too few replicas are in sync".to_owned(),
-        (true, _) => format!("{} down", named_are("broker", down)),
+        (true, _) => format!("{} down", named_are("broker", &down)),
         (false, []) => "the controller quorum has no leader".to_owned(),
-        (false, _) => format!("without {}, the controller quorum has no leader", named("node", down)),
+        (false, _) => format!("without {}, the controller quorum has no leader", named("node", &down)),
     };
-    let detail = match &topics[..] {
-        [] if unreachable.is_empty() || !snapshot.partitions.is_empty() => return None,
-        [] => "No partition with a replica on such a node accepts writes with acks=all.".to_owned(),
-        _ => format!("Writes with acks=all fail in at least {partitions}, of {}.", some_of(&topics)),
+    if stopped.is_empty() {
+        let detail = "No partition with a replica on such a node accepts writes with acks=all.";
+        let is_unknown = !unreachable.is_empty() && snapshot.partitions.is_empty();
+        return is_unknown.then(|| (format!("Writes may fail: {cause}."), detail.to_owned()));
+    }
+
+    // With an unreachable broker the snapshot has the healthy topics too, so it stands for the cluster.
+    let has_unreachable = snapshot.brokers.values().any(|it| matches!(it.liveness, Liveness::Unreachable(_)));
+    let compared = if !has_quorum && has_unreachable { snapshot.partitions.len() } else { total };
+    let is_everywhere = stopped.len() >= compared;
+    let is_sample = !has_quorum || snapshot.topic_configs.len() >= MAX_EXAMINED_TOPICS as usize;
+    let bound = if is_sample && stopped.len() < total { "at least " } else { "" };
+    let sentence = match is_everywhere {
+        true => format!("Writes have stopped: {cause}."),
+        false => {
+            let all = fmt::plural(total.max(snapshot.partitions.len()), "partition");
+            format!("Writes fail in {bound}{} of {all}: {cause}.", fmt::count(stopped.len()))
+        }
     };
-    Some((format!("Writes have stopped: {cause}."), detail))
+    let mut topics: Vec<&str> = stopped.iter().map(|it| &*it.key.topic).collect();
+    topics.shared_sort_by_key(|topic| (is_internal(topic), *topic));
+    topics.dedup();
+    let partitions = fmt::plural(stopped.len(), "partition");
+    Some((sentence, format!("Writes with acks=all fail in at least {partitions}, of {}.", some_of(&topics))))
 }
 
 fn all_is_well(context: &Context) -> String {
@@ -194,4 +225,21 @@ fn directory(reported: &ReportedDir) -> (String, Result<LogDir, AdminError>) {
         }),
     };
     (reported.path.to_string(), directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_have_stopped_only_if_no_partition_accepts_them() {
+        let mut snapshot = Snapshot::example(4, &[(&[3], &[], 1)]);
+        snapshot.voters = Some(Voters::example(&[true]));
+        for id in [3, 4] {
+            snapshot.brokers.get_mut(&id).unwrap().liveness = Liveness::Fenced;
+        }
+        let headline = |total| stopped_writes(&snapshot, total, |_| false).unwrap().0;
+        assert_eq!(headline(7), "Writes fail in 1 of 7 partitions: broker 3 is down.");
+        assert_eq!(headline(1), "Writes have stopped: broker 3 is down.");
+    }
 }

@@ -1,6 +1,7 @@
 //! What the headers of a dead letter say, whether a share group or Connect has written it.
 
 use serde::Serialize;
+use types::TopicPartition;
 use vltava_client::{ConsumerRecord, IsolationLevel};
 
 use super::filter::Filter;
@@ -10,6 +11,7 @@ use super::slots::{self, Kind};
 use super::source::{Scope, Source};
 use super::view::View;
 use crate::frame::{Context, Error, Form, url};
+use crate::pages::Position;
 
 /// How the headers of a share group's dead letter start, and those of Connect's.
 pub(super) const SHARE_PREFIX: &str = "__dlq.errors.";
@@ -35,6 +37,8 @@ pub(crate) struct DeadLetter {
     pub(super) identity: Identity,
     /// Set by [`original::verify`] if another record now has the original's offset.
     pub(crate) warning: Option<String>,
+    /// Set by [`original::verify`] and [`original::mark_gone`] if the original's topic or offset does not exist.
+    pub(crate) is_gone: bool,
 }
 
 impl DeadLetter {
@@ -60,7 +64,12 @@ impl DeadLetter {
             has_copy: prefix == CONNECT_PREFIX || redrive::Letter(record).copy().is_some(),
             identity: if prefix == SHARE_PREFIX { Identity::of(record) } else { Identity::default() },
             warning: None,
+            is_gone: false,
         })
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        Some((TopicPartition::new(self.topic.clone(), self.partition?), self.offset?))
     }
 
     /// The label and the link of the original record.

@@ -11,9 +11,11 @@ use vltava_client::{Admin, ConfigResource, ConsumerRecord, DescribeConfigs, Isol
 
 use super::dead_letter::DeadLetter;
 use super::reader::Event;
+use super::row::Row;
 use super::source::{Scope, Source};
 use super::view::View;
 use crate::frame::{Context, Error, Form};
+use crate::pages::{self, Position};
 
 /// What a share group's dead letter knows about its original.
 #[derive(Clone, Debug, Default)]
@@ -55,14 +57,25 @@ fn hash(parts: [&Option<Bytes>; 2]) -> u64 {
     hasher.finish()
 }
 
-/// Sets the warning of each letter whose offset has another record now.
+/// Marks the letters in a list whose original is deleted. It reads no record.
+pub(super) async fn mark_gone(admin: &Admin, rows: &mut [Row]) {
+    let positions: BTreeSet<Position> = rows.iter().filter_map(|row| row.dead_letter.as_ref()?.position()).collect();
+    let absent = pages::absent_records(admin, positions).await;
+    for letter in rows.iter_mut().filter_map(|row| row.dead_letter.as_deref_mut()) {
+        letter.is_gone = letter.position().is_some_and(|it| absent.contains(&it));
+    }
+}
+
+/// Sets the warning of each letter whose offset has another record now, and marks those whose original is deleted.
 pub(super) async fn verify(context: &Context, mut letters: Vec<&mut DeadLetter>) {
-    letters.retain(|it| it.group.is_some());
     let topics: BTreeSet<String> = letters.iter().map(|it| it.topic.clone()).collect();
     let all = async {
         for topic in &topics {
-            // If the topic cannot be read, the link leads to that error and not to a wrong record.
-            _ = verify_topic(context, topic, &mut letters).await;
+            // If an existing topic cannot be read, the link leads to that error and not to a wrong record.
+            let verified = verify_topic(context, topic, &mut letters).await;
+            if verified.is_err_and(|error| error.status == axum::http::StatusCode::NOT_FOUND) {
+                letters.iter_mut().filter(|it| it.topic == *topic).for_each(|it| it.is_gone = true);
+            }
         }
     };
     if tokio::time::timeout(context.config().timeout, all).await.is_err() {
@@ -75,10 +88,12 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
     let extent = source.extent(Scope::default()).await?;
     let ids = topic_ids(&source.admin, topic).await;
     let mut offsets: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
-    for (partition, offset) in
-        letters.iter().filter(|it| it.topic == topic).filter_map(|it| it.partition.zip(it.offset))
-    {
-        if extent.ranges.get(&partition).is_some_and(|range| range.contains(&offset)) {
+    for letter in letters.iter_mut().filter(|it| it.topic == topic) {
+        let Some((partition, offset)) = letter.partition.zip(letter.offset) else { continue };
+        let Some(range) = extent.ranges.get(&partition) else { continue };
+        letter.is_gone = !range.contains(&offset);
+        // Only a share group's letters identify their original.
+        if !letter.is_gone && letter.group.is_some() {
             offsets.entry(partition).or_default().insert(offset);
         }
     }

@@ -16,6 +16,7 @@ use super::source::{self, Scope, Source};
 use super::transactions::Transactions;
 use super::view::{DECODER_FIELDS, View};
 use crate::frame::{Context, Error, Form, Link, Outcome, fmt, url};
+use crate::pages::Pages;
 
 const MAX_SHOWN_HEADERS: usize = 200;
 
@@ -32,6 +33,8 @@ struct Page {
     /// The list, with the same decoders.
     #[serde(skip)]
     list: Link,
+    #[serde(skip)]
+    pages: Pages,
     form: Form,
 }
 
@@ -59,6 +62,7 @@ impl Page {
                 .collect(),
             is_masked: has_masks || source.view.mask.is_some(),
             list: source.view.link(""),
+            pages: Pages::default(),
             form: form.or("topic", &source.topic),
         }
     }
@@ -89,6 +93,8 @@ pub(super) async fn show(context: Context) -> Outcome {
     let (source, record, has_masks) = read(&context).await?;
     let mut page = Page::new(&source, &record, has_masks, Form::default()).await;
     super::original::verify(&context, Vec::from_iter(page.row.dead_letter.as_deref_mut())).await;
+    let group = page.row.dead_letter.as_ref().and_then(|letter| letter.group.clone());
+    page.pages = Pages::find(&context, Default::default(), group.into_iter().collect()).await;
     context.page(&page.title(), &page)
 }
 

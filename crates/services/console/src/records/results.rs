@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use serde::Serialize;
+use vltava_client::Admin;
 
 use super::cursor::{self, Cursor};
 use super::query::Query;
@@ -52,6 +53,7 @@ pub(super) struct Results {
 
 /// The scan for the page that a query selects.
 pub(super) struct Pager {
+    admin: Admin,
     query: Query,
     extent: Extent,
     direction: Direction,
@@ -71,15 +73,17 @@ impl Pager {
             (*partition, if direction == Direction::Older { offsets.start..*at } else { *at..offsets.end })
         });
         let matcher = Matcher::new(&source, query.filter.clone(), query.scope);
+        let admin = source.admin.clone();
         let mut scan = Scan::new(source, matcher, ranges.collect(), direction, PAGE_SIZE);
         scan.failures = extent.failures.clone();
-        Pager { query, extent, direction, start, total_offsets: scan.unread(), scan }
+        Pager { admin, query, extent, direction, start, total_offsets: scan.unread(), scan }
     }
 
     /// What the scan has found so far.
     pub(super) async fn results(&mut self, is_complete: bool) -> Result<Results, Error> {
         let mut rows = self.scan.rows().await;
         self.scan.failures.check_access()?;
+        super::original::mark_gone(&self.admin, &mut rows).await;
         if self.direction != self.query.order {
             rows.reverse();
         }

@@ -67,7 +67,9 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
             // The time may have ended during a fetch. Its records are here now, and must not count as skipped.
             scan.run(Duration::ZERO).await;
         }
-        let round = Round { view: &query.view, rows: scan.rows().await, skipped_offsets: scan.remaining() };
+        let mut rows = scan.rows().await;
+        super::original::mark_gone(&source.admin, &mut rows).await;
+        let round = Round { view: &query.view, rows, skipped_offsets: scan.remaining() };
         scan.failures.check_access()?;
         seen.extend(extent.ranges.iter().map(|(partition, offsets)| (*partition, offsets.end)));
         let warnings = Some(scan.warnings().join(" "));

@@ -37,19 +37,24 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     eventually("every node is safe to stop", safe).await;
 
     cluster.kill(3).await;
-    let sentence = async || browser.json("/").await["health"]["sentence"].clone();
-    eventually("the cause is named", async || sentence().await == "Partitions are under-replicated: broker 3 is down.")
-        .await;
+    let has_effects = async || {
+        let html = browser.html("/").await;
+        html.contains("Broker 3 is down.") && html.contains("Effect</span> Partitions are under-replicated")
+    };
+    eventually("the cause is named", has_effects).await;
     cluster.await_metadata().await;
     let overview = browser.json("/").await;
     assert_eq!((&overview["running_brokers"], &overview["partitions"]), (&json!(2), &json!(1)));
     assert!(browser.html("/clients").await.contains("The clients of broker 3"));
+    assert!(overview["graphs"]["notes"][0].as_str().unwrap().contains("lack broker 3"), "{overview}");
+    assert!(overview["missing"].to_string().contains("lack broker 3"), "{overview}");
     let events = browser.html("/operations?q=election+orders-0").await;
     assert!(events.contains("Leadership moved from broker 3") && events.contains("Broker 3 was fenced"), "{events}");
     let (nodes, health) = tokio::join!(browser.json("/operations/safe-to-stop"), browser.html("/operations/health"));
     assert_eq!(column(&nodes["nodes"], "is_safe"), [false, false, true]);
     assert_eq!(column(&nodes["nodes"][0]["findings"], "check"), ["under-min-isr", "quorum-majority"]);
-    assert!(health.contains("is not healthy") && health.contains("<code>vltava cluster drain 3</code>"), "{health}");
+    assert!(health.contains("is not healthy") && health.contains("<code>vltava format --cluster-id="), "{health}");
+    assert!(health.contains("how-to/replace-a-machine.md") && !health.contains("cluster drain"), "{health}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,8 +161,10 @@ async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     eventually("the cause is named", names_quorum).await;
     let says =
         async |path: &str, text: &str| eventually(text, async || browser.get(path).await.text.contains(text)).await;
-    says("/", "Writes have stopped: without nodes 2, 3, the controller quorum has no leader.").await;
+    says("/", "Writes fail in at least 1 of 2 partitions: without nodes 2, 3, the controller quorum has no leader.")
+        .await;
     says("/", "at least 1 partition, of orders.").await;
+    says("/", "Start nodes 2, 3;").await;
     says("/topics/orders", "Writes have stopped.").await;
     let stopped = async || column(&browser.json("/topics").await["topics"], "without_writes") == [0, 1];
     eventually("only the replicated topic is marked", stopped).await;

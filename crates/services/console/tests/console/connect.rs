@@ -191,4 +191,6 @@ async fn without_a_worker_the_page_names_the_keys() {
     let (_broker, browser) = support::open().await;
     assert!(browser.html("/connect").await.contains("vltava.connect.listener="));
     assert_eq!(browser.get("/create-connector").await.status, 404);
+    // Conditions and dead letters link to this page.
+    assert!(browser.html("/connect/archive").await.contains("only what the brokers know"));
 }

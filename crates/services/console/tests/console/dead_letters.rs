@@ -151,10 +151,16 @@ async fn a_dead_letter_does_not_link_to_another_record_at_its_offset() {
         assert_eq!(shows(&format!("/records/dlq.jobs/0/{offset}"), text).await, (false, true), "{text}");
         assert_eq!(shows("/groups/workers/dead-letters", text).await, (true, true), "{text}");
     }
+    assert_eq!(shows("/records/dlq.jobs", ">deleted<").await, (true, false));
     delete_topic(&broker, &browser, "jobs").await;
+    assert_eq!(shows("/records/dlq.jobs", ">deleted<").await, (false, true));
     create_topic(&admin(&broker), "jobs", 1).await;
     browser.submit("/records/jobs/produce", &[("value", "old")]).await;
     assert_eq!(shows("/records/dlq.jobs/0/0", "the topic was recreated").await, (false, true));
+
+    assert!(shows("/groups/workers/dead-letters", "All records of").await.1);
+    delete_topic(&broker, &browser, "dlq.jobs").await;
+    assert!(!shows("/groups/workers/dead-letters", "All records of").await.1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,90 @@
+//! Which topics, groups and records have a page. Conditions, connectors and headers also name those that are deleted, not
+//! created yet, or hidden from the user, and a link to one would lead to an error.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use types::{ErrorCode, Offset, TopicPartition};
+use vltava_client::{Admin, IsolationLevel, OffsetSpec};
+
+use crate::frame::Context;
+
+/// A group without a coordinator delays a page for this long, and gets no link.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The names that the user can open.
+#[derive(Debug, Default)]
+pub(crate) struct Pages {
+    topics: BTreeSet<String>,
+    groups: BTreeSet<String>,
+}
+
+impl Pages {
+    pub(crate) async fn find(context: &Context, topics: BTreeSet<String>, groups: BTreeSet<String>) -> Pages {
+        let admin = context.admin().within(TIMEOUT);
+        let mut pages = Pages::default();
+        if !topics.is_empty() {
+            let described = admin.describe_topics(topics).await;
+            pages.topics.extend(described.into_iter().filter_map(|(name, it)| it.is_ok().then_some(name)));
+        }
+        if !groups.is_empty() {
+            let described = admin.describe_groups(groups).await;
+            pages.groups.extend(described.into_iter().filter_map(|(id, it)| it.is_ok().then_some(id)));
+        }
+        pages
+    }
+
+    pub(crate) async fn of_topics(context: &Context, topics: BTreeSet<String>) -> Pages {
+        Pages::find(context, topics, BTreeSet::new()).await
+    }
+
+    pub(crate) fn has_topic(&self, name: impl AsRef<str>) -> bool {
+        self.topics.contains(name.as_ref())
+    }
+
+    pub(crate) fn has_group(&self, id: impl AsRef<str>) -> bool {
+        self.groups.contains(id.as_ref())
+    }
+}
+
+/// Where a record is.
+pub(crate) type Position = (TopicPartition, Offset);
+
+/// The positions whose topic, partition or offset does not exist. One that cannot be checked is not among them.
+pub(crate) async fn absent_records(admin: &Admin, mut positions: BTreeSet<Position>) -> BTreeSet<Position> {
+    if positions.is_empty() {
+        return positions;
+    }
+    let admin = admin.within(TIMEOUT);
+    let names: BTreeSet<String> = positions.iter().map(|it| it.0.topic.to_string()).collect();
+    let topics = admin.describe_topics(names).await;
+
+    let mut absent = BTreeSet::new();
+    positions.retain(|position| {
+        let found = match topics.get(&*position.0.topic) {
+            Some(Ok(topic)) => topic.partitions.iter().find(|it| it.partition == position.0.partition),
+            Some(Err(error)) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => None,
+            _ => return false,
+        };
+        if found.is_none() {
+            absent.insert(position.clone());
+        }
+        // A request for a partition without a leader would wait for its timeout.
+        found.is_some_and(|it| it.leader.is_some())
+    });
+
+    let specs = |spec: OffsetSpec| -> Vec<_> { positions.iter().map(|it| (it.0.clone(), spec)).collect() };
+    let (earliest, latest) = (specs(OffsetSpec::Earliest), specs(OffsetSpec::Latest));
+    let (starts, ends) = tokio::join!(
+        admin.list_offsets(earliest, IsolationLevel::ReadUncommitted),
+        admin.list_offsets(latest, IsolationLevel::ReadUncommitted),
+    );
+    for (partition, offset) in positions {
+        let start = starts.get(&partition).and_then(|it| it.as_ref().ok()?.offset);
+        let end = ends.get(&partition).and_then(|it| it.as_ref().ok()?.offset);
+        if start.is_some_and(|it| offset < it) || end.is_some_and(|it| offset >= it) {
+            absent.insert((partition, offset));
+        }
+    }
+    absent
+}

@@ -1,0 +1,150 @@
+//! The remedies whose commands depend on the state of the cluster. Each is whole, and the cluster accepts it as it is
+//! now.
+
+use types::{NodeId, TopicPartition};
+
+use crate::snapshot::{Partition, Snapshot};
+
+/// Where the packages and the manual keep a node's configuration.
+pub const NODE_FILE: &str = "/etc/vltava/server.properties";
+/// A command names at most this many partitions.
+const MAX_NAMED_PARTITIONS: usize = 20;
+
+/// How a new machine takes the place of a lost node.
+pub fn replacement(snapshot: &Snapshot, id: NodeId) -> String {
+    // The new voter of a dynamic quorum starts as an observer. Health then names the commands that make it a voter.
+    let is_dynamic_voter = snapshot.voters.as_ref().is_some_and(|it| it.contains(id) && it.is_dynamic());
+    let flag = if is_dynamic_voter { " --no-initial-controllers" } else { "" };
+    let command = format_command(snapshot, flag);
+    format!(
+        "give a new machine its configuration with node.id={id}, run `{command}` there as the node's user, and start it"
+    )
+}
+
+/// With `=`, because a cluster id may start with a hyphen.
+fn format_command(snapshot: &Snapshot, flag: &str) -> String {
+    format!("vltava format --cluster-id={} --config {NODE_FILE}{flag}", snapshot.cluster_id)
+}
+
+pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
+    let replicas = || snapshot.partitions.iter().filter(|it| it.replicas.contains(&id));
+    let Some(voters) = &snapshot.voters else {
+        // Its disk may have the only copy of committed metadata.
+        return "start it; do not replace its machine or its disk while the quorum has no leader".to_owned();
+    };
+    if replicas().next().is_none() && snapshot.hidden_partitions == 0 && !voters.contains(id) {
+        return format!("start it, or remove it with `vltava cluster unregister {id}`");
+    }
+    let reason = match replicas().any(|it| it.leader.is_none()) {
+        true => ", because it may have the only copy of records in partitions without a leader",
+        false => "",
+    };
+    format!("start it{reason}; if it is lost for good, {}", replacement(snapshot, id))
+}
+
+pub(crate) fn failed_disk(snapshot: &Snapshot) -> String {
+    let command = format_command(snapshot, " --ignore-formatted");
+    format!(
+        "stop the broker, repair the disk and start the broker, which then fetches its replicas again; a new disk first \
+         needs `{command}` on that node, as the node's user"
+    )
+}
+
+pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId) -> String {
+    let remedy = format!(
+        "enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
+         `vltava logdirs describe --broker {id}`, which deletes their oldest records"
+    );
+    let brokers = snapshot.alive().len();
+    let can_move = snapshot.partitions.iter().any(|it| it.replicas.contains(&id) && it.replicas.len() < brokers);
+    match can_move && can_rebalance(snapshot) {
+        true => format!("{remedy}; `vltava cluster rebalance --dry-run` shows whether other brokers can take replicas"),
+        false => remedy,
+    }
+}
+
+pub(crate) fn rebalance(snapshot: &Snapshot) -> &'static str {
+    match can_rebalance(snapshot) {
+        true => "run `vltava cluster rebalance`",
+        false => "rebalance the cluster when all brokers run and all partitions have a leader",
+    }
+}
+
+fn can_rebalance(snapshot: &Snapshot) -> bool {
+    let is_available = |it: &Partition| it.leader.is_some() && it.replicas.iter().all(|id| snapshot.is_alive(*id));
+    snapshot.voters.is_some() && snapshot.partitions.iter().all(is_available)
+}
+
+/// An unclean election in these partitions and no others.
+pub(crate) fn unclean_election(partitions: &[TopicPartition]) -> String {
+    let named = partitions.iter().take(MAX_NAMED_PARTITIONS).map(|it| format!("{}:{}", it.topic, it.partition));
+    let command = format!("vltava partitions elect --unclean {}", positional(named.collect()));
+    let scope = match partitions.len() > MAX_NAMED_PARTITIONS {
+        true => format!(" of the first {MAX_NAMED_PARTITIONS} partitions"),
+        false => String::new(),
+    };
+    format!("`{command}` elects the best running replica{scope}, and may lose records")
+}
+
+/// How a partition gets one replica more than `min.insync.replicas`.
+pub(crate) fn redundancy(snapshot: &Snapshot, partition: &Partition) -> String {
+    let TopicPartition { topic, partition: number } = &partition.key;
+    let needed = snapshot.configured_min_isr(topic).max(partition.replicas.len()) + 1;
+    let spare = snapshot.alive().into_iter().filter(|id| {
+        let is_cordoned = snapshot.brokers[id].directories.values().flatten().any(|it| it.is_cordoned);
+        !partition.replicas.contains(id) && !is_cordoned
+    });
+    let replicas: Vec<NodeId> = partition.replicas.iter().copied().chain(spare).take(needed).collect();
+    if replicas.len() < needed || !replicas.iter().all(|id| snapshot.is_alive(*id)) {
+        return format!("add replicas when {needed} brokers run, including their own, or lower min.insync.replicas");
+    }
+    let ids: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
+    let assignment = positional(vec![format!("{topic}:{number}={}", ids.join(","))]);
+    format!("add replicas to each, as with `vltava partitions reassign {assignment}`, or lower min.insync.replicas")
+}
+
+/// A topic's name needs no quotes, but it may start with a hyphen.
+fn positional(arguments: Vec<String>) -> String {
+    let separator = if arguments.iter().any(|it| it.starts_with('-')) { "-- " } else { "" };
+    format!("{separator}{}", arguments.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot::Liveness;
+    use crate::voters::Voters;
+
+    #[test]
+    fn lost_node_is_formatted_with_the_clusters_id_and_only_while_there_is_a_quorum() {
+        let mut snapshot = Snapshot::example(3, &[(&[1, 2, 3], &[1, 2], 2)]);
+        snapshot.cluster_id = "-abc".to_owned();
+        assert!(!stopped_broker(&snapshot, 3).contains('`'));
+
+        let mut voters = Voters::example(&[true, true, false]);
+        snapshot.voters = Some(voters.clone());
+        let remedy = stopped_broker(&snapshot, 3);
+        assert!(remedy.contains("`vltava format --cluster-id=-abc --config /etc/vltava/server.properties`"));
+        assert!(remedy.contains("node.id=3") && !remedy.contains("drain"), "{remedy}");
+
+        voters.members[0].directory_id = "AAAAAAAAAAEAAAAAAAAAAQ".parse().unwrap();
+        snapshot.voters = Some(voters);
+        assert!(stopped_broker(&snapshot, 3).contains(" --no-initial-controllers`"));
+        assert!(stopped_broker(&snapshot, 4).contains("`vltava cluster unregister 4`"));
+    }
+
+    #[test]
+    fn replicas_are_added_only_on_running_brokers() {
+        let mut snapshot = Snapshot::example(3, &[(&[2], &[2], 1)]);
+        snapshot.topic_configs.insert("t".to_owned(), [("min.insync.replicas".to_owned(), "2".to_owned())].into());
+        assert!(redundancy(&snapshot, &snapshot.partitions[0]).contains("`vltava partitions reassign t:0=2,1,3`"));
+        snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
+        assert!(!redundancy(&snapshot, &snapshot.partitions[0]).contains('`'));
+    }
+
+    #[test]
+    fn unclean_election_names_its_partitions() {
+        let remedy = unclean_election(&[TopicPartition::new("a", 1), TopicPartition::new("-b", 0)]);
+        assert!(remedy.starts_with("`vltava partitions elect --unclean -- a:1 -b:0`"), "{remedy}");
+    }
+}
