@@ -10,7 +10,7 @@ use conditions::table::nodes::CONTROLLER_FAILING;
 use metadata::controller::{AlterPartition, AlterPartitionTopic, IsrMember, NewPartitionState, PartitionState};
 use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command};
-use observe::{Seldom, info_up_to};
+use observe::{PartitionList, Seldom, info_up_to};
 use replicas::cluster::Cluster;
 use replicas::metrics::Replication;
 use replicas::partition::{Partition, Partitions};
@@ -23,8 +23,10 @@ use crate::controller_link::ControllerLink;
 
 /// Partitions in one request.
 const MAX_PARTITIONS: usize = 5_000;
-/// ISR changes per minute that are logged at INFO.
+/// Lines about ISR changes per minute at INFO.
 const MAX_LINES: u32 = 100;
+/// A follower catches up one partition after another. Its expansions within this time share a line.
+const SUMMARY_DELAY: Duration = Duration::from_secs(2);
 /// The pause after a request in which a change failed.
 const BACKOFF: Duration = Duration::from_millis(50);
 /// A follower that takes a partition out of its fetch session has this long to put it back.
@@ -33,6 +35,45 @@ const WITHDRAWAL_GRACE: Duration = Duration::from_millis(200);
 const CHECKS_PER_LAG_TIME: u32 = 8;
 
 type Changes = BTreeMap<(Uuid, i32), (Arc<Partition>, IsrChange)>;
+
+/// The accepted changes that are not logged at INFO yet.
+#[derive(Debug, Default)]
+struct Unlogged {
+    /// One for each reason, the oldest first.
+    summaries: Vec<Summary>,
+    /// The monotonic time at which to log them.
+    deadline: Option<Duration>,
+}
+
+#[derive(Debug)]
+struct Summary {
+    reason: IsrReason,
+    partitions: PartitionList,
+    smallest_isr: Vec<NodeId>,
+}
+
+impl Unlogged {
+    fn add(&mut self, reason: IsrReason, topic: &str, partition: i32, isr: &[NodeId], now: Duration) {
+        let known = self.summaries.iter().position(|summary| summary.reason == reason);
+        let index = known.unwrap_or_else(|| {
+            self.summaries.push(Summary { reason, partitions: PartitionList::default(), smallest_isr: isr.to_vec() });
+            self.summaries.len() - 1
+        });
+        let summary = &mut self.summaries[index];
+        summary.partitions.add(topic, partition);
+        if isr.len() < summary.smallest_isr.len() {
+            summary.smallest_isr = isr.to_vec();
+        }
+
+        // A shrink is logged at once, because its time helps to find the cause.
+        let deadline = if matches!(reason, IsrReason::CaughtUp(_)) { now + SUMMARY_DELAY } else { now };
+        self.deadline = Some(self.deadline.map_or(deadline, |earlier| earlier.min(deadline)));
+    }
+
+    fn take_due(&mut self, now: Duration) -> Vec<Summary> {
+        if self.deadline.is_some_and(|deadline| deadline <= now) { std::mem::take(self).summaries } else { Vec::new() }
+    }
+}
 
 /// Manages the ISRs of the partitions that this broker leads.
 #[derive(Debug)]
@@ -92,7 +133,8 @@ impl IsrManager {
     pub async fn send_changes(self: Arc<Self>, mut proposals: UnboundedReceiver<Arc<Partition>>) {
         let mut due = Vec::new();
         let mut retry = self.conditions.retry(Backoff::constant(BACKOFF));
-        while !due.is_empty() || proposals.recv_many(&mut due, MAX_PARTITIONS).await > 0 {
+        let mut unlogged = Unlogged::default();
+        while !due.is_empty() || self.receive(&mut proposals, &mut due, &mut unlogged).await {
             let room = MAX_PARTITIONS.saturating_sub(due.len());
             due.extend(std::iter::from_fn(|| proposals.try_recv().ok()).take(room));
             let pending = due.drain(..).filter_map(|partition| {
@@ -100,7 +142,9 @@ impl IsrManager {
                 Some(((partition.topic_id(), partition.number()), (partition, change)))
             });
             let mut changes: Changes = pending.collect();
-            match if changes.is_empty() { Ok(true) } else { self.send(&mut changes).await } {
+            let result = if changes.is_empty() { Ok(true) } else { self.send(&mut changes, &mut unlogged).await };
+            self.log(unlogged.take_due(self.clock.monotonic()));
+            match result {
                 Ok(true) => retry.succeeded(),
                 Ok(false) => {
                     retry.succeeded();
@@ -112,8 +156,34 @@ impl IsrManager {
         }
     }
 
+    /// Waits for proposals, and logs the summaries that become due meanwhile. Returns false if the channel is closed.
+    async fn receive(
+        &self,
+        proposals: &mut UnboundedReceiver<Arc<Partition>>,
+        due: &mut Vec<Arc<Partition>>,
+        unlogged: &mut Unlogged,
+    ) -> bool {
+        if let Some(deadline) = unlogged.deadline {
+            let wait = deadline.saturating_sub(self.clock.monotonic());
+            if let Some(received) = tasks::timeout(wait, proposals.recv_many(due, MAX_PARTITIONS)).await {
+                return received > 0;
+            }
+            self.log(std::mem::take(unlogged).summaries);
+        }
+        proposals.recv_many(due, MAX_PARTITIONS).await > 0
+    }
+
+    fn log(&self, summaries: Vec<Summary>) {
+        let now = self.clock.monotonic();
+        for Summary { reason, partitions, smallest_isr } in summaries {
+            let what = if matches!(reason, IsrReason::CaughtUp(_)) { "expanded the ISR" } else { "shrank the ISR" };
+            let (reason, names, partitions) = (reason.to_string(), partitions.to_string(), partitions.count());
+            info_up_to!(self.lines, MAX_LINES, now, target: "replication", partitions, reason, ?smallest_isr, names, "{what}");
+        }
+    }
+
     /// Sends one request. The changes that must be sent again stay in `changes`. Returns whether all were accepted.
-    async fn send(&self, changes: &mut Changes) -> Result<bool, ErrorCode> {
+    async fn send(&self, changes: &mut Changes, unlogged: &mut Unlogged) -> Result<bool, ErrorCode> {
         let command = Command::AlterPartition(self.command(changes));
         let result = self.controller.ask(command).await.and_then(|answer| match answer {
             Answer::AlterPartition(result) => result.map_err(|refusal| refusal.code),
@@ -128,7 +198,7 @@ impl IsrManager {
                 let code = match altered.result {
                     Ok(state) => {
                         accepted += 1;
-                        self.accept(&partition, &change, &state);
+                        self.accept(&partition, &change, &state, unlogged);
                         continue;
                     }
                     Err(refusal) => refusal.code,
@@ -152,7 +222,7 @@ impl IsrManager {
         Ok(accepted == asked)
     }
 
-    fn accept(&self, partition: &Arc<Partition>, change: &IsrChange, state: &PartitionState) {
+    fn accept(&self, partition: &Arc<Partition>, change: &IsrChange, state: &PartitionState, unlogged: &mut Unlogged) {
         // If the change completed a reassignment, the registration differs from the proposal, and the metadata says how.
         let is_as_proposed =
             state.isr.len() == change.isr.len() && change.isr.iter().all(|it| state.isr.contains(&it.0));
@@ -160,16 +230,15 @@ impl IsrManager {
             let now = self.clock.monotonic();
             partition.change_leader(|leader| leader.change_accepted(change, state.partition_epoch, now));
         }
-        let (counter, what) = match change.reason {
-            IsrReason::CaughtUp(_) => (&self.metrics.isr_expands, "expanded the ISR"),
-            IsrReason::Lagging(_) | IsrReason::Disconnected(_) | IsrReason::Withdrawn(_) => {
-                (&self.metrics.isr_shrinks, "shrank the ISR")
-            }
+        let counter = match change.reason {
+            IsrReason::CaughtUp(_) => &self.metrics.isr_expands,
+            IsrReason::Lagging(_) | IsrReason::Disconnected(_) | IsrReason::Withdrawn(_) => &self.metrics.isr_shrinks,
             IsrReason::Recovered => return,
         };
         counter.add(1);
-        let (now, reason) = (self.clock.monotonic(), change.reason.to_string());
-        info_up_to!(self.lines, MAX_LINES, now, target: "replication", %partition, isr = ?state.isr, reason, "{what}");
+
+        tracing::debug!(target: "replication", %partition, isr = ?state.isr, reason = %change.reason, "changed an ISR");
+        unlogged.add(change.reason, partition.topic_name(), partition.number(), &state.isr, self.clock.monotonic());
     }
 
     fn command(&self, changes: &Changes) -> AlterPartition {
@@ -193,5 +262,29 @@ impl IsrManager {
             }
         }
         AlterPartition { broker_id: self.node, broker_epoch, topics }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expansions_share_a_line_and_a_shrink_is_due_at_once() {
+        let at = Duration::from_millis;
+        let mut unlogged = Unlogged::default();
+        for partition in 0..1_000 {
+            let now = at(partition as u64);
+            unlogged.add(IsrReason::CaughtUp(3), "orders", partition, &[1, 2, 3], now);
+            assert!(unlogged.take_due(now).is_empty());
+        }
+        let counts: Vec<usize> = unlogged.take_due(SUMMARY_DELAY).iter().map(|it| it.partitions.count()).collect();
+        assert_eq!(counts, [1_000]);
+
+        unlogged.add(IsrReason::CaughtUp(3), "users", 0, &[1, 2, 3], at(5_000));
+        unlogged.add(IsrReason::Lagging(2), "users", 0, &[1, 3], at(5_001));
+        let reasons: Vec<IsrReason> = unlogged.take_due(at(5_001)).iter().map(|it| it.reason).collect();
+        assert_eq!(reasons, [IsrReason::CaughtUp(3), IsrReason::Lagging(2)]);
+        assert_eq!(unlogged.deadline, None);
     }
 }

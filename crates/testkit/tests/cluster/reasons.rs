@@ -62,7 +62,7 @@ async fn quorum_role_changes_are_logged() {
     let first = active_controller(&cluster).await;
     cluster.stop(first).await;
     wait_for_line(&[" quorum:", "from=Leader to=Resigned", "shutting down"]).await;
-    wait_for_line(&[" quorum:", "to=Leader", "voted for this node"]).await;
+    wait_for_line(&[" quorum:", "became the leader"]).await;
 }
 
 #[tokio::test]
@@ -77,13 +77,12 @@ async fn failover_of_many_partitions_is_logged_in_few_lines() {
 
     cluster.stop(1).await;
     wait_for_line(&[" metadata:", "fenced a broker", "controlled shutdown of broker 1"]).await;
-    wait_for_line(&[" metadata:", "elected a leader", "many-", "controlled shutdown of broker 1"]).await;
-    wait_for_line(&[" metadata:", "more partitions"]).await;
+    wait_for_line(&[" metadata:", "elected leaders", "many (", "controlled shutdown of broker 1"]).await;
+    wait_for_line(&[" metadata:", "changed ISRs", "many (", "controlled shutdown of broker 1"]).await;
     cluster.start(&[1]).await;
     let under_replicated = || cluster.metric(2, "kafka_server_replicamanager_underreplicatedpartitions");
     eventually("broker 1 is in every ISR", async || under_replicated() == Some(0.0)).await;
-    wait_for_line(&[&cluster.thread_name(2), " replication:", "expanded the ISR", "many-", "reason="]).await;
-    // The limit is 100 lines a minute, and the test may span two minutes of the clock.
-    assert!(count_lines(&["expanded the ISR", "many-"]) <= 200);
-    assert!(count_lines(&["changed an ISR", "many-"]) <= 200);
+    wait_for_line(&[&cluster.thread_name(2), " replication:", "expanded the ISR", "many", "follower 1 caught up"])
+        .await;
+    assert_eq!(count_lines(&["INFO", " metadata:", "partition=", "controlled shutdown of broker 1"]), 0);
 }

@@ -209,7 +209,7 @@ impl FailureDetector {
                 links.0.iter().filter(|(link, lasts)| **lasts && reported.1.0.get(link) != Some(&true))
             {
                 tracing::warn!(
-                    "broker {from} cannot reach broker {to}: check the network, and advertised.listeners of broker {to}"
+                    "broker {from} cannot reach broker {to}: unless broker {to} is down or paused, check the network and its advertised.listeners"
                 );
             }
             let is_due = epoch.is_some() && !(is_clear && links.0.is_empty());

@@ -355,7 +355,8 @@ impl Driver {
                 self.catch_up_to.get_or_insert(epoch_start_offset + 1);
             }
             Output::LostLeadership { epoch } => {
-                tracing::info!(target: "quorum", epoch, "no longer the leader of the metadata quorum");
+                // The change of the role is logged with its reason.
+                tracing::debug!(target: "quorum", epoch, "no longer the leader of the metadata quorum");
                 self.deactivate();
             }
             Output::LeaderChanged { epoch, leader_id } => {

@@ -1,15 +1,18 @@
 //! The controller's log lines (logger `metadata`): fencing, elections and ISR changes, each with its reason.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use metadata::image::{LeaderRecoveryState, Partition};
 use metadata::{Changes, ClusterImage, Command};
-use observe::{Seldom, info_up_to};
+use observe::{PartitionList, Seldom, info_up_to};
 use types::NodeId;
 
-/// Partitions that one decision logs by name at INFO. The others are logged at DEBUG, and counted in one line.
-const MAX_PARTITION_LINES: usize = 20;
+/// A decision that changes at most this many partitions has a line for each at INFO. A larger one has summaries.
+const MAX_PARTITION_LINES: usize = 3;
+/// Unclean elections of one decision that have their own line at INFO, however large the decision is.
+const MAX_UNCLEAN_LINES: usize = 20;
 /// Lines per minute at INFO about elections, and again about ISR changes. A broker that catches up causes many decisions.
 const MAX_LINES_PER_MINUTE: u32 = 100;
 
@@ -18,7 +21,40 @@ const MAX_LINES_PER_MINUTE: u32 = 100;
 pub(super) struct EventLog {
     elections: Seldom,
     isr_changes: Seldom,
-    summaries: Seldom,
+}
+
+/// A change of one partition's leader or ISR.
+struct Change<'a> {
+    kind: Kind,
+    topic: &'a str,
+    number: i32,
+    old: &'a Partition,
+    new: &'a Partition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Election,
+    UncleanElection,
+    Offline,
+    Isr,
+    /// The leader added followers that caught up, and logs that itself.
+    CatchUp,
+}
+
+impl Kind {
+    fn of(old: &Partition, new: &Partition, cause: Cause) -> Option<Kind> {
+        let is_catch_up =
+            matches!(cause, Cause::AlterPartition(_)) && old.isr.iter().all(|replica| new.isr.contains(replica));
+        Some(match new.leader {
+            _ if new.leader == old.leader && new.isr == old.isr => return None,
+            _ if new.leader == old.leader && is_catch_up => Kind::CatchUp,
+            _ if new.leader == old.leader => Kind::Isr,
+            types::NO_NODE => Kind::Offline,
+            _ if is_unclean_election(old, new) => Kind::UncleanElection,
+            _ => Kind::Election,
+        })
+    }
 }
 
 /// What led to a decision.
@@ -77,56 +113,91 @@ impl EventLog {
         }
         let changes = Changes::between(before, after);
         let reason = log_brokers(&changes, before, after, cause);
-        self.log_partitions(&changes, before, after, &reason, now);
+        let partitions = changed_partitions(&changes, before, after, cause);
+        self.log_partitions(&partitions, &reason, now);
+        self.log_summaries(&partitions, &reason, now);
     }
 
-    fn log_partitions(
-        &self,
-        changes: &Changes,
-        before: &ClusterImage,
-        after: &ClusterImage,
-        reason: &str,
-        now: Duration,
-    ) {
-        let (mut changed, mut unclean, mut offline) = (0, 0, 0);
-        for change in &changes.topics {
-            let Some((old, new)) = before.topic_by_id(change.id).zip(after.topic_by_id(change.id)) else { continue };
-            for number in &change.partitions {
-                let Some((old, new)) = old.partitions.get(number).zip(new.partitions.get(number)) else { continue };
-                let (lines, what) = match new.leader {
-                    _ if new.leader == old.leader && new.isr == old.isr => continue,
-                    _ if new.leader == old.leader => (&self.isr_changes, "changed an ISR"),
-                    types::NO_NODE => {
-                        offline += 1;
-                        (&self.elections, "a partition has no leader")
-                    }
-                    _ if is_unclean_election(old, new) => {
-                        unclean += 1;
-                        (&self.elections, "elected a leader from outside the ISR; records may be lost")
-                    }
-                    _ => (&self.elections, "elected a leader"),
-                };
-                changed += 1;
-                let (partition, leader, epoch) = (format!("{}-{number}", change.name), new.leader, new.leader_epoch);
-                if changed <= MAX_PARTITION_LINES {
-                    info_up_to!(lines, MAX_LINES_PER_MINUTE, now, target: "metadata", partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
-                } else {
-                    tracing::debug!(target: "metadata", partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
+    /// Logs a line for each partition, at DEBUG if a summary covers it.
+    fn log_partitions(&self, changes: &[Change<'_>], reason: &str, now: Duration) {
+        let is_small = changes.len() <= MAX_PARTITION_LINES;
+        let mut unclean = 0;
+        for &Change { kind, topic, number, old, new } in changes {
+            let (lines, what, is_info) = match kind {
+                Kind::Election => (&self.elections, "elected a leader", is_small),
+                Kind::UncleanElection => {
+                    unclean += 1;
+                    let what = "elected a leader from outside the ISR; records may be lost";
+                    (&self.elections, what, unclean <= MAX_UNCLEAN_LINES)
                 }
+                Kind::Offline => (&self.elections, "a partition has no leader", is_small),
+                Kind::Isr => (&self.isr_changes, "changed an ISR", is_small),
+                Kind::CatchUp => (&self.isr_changes, "changed an ISR", false),
+            };
+
+            let (partition, leader, epoch) = (format!("{topic}-{number}"), new.leader, new.leader_epoch);
+            if is_info {
+                info_up_to!(lines, MAX_LINES_PER_MINUTE, now, target: "metadata", partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
+            } else {
+                tracing::debug!(target: "metadata", partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
             }
         }
-        if changed > MAX_PARTITION_LINES {
-            let partitions = changed - MAX_PARTITION_LINES;
-            info_up_to!(self.summaries, MAX_LINES_PER_MINUTE, now, target: "metadata", partitions, reason, "changed the leader or ISR of more partitions");
-        }
-        // No limit may hide these two.
-        if unclean > 0 {
-            tracing::warn!(target: "metadata", partitions = unclean, reason, "unclean leader election");
-        }
-        if offline > 0 {
-            tracing::warn!(target: "metadata", partitions = offline, reason, "partitions went offline");
+    }
+
+    /// Logs one line for each kind of change.
+    fn log_summaries(&self, changes: &[Change<'_>], reason: &str, now: Duration) {
+        for kind in [Kind::Election, Kind::Isr, Kind::UncleanElection, Kind::Offline] {
+            let of_kind = || changes.iter().filter(move |change| change.kind == kind);
+            let Some(smallest_isr) = of_kind().map(|change| &change.new.isr).min_by_key(|isr| isr.len()) else {
+                continue;
+            };
+
+            let mut names = PartitionList::default();
+            let mut leaders = BTreeMap::<NodeId, usize>::new();
+            for change in of_kind() {
+                names.add(change.topic, change.number);
+                *leaders.entry(change.new.leader).or_default() += 1;
+            }
+
+            let (partitions, names) = (names.count(), names.to_string());
+            match kind {
+                // No limit may hide these two.
+                Kind::UncleanElection => {
+                    tracing::warn!(target: "metadata", partitions, reason, names, "unclean leader election");
+                }
+                Kind::Offline => {
+                    tracing::warn!(target: "metadata", partitions, reason, names, "partitions went offline");
+                }
+                Kind::Election if changes.len() > MAX_PARTITION_LINES => {
+                    info_up_to!(self.elections, MAX_LINES_PER_MINUTE, now, target: "metadata", partitions, reason, per_leader = ?leaders, ?smallest_isr, names, "elected leaders");
+                }
+                Kind::Isr if changes.len() > MAX_PARTITION_LINES => {
+                    info_up_to!(self.isr_changes, MAX_LINES_PER_MINUTE, now, target: "metadata", partitions, reason, ?smallest_isr, names, "changed ISRs");
+                }
+                Kind::Election | Kind::Isr | Kind::CatchUp => {}
+            }
         }
     }
+}
+
+/// The partitions whose leader or ISR differs between the images.
+fn changed_partitions<'a>(
+    changes: &'a Changes,
+    before: &'a ClusterImage,
+    after: &'a ClusterImage,
+    cause: Cause,
+) -> Vec<Change<'a>> {
+    let mut changed = Vec::new();
+    for topic in &changes.topics {
+        let Some((old, new)) = before.topic_by_id(topic.id).zip(after.topic_by_id(topic.id)) else { continue };
+        for &number in &topic.partitions {
+            let Some((old, new)) = old.partitions.get(&number).zip(new.partitions.get(&number)) else { continue };
+            if let Some(kind) = Kind::of(old, new, cause) {
+                changed.push(Change { kind, topic: &topic.name, number, old, new });
+            }
+        }
+    }
+    changed
 }
 
 /// Logs the changes of brokers, and returns the reason for the changes of partitions.

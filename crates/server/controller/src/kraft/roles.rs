@@ -34,6 +34,7 @@ enum Trigger {
 pub(super) struct Step {
     role: RoleName,
     epoch: LeaderEpoch,
+    leader: Option<NodeId>,
     trigger: Trigger,
 }
 
@@ -50,7 +51,7 @@ impl Step {
             Input::Writable(_) => Trigger::Disk,
             _ => Trigger::Other,
         };
-        Step { role: machine.role(), epoch: machine.epoch(), trigger }
+        Step { role: machine.role(), epoch: machine.epoch(), leader: machine.leader_id(), trigger }
     }
 
     /// Logs a line if the step changed the role or the epoch. A sole voter has no elections to explain.
@@ -65,10 +66,23 @@ impl Step {
         }
         let has_lost_quorum = out.iter().any(|output| matches!(output, Output::Alarm(Alarm::QuorumLost(_))));
         let (reason, leader) = (self.reason(role, epoch, has_lost_quorum), machine.leader_id());
-        if role == self.role {
+        // The driver warns of a lost quorum.
+        if has_lost_quorum || self.is_routine(role, epoch, leader) {
+            tracing::debug!(target: "quorum", from = %self.role, to = %role, epoch, leader, reason, "took a step of an election");
+        } else if role == self.role {
             info_up_to!(lines, MAX_LINES, now, target: "quorum", %role, epoch, leader, reason, "entered a new epoch of the metadata quorum");
         } else {
             info_up_to!(lines, MAX_LINES, now, target: "quorum", from = %self.role, to = %role, epoch, leader, reason, "changed its role in the metadata quorum");
+        }
+    }
+
+    /// INFO is for why an election starts or fails, and why a leader steps down. The driver logs the result.
+    fn is_routine(&self, role: RoleName, epoch: LeaderEpoch, leader: Option<NodeId>) -> bool {
+        match role {
+            _ if self.role == RoleName::Leader => false,
+            RoleName::Candidate | RoleName::Leader => true,
+            RoleName::Follower => (epoch, leader) != (self.epoch, self.leader),
+            _ => matches!(self.trigger, Trigger::Vote),
         }
     }
 

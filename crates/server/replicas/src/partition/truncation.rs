@@ -52,7 +52,11 @@ impl Partition {
         self.report_lost_acks(from);
         if self.log_end() < from {
             self.note_truncation(directory);
-            tracing::info!(target: "replication", partition = %self, from, to = self.log_end(), "truncated records that the leader does not have");
+            // A former leader may truncate every partition that it led. Records that may be committed have a condition.
+            const MAX_LINES: u32 = 10;
+            static LINES: observe::Seldom = observe::Seldom::new();
+            let now = self.context.clock.monotonic();
+            observe::info_up_to!(LINES, MAX_LINES, now, target: "replication", partition = %self, from, to = self.log_end(), "truncated records that the leader does not have");
         }
         result.map(drop)
     }
