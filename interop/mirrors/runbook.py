@@ -1,4 +1,4 @@
-"""Runs the commands of docs/how-to/disaster-recovery.md on two clusters, and mirrors schemas and a tiered topic."""
+"""Runs the commands of the standby's pages on two small clusters, and mirrors schemas and a tiered topic."""
 
 import re
 import urllib.request
@@ -6,16 +6,15 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-from harness.cluster import HEALTH, cluster
+from harness.cluster import cluster
 from harness.environment import VLTAVA
 from harness.expectations import expect_equal, expect_in
-from harness.pages import Shell, steps
+from harness.pages import Shell
 from harness.ports import reserve_address
 from harness.topics import await_leaders
 from harness.waiting import TIMEOUT_SECONDS, wait_for
+from mirrors.standby_pages import Commands, without_security
 from mirrors.support import await_end, batches, client_file, describe, run, vltava
-
-PAGE = "how-to/disaster-recovery.md"
 
 
 def page(address: str) -> str:
@@ -24,24 +23,24 @@ def page(address: str) -> str:
 
 
 def check_runbook(folder: Path) -> Iterator[str]:
-    prepare, rehearse, rejoin, fail_over, accept, go_back, promote, recover, protect = steps(PAGE)
-    terminal = Shell(folder, {}, lambda text: text.replace("cluster health", " ".join(HEALTH)))
+    pages = Commands()
+    terminal = Shell(folder, {}, without_security)
     shell = terminal.run
-    with (closing(terminal), cluster("primary", folder, {"log.dirs": folder / "data"}) as primary,
+    with (closing(terminal), cluster("primary", folder, {}) as primary,
           cluster("standby", folder, {}) as standby):
         client_file(primary, "primary")
         client_file(standby, "standby")
         vltava(primary, "topics create orders")
         vltava(primary, "produce orders", lines="a\nb\nc\n")
         expect_equal("the first record", vltava(primary, "consume orders --group billing --count 1"), "a\n")
-        expect_in("1 group with offsets", shell(prepare))
+        expect_in("1 group with offsets", shell(pages.prepare))
         await_end(standby, "primary", "orders", 3)
         wait_for("the group", lambda: re.search(r"orders +0 +1 ", vltava(standby, "groups describe")))
         expect_in("mirror 'primary'", vltava(standby, "produce orders", code=1, lines="early\n"))
         yield "the standby has the records and the group, and names the mirror to a producer"
 
-        shell(rehearse)
-        expect_in("rejoined", shell(rejoin))
+        shell(pages.rehearse)
+        expect_in("rejoined", shell(pages.rejoin))
         wait_for("the copy", lambda: describe(standby, "primary")["orders"]["state"] == "mirroring")
         yield "the standby follows again after a rehearsal"
 
@@ -49,29 +48,29 @@ def check_runbook(folder: Path) -> Iterator[str]:
         vltava(primary, "produce orders", lines="unmirrored\n")
         wait_for("the lag", lambda: describe(standby, "primary")["orders"]["lag"] == 1)
         primary.brokers[0].kill()
-        output = shell(fail_over)
+        output = shell(pages.fail_over)
         expect_in("may be lost: 1 record seen", output)
         vltava(standby, "produce orders", lines="d\n")
         expect_equal("the standby's records", vltava(standby, "consume orders --group billing --count 3"), "b\nc\nd\n")
         expect_in("are suspended", output)
-        expect_in("has records of orders that are not here", shell(accept))
+        expect_in("has records of orders that are not here", shell(pages.accept))
         expect_equal("the suspension", "suspended" in vltava(standby, "mirrors describe primary"), False)
         yield "a failover reports the loss, and the group continues"
 
         primary.brokers[0].start()
         await_leaders(primary, "orders")
         vltava(primary, "topics create retired")
-        output = shell(go_back)
+        output = shell(pages.go_back)
         expect_in("save and truncate 1 record", output)
         expect_in("topic retired exists only here", output)
         expect_in("`vltava topics delete retired`", vltava(primary, "mirrors promote standby --dry-run", code=1))
         vltava(primary, "topics delete retired")
-        shell(promote)
+        shell(pages.promote)
         vltava(primary, "produce orders", lines="e\n")
         expect_equal("the group's next record", vltava(primary, "consume orders --group billing --count 1"), "e\n")
-        expect_in("1 record sent", shell(recover))
-        expect_in("continue the existing topic", shell(protect))
-        await_end(standby, "primary", "orders", 8)
+        expect_in("1 record sent", shell(pages.resend))
+        expect_in("continue the existing topic", shell(pages.protect))
+        wait_for("the saved record", lambda: "unmirrored" in vltava(standby, "consume orders"))
         for nodes in (primary, standby):
             records = vltava(nodes, "consume orders")
             expect_equal(f"the records of the {nodes.name}", records, "a\nb\nc\nd\ne\nunmirrored\n")

@@ -1,7 +1,7 @@
-//! The tagged fields in which Vltava's mirror messages travel.
+//! The tagged fields in which Vltava's mirror messages travel, and those for the records that a failback saves.
 
-use crate::tags::{MIRROR_REQUEST_TAG, MIRROR_TASK_TAG, MIRROR_UPDATE_TAG};
-use crate::{DecodeError, Message, Reader, UnknownTags};
+use crate::tags::{MIRROR_REQUEST_TAG, MIRROR_TASK_TAG, MIRROR_UPDATE_TAG, SAVED_COPY_TAG};
+use crate::{CopyReport, CopyRequest, DecodeError, Message, Reader, UnknownTags};
 use crate::{MirrorReport, MirrorRequest, MirrorResponse, MirrorTask, MirrorUpdate};
 
 /// A message that travels in a tagged field of another one.
@@ -52,4 +52,12 @@ impl Tagged for MirrorReport {
 
 impl Tagged for MirrorUpdate {
     const TAG: u32 = MIRROR_UPDATE_TAG;
+}
+
+impl Tagged for CopyRequest {
+    const TAG: u32 = SAVED_COPY_TAG;
+}
+
+impl Tagged for CopyReport {
+    const TAG: u32 = SAVED_COPY_TAG;
 }

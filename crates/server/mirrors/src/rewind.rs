@@ -5,14 +5,10 @@ use std::sync::Arc;
 
 use replicas::mirror_state::{Rewind, StoreStep};
 use replicas::partition::{Mirrored, Partition};
-use storage::{LogDirectory, StorageError, Truncation};
+use storage::{LogDirectory, SavedCopy, StorageError, Truncation};
 use types::{NO_NODE, Offset};
 
 use super::rejoin::DISCARDED_ENDS;
-
-/// A file in the copy that starts with a split transaction. `vltava log resend` leaves out that copy's other records,
-/// because the cluster still has them.
-const SPLIT: &str = "vltava-split-transaction";
 
 /// Has this replica still to truncate or to save records for the current failback?
 pub(super) fn awaits_rewind(partition: &Partition) -> bool {
@@ -103,11 +99,11 @@ fn save_from(
                  space and run `vltava mirrors resume`, or raise vltava.log.truncated.max.bytes and restart the broker");
             return Ok(false);
         }
-        if from < common_end
-            && let Err(error) = directory.disk().write_durably(&copy.join(SPLIT), b"")
-        {
+        // Either file shows that this was a failback. Of a split copy, `vltava log resend` sends only the transactions.
+        let marker = if from < common_end { SavedCopy::SPLIT } else { SavedCopy::FAILBACK };
+        if let Err(error) = directory.disk().write_durably(&copy.join(marker), b"") {
             tracing::error!(%partition, copy = %copy.display(), %error,
-                "cannot complete the copy of a split transaction; `vltava mirrors resume` tries again");
+                "cannot complete the copy of the records that a failback truncates; `vltava mirrors resume` tries again");
             return Ok(false);
         }
         tracing::warn!(%partition, from, log_end, copy = %copy.display(),

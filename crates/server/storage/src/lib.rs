@@ -59,8 +59,8 @@ mod segment;
 mod threads;
 
 pub use directory::{
-    FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, Run, ScanFile, Stray, Truncation,
-    load_all, settle_duplicates,
+    CopyPosition, FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, Run, SavedCopy, ScanFile,
+    Stray, Truncation, load_all, settle_duplicates,
 };
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};

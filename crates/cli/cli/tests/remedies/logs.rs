@@ -43,8 +43,13 @@ async fn truncated_records_are_read_and_dismissed_by_the_commands() {
     operator.run("echo in-its-place | vltava produce t");
     cluster.start(&[1]).await;
     let condition = operator.wait_for("truncated-committed").await;
-    let output = operator.run_all_commands(&condition);
+    assert!(condition["cause"].as_str().unwrap().contains("unclean election"), "{condition}");
+
+    let dump = format!("vltava log dump --records {}", condition["subject"]["path"].as_str().unwrap());
+    let output = operator.run(&dump);
     assert!(output.contains("acknowledged") && !output.contains("on-both"), "{output}");
+    let output = operator.run_all_commands(&condition);
+    assert!(output.contains("1 record sent; copies deleted: 1 of 1"), "{output}");
     operator.wait_until_cleared("truncated-committed").await;
     assert_eq!(operator.run("vltava consume t"), "on-both\nin-its-place\nacknowledged\n");
 }
@@ -162,4 +167,88 @@ async fn follower_names_the_leader_that_it_cannot_reach() {
     cluster.replication_proxy(1).resume();
     operator.wait_until_cleared("leader-unreachable").await;
     operator.run("echo second | vltava produce t && vltava cluster health --wait 120 --ignore disk-low,disk-full");
+}
+
+/// Makes a copy of `TOPIC-0` as a truncation would. The partition keeps its records.
+fn save_copy(operator: &Operator, data: &std::path::Path, topic: &str) -> std::path::PathBuf {
+    let copy = data.join(format!("{topic}-0.{}-stray", "ab".repeat(16)));
+    operator.run(&format!("cp -r {} {}", data.join(format!("{topic}-0")).display(), copy.display()));
+    operator.run(&format!("echo truncated.to=0 > {}/vltava-truncated-committed", copy.display()));
+    copy
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resend_through_a_broker_is_authorized_and_deletes_only_the_copies_that_it_has_sent() {
+    let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let mut node = start_node(&[authorizer, ("allow.everyone.if.no.acl.found", "true")]).await;
+    let operator = Operator::of(node.address());
+    operator.run("vltava topics create t other && echo value | vltava produce t && echo own | vltava produce other");
+    node.stop();
+    let copy = save_copy(&operator, &node.data(), "t");
+    let other = save_copy(&operator, &node.data(), "other");
+    node.start().await;
+    operator.wait_for("truncated-committed").await;
+
+    let resend = "vltava log resend --only t";
+    let acl = |flags: &str| operator.run(&format!("vltava acls add --principal User:ANONYMOUS {flags}"));
+    let is_denied = async |flags: &str, text: &str| {
+        eventually("the request is denied", async || {
+            let output = operator.try_run(&format!("{resend} {flags}"));
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(text)
+        })
+        .await;
+    };
+
+    // Only the cluster knows what the first run has sent.
+    assert!(operator.run(&format!("vltava log resend {}", copy.display())).contains("1 record sent"));
+    operator.run(&format!("rm {}/vltava-resent", copy.display()));
+    assert!(operator.run(&format!("{resend} --delete")).contains("0 records sent; copies deleted: 1 of 1"));
+    assert_eq!(operator.run("vltava consume t"), "value\nvalue\n");
+    assert_eq!((copy.exists(), other.exists()), (false, true));
+
+    save_copy(&operator, &node.data(), "t");
+    acl("--operation all --topic t");
+    acl("--operation read,delete --topic t --deny");
+    is_denied("--dry-run", "needs Read on the topic t").await;
+    is_denied("--discard", "needs Delete on the topic t").await;
+    acl("--operation alter --cluster --deny");
+    is_denied("--discard", "needs Alter on the cluster").await;
+    assert!(copy.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resend_rejects_what_could_repeat_or_revive_records_and_names_the_way_on() {
+    let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let mut node = start_node(&[authorizer, ("allow.everyone.if.no.acl.found", "true")]).await;
+    let operator = Operator::of(node.address());
+    for topic in ["old", "gone", "local"] {
+        operator.run(&format!("vltava topics create {topic} && echo value | vltava produce {topic}"));
+    }
+    node.stop();
+    let [old, gone, local] = ["old", "gone", "local"].map(|topic| save_copy(&operator, &node.data(), topic));
+    operator.run(&format!("echo time.ms=1 >> {}/vltava-truncated-committed", old.display()));
+    node.start().await;
+    operator.wait_for("truncated-committed").await;
+    let is_rejected = async |flags: &str, text: &str| {
+        eventually("the copy is rejected", async || {
+            let output = operator.try_run(&format!("vltava log resend {flags}"));
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(text)
+        })
+        .await;
+    };
+
+    is_rejected(&old.display().to_string(), "--allow-old").await;
+    assert!(operator.run("vltava log resend --only old --allow-old").contains("1 record sent"));
+    assert_eq!(operator.run("vltava consume old"), "value\nvalue\n");
+
+    operator.run("vltava topics delete gone && vltava topics create gone && echo new | vltava produce gone");
+    is_rejected("--only gone --delete", "a deleted topic").await;
+    assert!(gone.exists());
+    assert_eq!(operator.run("vltava consume gone"), "new\n");
+
+    operator.run("vltava acls add --principal User:ANONYMOUS --operation all --group '*' --deny");
+    is_rejected(&format!("{} --dry-run", local.display()), "--local-progress").await;
+    for sent in ["1 record sent", "0 records sent"] {
+        assert!(operator.run(&format!("vltava log resend {} --local-progress", local.display())).contains(sent));
+    }
 }

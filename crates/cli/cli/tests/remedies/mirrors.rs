@@ -172,8 +172,9 @@ async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte
             pair.source_node.data().display()
         ));
         let dump: Value = serde_json::from_str(&dump).unwrap();
-        let mut last =
-            dump["files"].as_array().unwrap().last().unwrap()["entries"].as_array().unwrap().last().unwrap().clone();
+        // The marker of the command's transaction follows the record with the key `k`.
+        let entries = dump["files"].as_array().unwrap().last().unwrap()["entries"].as_array().unwrap();
+        let mut last = entries.iter().rfind(|it| it["key_base64"] == "aw==").unwrap().clone();
         last["offset"].take();
         last
     };
@@ -183,6 +184,11 @@ async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte
     std::fs::write(&file, format!("bootstrap.servers={}\n", pair.target_node.address())).unwrap();
     pair.source.run(&format!("vltava mirrors create back --source {} --truncate", file.display()));
     pair.source.run("vltava mirrors promote back --idle 0");
+    eventually("the cause is the failback", async || {
+        let condition = pair.source.wait_for("truncated-committed").await;
+        condition["cause"].as_str().is_some_and(|it| it.starts_with("a failback"))
+    })
+    .await;
     let resend = format!("vltava log resend {} --json", pair.source_node.data().display());
     for (flags, succeeds, records) in [("", false, 1), ("--allow-compacted", true, 1), ("--allow-compacted", true, 0)] {
         let output = pair.source.try_run(&format!("{resend} {flags}"));

@@ -1,4 +1,4 @@
-//! `vltava log …`: files of a log directory, read offline.
+//! `vltava log …`: files of a log directory, read offline, and the records that brokers have saved.
 
 pub mod control_records;
 pub mod described;

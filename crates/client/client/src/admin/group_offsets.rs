@@ -19,6 +19,8 @@ use crate::together::Boxed;
 const NAMES_UNTIL: i16 = 9;
 /// The first version of OffsetFetch that asks for several groups.
 const GROUPS_SINCE: i16 = 8;
+/// The first version of OffsetFetch with `require_stable`.
+const STABLE_SINCE: i16 = 7;
 
 impl Admin {
     /// The committed offsets of a group, for these partitions or (`None`) for all that it has committed. A partition without
@@ -28,19 +30,31 @@ impl Admin {
         group: &str,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError> {
-        self.list_group_offsets_boxed(group, partitions).await
+        self.list_group_offsets_boxed(group, partitions, false).await
+    }
+
+    /// As [`Admin::list_group_offsets`], but a partition whose offset is in an unfinished transaction fails with
+    /// UNSTABLE_OFFSET_COMMIT (Kafka's `requireStable`).
+    pub async fn list_stable_group_offsets(
+        &self,
+        group: &str,
+        partitions: Option<&[TopicPartition]>,
+    ) -> Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError> {
+        self.list_group_offsets_boxed(group, partitions, true).await
     }
 
     fn list_group_offsets_boxed<'a>(
         &'a self,
         group: &'a str,
         partitions: Option<&'a [TopicPartition]>,
+        is_stable: bool,
     ) -> Boxed<'a, Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError>> {
         Box::pin(async move {
             let call = Call::new("list_group_offsets", coordinator_moves).at_most(NAMES_UNTIL).keys_per_request(1);
             let build = |groups: &[String], version| {
                 let topics = partitions.map(by_topic);
                 let group_id: Str = groups.first().map(Into::into).unwrap_or_default();
+                let require_stable = is_stable && version >= STABLE_SINCE;
                 if version >= GROUPS_SINCE {
                     let topics = topics.map(|topics| {
                         let topics = topics.into_iter();
@@ -53,7 +67,7 @@ impl Admin {
                             .collect()
                     });
                     let groups = vec![Group { group_id, topics, ..Group::default() }];
-                    return Ok(OffsetFetchRequest { groups, ..OffsetFetchRequest::default() });
+                    return Ok(OffsetFetchRequest { groups, require_stable, ..OffsetFetchRequest::default() });
                 }
                 let topics = topics.map(|topics| {
                     let topics = topics.into_iter();
@@ -65,7 +79,7 @@ impl Admin {
                         })
                         .collect()
                 });
-                Ok(OffsetFetchRequest { group_id, topics, ..OffsetFetchRequest::default() })
+                Ok(OffsetFetchRequest { group_id, topics, require_stable, ..OffsetFetchRequest::default() })
             };
             self.for_group(call, group, build, |response: wire::OffsetFetchResponse| {
                 let mut found: Each<TopicPartition, Option<CommittedOffset>> = BTreeMap::new();

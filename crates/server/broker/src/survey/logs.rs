@@ -11,6 +11,9 @@ use replicas::partition::LaterStart;
 use storage::{LogDirectory, StorageError, Stray, Truncation};
 use types::TopicPartition;
 
+const FAILBACK: &str = "a failback removed them, because the other cluster had not copied them before its failover; \
+                        they can be sent again once the failback's mirror is promoted";
+
 fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
     kind.because(cause).partition(&name.topic, name.partition)
 }
@@ -29,7 +32,8 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
             Some(Truncation::Unplaced) => &JOURNAL_UNPLACED,
             Some(Truncation::Refetched) | None => &STRAY_LOG,
         };
-        about(kind, &stray.partition, kind.usual_cause).path(stray.path.display())
+        let cause = if stray.is_from_failback { FAILBACK } else { kind.usual_cause };
+        about(kind, &stray.partition, cause).path(stray.path.display())
     });
     let corrupt = |path: PathBuf| CORRUPT_JOURNAL.because(CORRUPT_JOURNAL.usual_cause).path(path.display());
     let found: Vec<Condition> = found.chain(journals.into_iter().flatten().map(corrupt)).collect();

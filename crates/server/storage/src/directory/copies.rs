@@ -13,7 +13,7 @@ use batch::BatchView;
 use runtime::{FileSlice, Open};
 use types::{NO_EPOCH, Offset, TopicPartition, Uuid, canary};
 
-use super::LogDirectory;
+use super::{LogDirectory, SavedCopy};
 use crate::error::StorageError;
 use crate::format::partition_metadata;
 use crate::inspect::{BatchFile, Found};
@@ -45,7 +45,7 @@ pub enum Truncation {
 }
 
 impl Truncation {
-    const ALL: [Truncation; 5] = [
+    pub(super) const ALL: [Truncation; 5] = [
         Truncation::Committed,
         Truncation::Unconfirmed,
         Truncation::Refetched,
@@ -53,7 +53,7 @@ impl Truncation {
         Truncation::Unplaced,
     ];
 
-    fn note(self) -> &'static str {
+    pub(super) fn note(self) -> &'static str {
         match self {
             Truncation::Committed => "vltava-truncated-committed",
             Truncation::Unconfirmed => "vltava-truncated-unconfirmed",
@@ -76,6 +76,8 @@ pub struct Stray {
     pub truncation: Option<Truncation>,
     /// The size of its segment files.
     pub bytes: u64,
+    /// A failback has made it. Earlier versions marked only the copy of a split transaction.
+    pub is_from_failback: bool,
 }
 
 /// The size limit of the copies in one log directory.
@@ -106,7 +108,8 @@ impl LogDirectory {
             let files = self.disk.list(&path).ok().filter(|files| !files.is_empty())?;
             let truncation = Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.note()));
             let bytes = files.iter().filter(|file| file.name.ends_with(".log")).map(|file| file.length).sum();
-            Some(Stray { path, partition, truncation, bytes })
+            let is_from_failback = files.iter().any(|it| it.name == SavedCopy::FAILBACK || it.name == SavedCopy::SPLIT);
+            Some(Stray { path, partition, truncation, bytes, is_from_failback })
         });
         Ok(strays.collect())
     }
@@ -168,14 +171,23 @@ impl LogDirectory {
             }
         }
 
-        // The copy is durable, so what replaces it must be too. After the rename, a start finishes the removal.
+        // The copy is durable, so what replaces it must be too.
         log.sync()?;
-        let id = Uuid::from_bytes(runtime::random_bytes());
-        let deleted = self.path.join(names::deleted_directory(&stray.partition, id));
-        let removed = self.disk.rename(&stray.path, &deleted).and_then(|()| self.disk.remove_dir_all(&deleted));
-        removed.map_err(|error| StorageError::io("remove", &stray.path, error))?;
+        self.remove_copy(&stray.path, &stray.partition)?;
         tracing::info!(copy = %stray.path.display(), "removed a copy of batches that the replica has again");
         Ok(true)
+    }
+
+    /// Removes a copy in this directory. After a crash it is whole or gone, because a start finishes the removal.
+    pub fn remove_copy(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
+        debug_assert_eq!(path.parent(), Some(self.path.as_path()));
+        let failed = |error| StorageError::io("remove", path, error);
+        let id = Uuid::from_bytes(runtime::random_bytes());
+        let deleted = self.path.join(names::deleted_directory(partition, id));
+
+        self.disk.rename(path, &deleted).map_err(failed)?;
+        self.disk.sync_dir(&self.path).map_err(failed)?;
+        self.disk.remove_dir_all(&deleted).map_err(failed)
     }
 
     /// Does the log have all intact batches of this file?
@@ -227,9 +239,10 @@ impl LogDirectory {
             Ok(())
         })?;
         budget.used += kept + OVERHEAD;
+        // `marks.split` says that only a copy with the file `SavedCopy::SPLIT` starts with a split transaction.
         let note = format!(
             "time.ms={}\ntruncated.to={from}\nlog.end.offset={end}\nhigh.watermark={high_watermark}\n\
-             kept.bytes={kept}\nomitted.bytes={omitted}\n",
+             kept.bytes={kept}\nomitted.bytes={omitted}\nmarks.split=true\n",
             self.clock.now_ms()
         );
         let identity = partition_metadata::encode(topic_id);

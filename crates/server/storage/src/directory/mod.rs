@@ -16,6 +16,7 @@ mod moves;
 mod progress;
 mod room;
 mod run;
+mod saved;
 mod scan_files;
 mod starts;
 
@@ -37,6 +38,7 @@ pub use many::LogDirectories;
 pub use moves::settle_duplicates;
 pub use room::RoomMarks;
 pub use run::Run;
+pub use saved::{CopyPosition, SavedCopy};
 pub use scan_files::ScanFile;
 
 use crate::error::DirectoryError;

@@ -7,6 +7,7 @@
 mod alerts;
 mod client_metrics;
 mod conditions;
+mod copies;
 mod groups;
 mod mirrors;
 mod page;
@@ -28,6 +29,9 @@ use self::page::Selection;
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
     if mirrors::is_requested(&request.unknown_tags) {
         return Box::pin(mirrors::handle(&context, &request.unknown_tags)).await;
+    }
+    if copies::is_requested(&request.unknown_tags) {
+        return Box::pin(copies::handle(&context, &request.unknown_tags)).await;
     }
     if let Some(code) = conditions::accept(&context, &request) {
         return DescribeActivityResponse { error_code: code.code(), ..DescribeActivityResponse::default() };
@@ -113,7 +117,8 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     ];
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
-    rows * NAMED_BYTES + offsets + conditions::response_bytes(node, request) + traffic_report::response_bytes(request)
+    let tagged = conditions::response_bytes(node, request) + copies::response_bytes(&request.unknown_tags);
+    rows * NAMED_BYTES + offsets + tagged + traffic_report::response_bytes(request)
 }
 
 fn status(node: &Node) -> Status {

@@ -1,0 +1,436 @@
+//! `vltava log resend [PATH…]`: produces the records that brokers saved before a truncation, each once.
+//!
+//! `places` finds and reads the copies, `saved` decides which of their batches are due, `merge` makes one log of a
+//! partition's copies, and `destination` stores its records together with the `progress`.
+
+mod destination;
+mod merge;
+mod places;
+mod progress;
+mod saved;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use runtime::Clock;
+use serde_json::{Value, json};
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, counted};
+use terminal::pairs::{default, set};
+use types::TopicPartition;
+use vltava_client::{Admin, ProducerConfig};
+
+use self::destination::{Target, Writer};
+use self::merge::{Counts, Destination};
+use self::places::{Listing, Places};
+use self::progress::Progress;
+use self::saved::{Listed, Saved};
+
+/// Produce truncated records again, with their keys, values, headers and timestamps.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Without a path, the command finds and reads the copies on all brokers. The cluster remembers what
+was sent, so each record is sent once, from whichever copy and in however many runs. Records of
+aborted and open transactions are left out. While a broker is down, the command sends what the
+others have, deletes nothing, and fails: run it again when the broker is back.
+
+Examples:
+  vltava log resend --dry-run                        count the saved records of all topics
+  vltava log resend --only orders --delete           send those of a topic, and delete their copies
+  vltava log resend --only orders --topic recovered  send them to another topic
+  vltava log resend --only totals --discard          delete the copies of a topic without sending
+  vltava log resend /data                            read the copies in a log directory"
+)]
+pub(super) struct Resend {
+    #[command(flatten)]
+    connect: Connect,
+    /// Log directories of this machine, or the copies in them, instead of all brokers.
+    #[arg(value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// Only the copies of these topics, separated by commas.
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Send to this topic instead of the original partitions.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Also send to compacted topics, where a record replaces any newer value of its key.
+    #[arg(long)]
+    allow_compacted: bool,
+    /// Also send copies that are older than the cluster's memory of what was sent (offsets.retention.minutes).
+    #[arg(long)]
+    allow_old: bool,
+    /// Keep the progress only in the copies, which needs no group and no transaction. Another broker's copies would
+    /// be sent again, so send each partition's from one broker only.
+    #[arg(long, requires = "paths")]
+    local_progress: bool,
+    /// Also take the brokers' copies of records that the partition may still have.
+    #[arg(long, conflicts_with = "paths")]
+    unconfirmed: bool,
+    /// Then delete each copy whose records have all been sent.
+    #[arg(long, conflicts_with = "paths")]
+    delete: bool,
+    /// Send nothing, and delete the copies of the topics of --only. Their records are lost.
+    #[arg(long, requires = "only", conflicts_with_all = ["paths", "delete", "topic"])]
+    discard: bool,
+    /// Count the records, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// What became of one copy.
+struct Row {
+    copy: Listed,
+    records: u64,
+    is_deleted: bool,
+}
+
+struct Run<'a> {
+    options: &'a Resend,
+    admin: &'a Admin,
+    places: Places<'a>,
+    /// Every broker has listed its copies.
+    is_complete: bool,
+    /// The cluster may have forgotten the progress of a copy that was made before this time.
+    expired_before_ms: i64,
+    report: Report,
+    rows: Vec<Row>,
+}
+
+impl Resend {
+    pub(super) fn run(self) -> Result<ExitCode, Failure> {
+        let local = (!self.paths.is_empty()).then(|| places::in_directories(&self.paths)).transpose()?;
+        let report = block_on(self.execute(local))?;
+        Ok(report.print(self.connect.json)?)
+    }
+
+    async fn execute(&self, local: Option<Listing>) -> Result<Report, Failure> {
+        let (admin, config) = self.clients()?;
+        let places = Places(&admin);
+        let Listing { copies, missing } = match local {
+            Some(listing) => listing,
+            None => places.on_brokers().await?,
+        };
+
+        let mut report = Report::new();
+        let advice = if self.delete { "no copy is deleted until then" } else { "no record is sent twice" };
+        for (broker, reason) in &missing {
+            let message = format!(
+                "cannot list its copies, which may have further records: {reason}; run the command again when that is \
+                 corrected ({advice})"
+            );
+            report.refuse("broker", broker, message);
+        }
+
+        let is_complete = missing.is_empty();
+        let expired_before_ms = Clock::system().now_ms().saturating_sub(destination::retention_ms(&admin).await);
+        let mut run =
+            Run { options: self, admin: &admin, places, is_complete, expired_before_ms, report, rows: Vec::new() };
+        for (topic, copies) in self.select(copies) {
+            if self.discard {
+                run.discard(copies).await;
+            } else if let Err(error) = run.send_topic(&config, &topic, &copies).await {
+                copies.iter().for_each(|copy| run.report.refuse("copy", copy, &error));
+            }
+        }
+        Ok(run.finish())
+    }
+
+    fn clients(&self) -> Result<(Admin, ProducerConfig), Failure> {
+        let mut settings = self.connect.settings(&[])?;
+        set(&mut settings.pairs, "acks", "all");
+        set(&mut settings.pairs, "enable.idempotence", "true");
+        set(&mut settings.pairs, "transactional.id", "");
+        // A batch that the topic once accepted may have been compressed.
+        default(&mut settings.pairs, "compression.type", "zstd");
+        for key in ["max.request.size", "buffer.memory"] {
+            default(&mut settings.pairs, key, &redrive::MAX_RECORD_BYTES.to_string());
+        }
+
+        let (config, warnings) =
+            ProducerConfig::from_properties(settings.pairs.clone()).map_err(|error| self.connect.explain(&error))?;
+        settings.warn(&warnings);
+        Ok((settings.admin(config.client.clone())?, config))
+    }
+
+    /// The copies that the flags select, by topic.
+    fn select(&self, copies: Vec<Listed>) -> BTreeMap<String, Vec<Listed>> {
+        let mut topics: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
+        for copy in copies {
+            let topic = copy.partition.topic.to_string();
+            if !self.only.is_empty() && !self.only.contains(&topic) {
+                continue;
+            }
+            if copy.is_unconfirmed && copy.broker.is_some() && !self.unconfirmed {
+                terminal::warn(&format!(
+                    "{copy} is left out, because the partition may still have its records; --unconfirmed includes it"
+                ));
+                continue;
+            }
+            topics.entry(topic).or_default().push(copy);
+        }
+        topics
+    }
+}
+
+impl Run<'_> {
+    async fn discard(&mut self, copies: Vec<Listed>) {
+        for copy in copies {
+            let is_deleted = self.delete(&copy).await;
+            self.rows.push(Row { copy, records: 0, is_deleted });
+        }
+    }
+
+    /// Returns true if the copy is gone.
+    async fn delete(&mut self, copy: &Listed) -> bool {
+        if self.options.dry_run {
+            return false;
+        }
+        let result = self.places.delete(copy).await;
+        result.map_err(|error| self.report.refuse("copy", copy, error)).is_ok()
+    }
+
+    async fn send_topic(&mut self, config: &ProducerConfig, topic: &str, copies: &[Listed]) -> Result<(), Failure> {
+        let (options, admin) = (self.options, self.admin);
+        let discard = format!("`vltava log resend --only {topic} --discard` deletes the copies");
+        if types::is_internal(topic) || topic == types::CLUSTER_METADATA {
+            terminal::warn(&format!("topic {topic} is left out, because it is internal; {discard}"));
+            return Ok(());
+        }
+        if options.topic.is_none() && destination::is_written_again(admin, topic).await {
+            terminal::warn(&format!(
+                "topic {topic} is left out, because its application writes these records again when it processes its \
+                 input; --topic sends them to another topic, and {discard}"
+            ));
+            return Ok(());
+        }
+
+        let name = options.topic.as_deref().unwrap_or(topic);
+        if !options.allow_compacted {
+            destination::check_not_compacted(admin, name).await?;
+        }
+        // An operator who names a path has chosen the copy, which may come from another cluster.
+        let keeps_partition = options.topic.is_none();
+        let id =
+            if keeps_partition && options.paths.is_empty() { destination::topic_id(admin, topic).await? } else { None };
+        let is_local = options.local_progress;
+        let writer =
+            if options.dry_run { None } else { Some(Writer::start(admin, config.clone(), topic, is_local).await?) };
+
+        let mut partitions: BTreeMap<&TopicPartition, Vec<&Listed>> = BTreeMap::new();
+        for copy in copies {
+            if copy.topic_id().zip(id.as_deref()).is_some_and(|(saved, current)| saved != current) {
+                let message = format!(
+                    "it belongs to a deleted topic of the same name: --topic sends its records to another topic, and \
+                     {discard}"
+                );
+                self.report.refuse("copy", copy, message);
+            } else {
+                partitions.entry(&copy.partition).or_default().push(copy);
+            }
+        }
+        for (origin, copies) in partitions {
+            let target = Target {
+                admin,
+                writer: writer.as_ref(),
+                origin,
+                topic: name,
+                keeps_partition,
+                is_local,
+                seen: RefCell::default(),
+                sent: Cell::new(0),
+            };
+            self.send_partition(&target, &copies).await;
+        }
+        Ok(())
+    }
+
+    async fn send_partition(&mut self, target: &Target<'_>, listed: &[&Listed]) {
+        let (copies, are_all_read) = self.scan(listed).await;
+        let result = match self.check_progress(target, &copies).await {
+            Ok(()) => merge::send(&self.places, target, target.topic, &copies).await,
+            Err(error) => Err(error),
+        };
+        terminal::end_progress();
+        let counts = match result {
+            Ok(counts) => counts,
+            Err(error) => {
+                copies.iter().for_each(|copy| self.report.refuse("copy", &copy.listed, &error));
+                return;
+            }
+        };
+
+        // The cluster's progress expires, and that in a copy does not. So the copies stay while an unmarked one may.
+        let are_all_marked = self.mark(target.topic, &copies, &counts).await;
+        let may_delete = self.options.delete && self.is_complete && are_all_read && are_all_marked;
+        for (copy, counts) in copies.into_iter().zip(counts) {
+            warn_about(&copy.listed, &counts);
+            let is_deleted = may_delete && counts.undecided == 0 && self.delete(&copy.listed).await;
+            self.rows.push(Row { copy: copy.listed, records: counts.sent, is_deleted });
+        }
+    }
+
+    /// Fails if the records could be sent a second time, because their progress cannot be stored or may have expired.
+    async fn check_progress(&self, target: &Target<'_>, copies: &[Saved]) -> Result<(), Failure> {
+        if self.options.dry_run {
+            return Ok(());
+        }
+        if target.is_local {
+            for listed in copies.iter().map(|it| &it.listed) {
+                self.places.mark(listed, target.topic, listed.sent_before(target.topic)).await?;
+            }
+            return Ok(());
+        }
+        if self.options.allow_old {
+            return Ok(());
+        }
+
+        // A marked copy of the same truncation restores the progress.
+        let is_marked = |copy: &Saved| {
+            let mut replicas =
+                copies.iter().filter(|it| it.listed.noted("truncated.to") == copy.listed.noted("truncated.to"));
+            replicas.any(|it| it.listed.sent_before(target.topic) > 0)
+        };
+        for copy in copies {
+            let Some((epoch, _)) = copy.epochs else { continue };
+            let is_old = (0..self.expired_before_ms).contains(&copy.listed.noted("time.ms"));
+            if is_old && !is_marked(copy) && target.progress(epoch).await? == Progress::default() {
+                return Err(Failure::new(format!(
+                    "{} is older than offsets.retention.minutes, so the cluster may have forgotten that another \
+                     broker's copy of its records was sent; if none was, add --allow-old",
+                    copy.listed
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the copies to send, and whether all could be read.
+    async fn scan(&mut self, listed: &[&Listed]) -> (Vec<Saved>, bool) {
+        let mut copies = Vec::new();
+        let mut failed = BTreeSet::new();
+        for &copy in listed {
+            match Saved::scan(&self.places, copy).await {
+                Ok(saved) => copies.push(saved),
+                Err(error) => {
+                    self.report.refuse("copy", copy, error);
+                    failed.insert(copy.broker);
+                }
+            }
+        }
+        // The broker's other copies of the partition may depend on the one that failed.
+        copies.retain(|it| !failed.contains(&it.listed.broker));
+
+        let is_wanted = |copy: &Saved| {
+            let mut named = copies.iter().filter(|it| !it.listed.is_neighbour);
+            !copy.listed.is_neighbour || named.any(|it| it.is_continued_by(copy) || copy.is_continued_by(it))
+        };
+        let wanted: Vec<bool> = copies.iter().map(is_wanted).collect();
+        let mut copies: Vec<Saved> = copies.into_iter().zip(wanted).filter(|it| it.1).map(|it| it.0).collect();
+
+        saved::link(&mut copies);
+        (copies, failed.is_empty())
+    }
+
+    /// Returns true if every copy says that it was sent.
+    async fn mark(&mut self, topic: &str, copies: &[Saved], counts: &[Counts]) -> bool {
+        let mut are_all_marked = true;
+        for (copy, counts) in copies.iter().zip(counts) {
+            let is_outdated = !self.options.dry_run && counts.next > copy.listed.sent_before(topic);
+            if is_outdated && let Err(error) = self.places.mark(&copy.listed, topic, counts.next).await {
+                self.report.refuse("copy", &copy.listed, format!("it is sent, but cannot be marked as sent: {error}"));
+                are_all_marked = false;
+            }
+        }
+        are_all_marked
+    }
+
+    fn finish(self) -> Report {
+        let Run { options, mut report, rows, .. } = self;
+        let total: u64 = rows.iter().map(|it| it.records).sum();
+        let deleted = rows.iter().filter(|it| it.is_deleted).count();
+        let table = if options.paths.is_empty() { by_partition(&rows) } else { by_copy(&rows) };
+        report.table(&table, "no records were sent");
+
+        let records = counted(total, "record");
+        let summary = match (options.dry_run, options.discard) {
+            (true, true) => format!("copies that would be deleted: {}", rows.len()),
+            (true, false) => format!("{records} would be sent"),
+            (false, _) if options.discard || options.delete => {
+                format!("{records} sent; copies deleted: {deleted} of {}", rows.len())
+            }
+            (false, _) if options.paths.is_empty() => format!("{records} sent; add --delete to delete the copies"),
+            (false, _) => format!("{records} sent; delete each copy on every broker that has it"),
+        };
+        if !rows.is_empty() {
+            report.line(summary);
+        }
+
+        report.set("executed", !options.dry_run);
+        report.set("copies", rows.iter().map(Row::to_json).collect::<Vec<_>>());
+        report.set("records", total);
+        report
+    }
+}
+
+impl Row {
+    fn to_json(&self) -> Value {
+        let Listed { partition, path, broker, .. } = &self.copy;
+        json!({
+            "topic": partition.topic.to_string(), "partition": partition.partition, "records": self.records,
+            "path": path.display().to_string(), "broker": broker, "deleted": self.is_deleted,
+        })
+    }
+}
+
+fn warn_about(copy: &Listed, counts: &Counts) {
+    let omitted_bytes = copy.noted("omitted.bytes");
+    if omitted_bytes > 0 {
+        terminal::warn(&format!("{copy} lacks its last {omitted_bytes} bytes"));
+    }
+    if counts.undecided > 0 {
+        terminal::warn(&format!(
+            "left out {} in {copy}, because no copy has the transaction's marker; --delete keeps this copy, and \
+             --discard deletes it",
+            counted(counts.undecided, "record")
+        ));
+    }
+}
+
+fn by_copy(rows: &[Row]) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "COPY"]);
+    for Row { copy, records, .. } in rows {
+        let partition = &copy.partition;
+        table.row([
+            partition.topic.to_string(),
+            partition.partition.to_string(),
+            records.to_string(),
+            copy.to_string(),
+        ]);
+    }
+    table
+}
+
+fn by_partition(rows: &[Row]) -> Table {
+    let mut partitions: BTreeMap<&TopicPartition, Vec<&Row>> = BTreeMap::new();
+    rows.iter().for_each(|row| partitions.entry(&row.copy.partition).or_default().push(row));
+
+    let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "BROKERS", "COPIES", "DELETED"]);
+    for (partition, rows) in partitions {
+        let brokers: BTreeSet<_> = rows.iter().filter_map(|it| it.copy.broker).collect();
+        table.row([
+            partition.topic.to_string(),
+            partition.partition.to_string(),
+            rows.iter().map(|it| it.records).sum::<u64>().to_string(),
+            brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+            rows.len().to_string(),
+            rows.iter().filter(|it| it.is_deleted).count().to_string(),
+        ]);
+    }
+    table
+}

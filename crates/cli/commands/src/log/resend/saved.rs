@@ -1,0 +1,229 @@
+//! One copy: its batches, and which of them are lost and committed.
+//!
+//! A failback saves the end of a log. If the failover split a transaction, it also saves a second copy from that
+//! transaction's start. The cluster still has that copy's other records, and the first copy has the marker. So the two
+//! are always sent together.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use batch::{BatchView, EndTransactionMarker, Header, Record, Records};
+use bytes::Bytes;
+use storage::CopyPosition;
+use terminal::exit::Failure;
+use types::{LeaderEpoch, NodeId, Offset, TopicPartition};
+
+use super::progress::Scope;
+
+/// What is known about a copy before it is read. See [`storage::SavedCopy`] for the fields.
+#[derive(Clone, Debug)]
+pub(super) struct Listed {
+    /// `None` for a directory of this machine.
+    pub(super) broker: Option<NodeId>,
+    pub(super) path: PathBuf,
+    pub(super) partition: TopicPartition,
+    pub(super) is_unconfirmed: bool,
+    pub(super) is_split: bool,
+    pub(super) note: String,
+    pub(super) progress: String,
+    /// The operator has not named it. It is sent only if it shares a transaction with a named copy.
+    pub(super) is_neighbour: bool,
+}
+
+fn value<'t>(lines: &'t str, key: &str) -> Option<&'t str> {
+    lines.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+}
+
+impl Listed {
+    /// A number in the note, or -1.
+    pub(super) fn noted(&self, key: &str) -> i64 {
+        value(&self.note, key).and_then(|it| it.parse().ok()).unwrap_or(-1)
+    }
+
+    /// The offset before which this copy says that its records were sent to the topic.
+    pub(super) fn sent_before(&self, topic: &str) -> Offset {
+        value(&self.progress, topic).and_then(|it| it.parse().ok()).unwrap_or(0)
+    }
+
+    /// The id of the topic that had the records.
+    pub(super) fn topic_id(&self) -> Option<&str> {
+        value(&self.note, "topic.id")
+    }
+
+    /// Whether `next` starts where this copy ends.
+    pub(super) fn precedes(&self, next: &Listed) -> bool {
+        (self.broker, &self.partition) == (next.broker, &next.partition)
+            && self.topic_id() == next.topic_id()
+            && self.path != next.path
+            && self.noted("omitted.bytes") <= 0
+            && self.noted("log.end.offset") == next.noted("truncated.to")
+    }
+
+    /// Earlier versions did not mark the copy of a split transaction, so any of their copies can be one.
+    fn may_be_split(&self) -> bool {
+        self.is_split || value(&self.note, "marks.split").is_none()
+    }
+}
+
+impl fmt::Display for Listed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.path.display())?;
+        self.broker.map_or(Ok(()), |id| write!(f, " on broker {id}"))
+    }
+}
+
+/// Where the copies are.
+pub(super) trait Source {
+    /// Returns whole batches and the position after them, or no bytes at the end.
+    async fn read(&self, copy: &Listed, from: CopyPosition) -> Result<(Bytes, CopyPosition), Failure>;
+}
+
+pub(super) type Batch = (Header, Vec<Record>);
+
+/// The batches of a copy.
+pub(super) struct Reader<'a, S> {
+    source: &'a S,
+    copy: &'a Listed,
+    buffer: Bytes,
+    position: CopyPosition,
+}
+
+impl<'a, S: Source> Reader<'a, S> {
+    pub(super) fn new(source: &'a S, copy: &'a Listed) -> Reader<'a, S> {
+        Reader { source, copy, buffer: Bytes::new(), position: CopyPosition::default() }
+    }
+
+    pub(super) async fn next_batch(&mut self) -> Result<Option<Batch>, Failure> {
+        if self.buffer.is_empty() {
+            (self.buffer, self.position) = self.source.read(self.copy, self.position).await?;
+        }
+        if self.buffer.is_empty() {
+            return Ok(None);
+        }
+
+        // In every format, the length follows the offset and counts the bytes after itself.
+        let length = self.buffer.get(8..).and_then(|it| it.first_chunk::<4>()).map(|it| u32::from_be_bytes(*it));
+        let size = length.map(|it| it as usize + 12).filter(|it| *it <= self.buffer.len());
+        let bytes = self.buffer.split_to(size.ok_or_else(|| corrupt("a batch is incomplete"))?);
+        decode(&bytes).map(Some).map_err(corrupt)
+    }
+}
+
+fn decode(bytes: &Bytes) -> Result<Batch, batch::BatchError> {
+    BatchView::parse_stored(bytes)?.check_crc()?;
+    let records = Records::new(bytes)?;
+    let header = *records.header();
+    Ok((header, records.collect::<Result<_, _>>()?))
+}
+
+pub(super) fn corrupt(reason: impl fmt::Display) -> Failure {
+    Failure::new(format!(
+        "{reason}: use another replica's copy, or read the rest with `vltava log dump --records --base64`"
+    ))
+}
+
+/// A copy that has been read once.
+pub(super) struct Saved {
+    pub(super) listed: Listed,
+    /// The leader epochs of its first and last batch.
+    pub(super) epochs: Option<(LeaderEpoch, LeaderEpoch)>,
+    /// By producer: the offsets of its markers, and whether each commits.
+    markers: BTreeMap<i64, Vec<(Offset, bool)>>,
+    /// By producer: the first offset of its transaction without a marker in this copy.
+    open: BTreeMap<i64, Offset>,
+    /// By producer: whether the next copy commits that transaction.
+    later_outcomes: BTreeMap<i64, bool>,
+    /// The cluster still has all records but those of the open transactions.
+    is_split: bool,
+}
+
+impl Saved {
+    pub(super) async fn scan(source: &impl Source, listed: &Listed) -> Result<Saved, Failure> {
+        let mut markers: BTreeMap<i64, Vec<(Offset, bool)>> = BTreeMap::new();
+        let mut open = BTreeMap::new();
+        let mut epochs: Option<(LeaderEpoch, LeaderEpoch)> = None;
+        let mut reader = Reader::new(source, listed);
+        while let Some((header, records)) = reader.next_batch().await? {
+            epochs = Some((epochs.map_or(header.leader_epoch(), |it| it.0), header.leader_epoch()));
+            let producer = header.producer_id();
+            if header.is_transactional() && !header.is_control() {
+                open.entry(producer).or_insert(header.base_offset());
+            }
+            for record in records.iter().filter(|_| header.is_control()) {
+                let marker = EndTransactionMarker::parse(record.key.as_deref(), record.value.as_deref());
+                if let Some(marker) = marker.map_err(corrupt)? {
+                    markers.entry(producer).or_default().push((record.offset, marker.committed));
+                    open.remove(&producer);
+                }
+            }
+        }
+        Ok(Saved {
+            listed: listed.clone(),
+            epochs,
+            markers,
+            open,
+            later_outcomes: BTreeMap::new(),
+            is_split: listed.is_split,
+        })
+    }
+
+    /// Whether the producer's first marker at or after this offset commits.
+    fn outcome(&self, producer: i64, offset: Offset) -> Option<bool> {
+        let markers = self.markers.get(&producer)?;
+        markers.get(markers.partition_point(|it| it.0 < offset)).map(|it| it.1)
+    }
+
+    /// Whether `other` has the end of a transaction that this copy leaves open.
+    pub(super) fn is_continued_by(&self, other: &Saved) -> bool {
+        // A log is truncated from its end. A later copy with the next offsets has records that were written since.
+        let is_same_log = self.listed.may_be_split() || other.listed.noted("time.ms") <= self.listed.noted("time.ms");
+        let is_in_order = self.epochs.zip(other.epochs).is_some_and(|(own, next)| own.1 <= next.0);
+        !self.open.is_empty() && self.listed.precedes(&other.listed) && is_same_log && is_in_order
+    }
+
+    /// Whether a batch is lost and committed. `None` if its transaction has no marker.
+    pub(super) fn is_due(&self, header: &Header) -> Option<bool> {
+        if header.is_control() {
+            return Some(false);
+        }
+        if !header.is_transactional() {
+            return Some(!self.is_split);
+        }
+        match self.outcome(header.producer_id(), header.base_offset()) {
+            Some(is_committed) => Some(is_committed && !self.is_split),
+            None => self.later_outcomes.get(&header.producer_id()).copied(),
+        }
+    }
+
+    /// Whether the copy's own progress counts for a batch. A run without the next copy passes an open transaction.
+    pub(super) fn is_tracked(&self, header: &Header) -> bool {
+        self.is_split
+            || !header.is_transactional()
+            || self.outcome(header.producer_id(), header.base_offset()).is_some()
+    }
+
+    /// The batches that are finished once this copy has been sent.
+    pub(super) fn scope(&self) -> Scope {
+        let listed = self.open.iter().filter(|it| self.later_outcomes.contains_key(it.0) == self.is_split);
+        Scope { is_only: self.is_split, transactions: listed.map(|(producer, offset)| (*producer, *offset)).collect() }
+    }
+}
+
+/// Gives each copy the outcomes of its open transactions, where another copy continues it.
+pub(super) fn link(copies: &mut [Saved]) {
+    let outcomes_for = |copy: &Saved| {
+        let distance = |it: &&Saved| it.listed.noted("time.ms").abs_diff(copy.listed.noted("time.ms"));
+        let rest = copies.iter().filter(|it| copy.is_continued_by(it)).min_by_key(distance)?;
+        let outcomes = copy.open.keys().filter_map(|producer| Some((*producer, rest.outcome(*producer, 0)?)));
+        Some(outcomes.collect::<BTreeMap<i64, bool>>())
+    };
+    let found: Vec<_> = copies.iter().map(outcomes_for).collect();
+
+    for (copy, outcomes) in copies.iter_mut().zip(found) {
+        if let Some(outcomes) = outcomes {
+            copy.later_outcomes = outcomes;
+            copy.is_split = copy.listed.may_be_split();
+        }
+    }
+}

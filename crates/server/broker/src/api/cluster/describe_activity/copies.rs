@@ -1,0 +1,133 @@
+//! The requests of `vltava log resend` for this broker's copies of truncated records. They travel in a tagged field.
+//!
+//! Authorization: Alter on the cluster, because a copy can belong to an earlier topic of the same name. Reading and
+//! marking a copy also need Read on its topic, and deleting it needs Delete. A principal that may alter the cluster
+//! can grant itself any permission, so the list hides no topic.
+
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::Arc;
+
+use broker_state::node::Node;
+use metadata::Refusal;
+use request_path::request::Context;
+use security::{Operation, Resource};
+use storage::{CopyPosition, LogDirectory, SavedCopy};
+use types::ErrorCode;
+use wire::copy_report::Item;
+use wire::mirrors::Tagged;
+use wire::{CopyReport, CopyRequest, DescribeActivityResponse, UnknownTags};
+
+pub(super) fn is_requested(tags: &UnknownTags) -> bool {
+    CopyRequest::is_in(tags)
+}
+
+/// The batches are in memory twice while they are encoded, and the last one can double their size.
+pub(super) fn response_bytes(tags: &UnknownTags) -> usize {
+    if is_requested(tags) { 4 * SavedCopy::READ_BYTES } else { 0 }
+}
+
+pub(super) async fn handle(context: &Context, tags: &UnknownTags) -> DescribeActivityResponse {
+    match respond(context, tags).await {
+        Ok(report) => DescribeActivityResponse { unknown_tags: report.to_tags(), ..Default::default() },
+        Err(refusal) => DescribeActivityResponse {
+            error_code: refusal.code.code(),
+            error_message: Some(refusal.message),
+            ..Default::default()
+        },
+    }
+}
+
+async fn respond(context: &Context, tags: &UnknownTags) -> Result<CopyReport, Refusal> {
+    if !context.allows(Operation::Alter, Resource::CLUSTER) {
+        return Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, "this needs Alter on the cluster"));
+    }
+    let request = CopyRequest::from_tags(tags).map_err(invalid)?;
+    let node = context.node.clone();
+    let operation = match request.action.as_str() {
+        "list" => return on_disk(move || list(&node)).await,
+        "read" | "mark" => Operation::Read,
+        "delete" => Operation::Delete,
+        _ => return Err(invalid("the action is not supported")),
+    };
+
+    let wanted = request.clone();
+    let (directory, copy) = on_disk(move || find(&node, &wanted)).await?;
+    if !context.allows(operation, Resource::topic(&copy.partition.topic)) {
+        let message = format!("this needs {operation:?} on the topic {}", copy.partition.topic);
+        return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, message));
+    }
+    on_disk(move || apply(&directory, &copy, &request)).await
+}
+
+async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
+    tasks::blocking(work).await.map_err(|_| Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is stopping"))?
+}
+
+fn list(node: &Node) -> Result<CopyReport, Refusal> {
+    let mut report = CopyReport::default();
+    for directory in node.directories.with_metadata() {
+        if directory.failure().is_some() {
+            report.offline_directories.push(directory.path().display().to_string().into());
+            continue;
+        }
+        for stray in directory.strays().map_err(failed)? {
+            let Some(copy) = directory.saved_copy(&stray.path).map_err(failed)? else { continue };
+            report.items.push(Item {
+                path: copy.path.display().to_string().into(),
+                topic: copy.partition.topic.to_string().into(),
+                partition: copy.partition.partition,
+                is_unconfirmed: copy.is_unconfirmed,
+                is_split: copy.is_split,
+                note: copy.note.into(),
+                progress: copy.progress.into(),
+                ..Item::default()
+            });
+        }
+    }
+    Ok(report)
+}
+
+/// A later truncation can reuse a directory. It writes another note, so a request never affects records that the
+/// client has not listed.
+fn find(node: &Node, request: &CopyRequest) -> Result<(Arc<LogDirectory>, SavedCopy), Refusal> {
+    for directory in node.directories.with_metadata().filter(|it| it.failure().is_none()) {
+        let copy = directory.saved_copy(Path::new(request.path.as_str())).map_err(failed)?;
+        if let Some(copy) = copy.filter(|it| it.note == request.note.as_str()) {
+            return Ok((directory.clone(), copy));
+        }
+    }
+    Err(invalid("the copy has been deleted or has changed; run the command again"))
+}
+
+fn apply(directory: &LogDirectory, copy: &SavedCopy, request: &CopyRequest) -> Result<CopyReport, Refusal> {
+    match request.action.as_str() {
+        "read" => return read(copy, request),
+        "mark" => copy.mark_sent(&request.topic, request.offset).map_err(failed)?,
+        _ => {
+            directory.remove_copy(&copy.path, &copy.partition).map_err(failed)?;
+            tracing::info!(copy = %copy.path.display(), "deleted a copy of truncated records for `vltava log resend`");
+        }
+    }
+    Ok(CopyReport::default())
+}
+
+fn read(copy: &SavedCopy, request: &CopyRequest) -> Result<CopyReport, Refusal> {
+    let topic: &str = &copy.partition.topic;
+    if types::is_internal(topic) || topic == types::CLUSTER_METADATA {
+        return Err(invalid("the records of an internal topic cannot be sent again"));
+    }
+    let segment = usize::try_from(request.segment).map_err(invalid)?;
+    let byte = u64::try_from(request.position).map_err(invalid)?;
+
+    let (records, next) = copy.read(CopyPosition { segment, byte }).map_err(failed)?;
+    Ok(CopyReport { records, segment: next.segment as i32, position: next.byte as i64, ..CopyReport::default() })
+}
+
+fn invalid(reason: impl Display) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, reason.to_string())
+}
+
+fn failed(error: impl Display) -> Refusal {
+    Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+}

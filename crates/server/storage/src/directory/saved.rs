@@ -1,0 +1,140 @@
+//! A finished copy of truncated records, as `vltava log resend` uses it: on a disk, or through the copy's broker.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use runtime::Disk;
+use types::{Offset, TopicPartition, Uuid};
+
+use super::{LogDirectory, Truncation};
+use crate::format::partition_metadata;
+use crate::inspect::{BatchFile, Found};
+use crate::names::{self, DirectoryName};
+
+/// A line `TOPIC=OFFSET` for each destination topic: the copy's records before that offset have been sent there.
+const PROGRESS: &str = "vltava-resent";
+const MAX_PROGRESS_BYTES: usize = 16 * 1024;
+
+/// A copy whose records may be lost.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SavedCopy {
+    /// The directory.
+    pub path: PathBuf,
+    /// The partition in its name.
+    pub partition: TopicPartition,
+    /// A start has made the copy, or the election is unknown, so the cluster may still have the records.
+    pub is_unconfirmed: bool,
+    /// It has the file [`SavedCopy::SPLIT`].
+    pub is_split: bool,
+    /// The broker's note, as lines `KEY=VALUE`, and `topic.id` if the copy has one.
+    pub note: String,
+    /// How far it has been sent to each topic, as lines `TOPIC=OFFSET`.
+    pub progress: String,
+    segments: Vec<PathBuf>,
+    disk: Disk,
+}
+
+/// Where a read of a copy continues. The default is its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CopyPosition {
+    /// The index of the segment.
+    pub segment: usize,
+    /// The position in its file.
+    pub byte: u64,
+}
+
+impl SavedCopy {
+    /// An empty file in the copies that a failback has made.
+    pub const FAILBACK: &str = "vltava-failback";
+    /// An empty file in a copy that starts with a transaction that a failover has split. The cluster still has the
+    /// copy's other records.
+    pub const SPLIT: &str = "vltava-split-transaction";
+    /// A read ends with the batch that reaches this size.
+    pub const READ_BYTES: usize = 1 << 20;
+
+    /// `None` for another kind of directory, and for a copy of a log that was fetched again.
+    pub fn open(disk: &Disk, path: &Path) -> io::Result<Option<SavedCopy>> {
+        let files = disk.list(path)?;
+        let has = |name: &str| files.iter().any(|it| it.name == name);
+        let truncation = Truncation::ALL.into_iter().find(|it| *it != Truncation::Refetched && has(it.note()));
+        let Some(truncation) = truncation else { return Ok(None) };
+
+        let partition = path.file_name().and_then(|name| names::parse_renamed_partition(name.to_str()?));
+        let partition =
+            partition.ok_or_else(|| io::Error::other("the directory must keep its name, TOPIC-PARTITION.ID-stray"))?;
+
+        // The names are sorted and have one length, so their order is that of the offsets.
+        let is_segment = |name: &str| names::parse_file_name(name).is_some_and(|it| it.1 == names::LOG);
+        let segments: Vec<PathBuf> =
+            files.iter().filter(|it| is_segment(&it.name)).map(|it| path.join(&it.name)).collect();
+
+        let text = |name: &str| disk.read(&path.join(name)).map(|it| String::from_utf8_lossy(&it).into_owned());
+        let mut note = text(truncation.note())?;
+        if has(names::PARTITION_METADATA)
+            && let Ok(id) = partition_metadata::decode(text(names::PARTITION_METADATA)?.as_bytes())
+            && id != Uuid::ZERO
+        {
+            note.insert_str(0, &format!("topic.id={id}\n"));
+        }
+
+        Ok(Some(SavedCopy {
+            path: path.to_owned(),
+            partition,
+            is_unconfirmed: matches!(truncation, Truncation::Unconfirmed | Truncation::Unplaced),
+            is_split: has(SavedCopy::SPLIT),
+            note,
+            progress: if has(PROGRESS) { text(PROGRESS)? } else { String::new() },
+            segments,
+            disk: disk.clone(),
+        }))
+    }
+
+    /// Returns whole batches, and the position after them. They are empty at the end. The caller checks their CRCs.
+    pub fn read(&self, mut from: CopyPosition) -> io::Result<(Bytes, CopyPosition)> {
+        let mut batches = Vec::new();
+        while let Some(segment) = self.segments.get(from.segment) {
+            let mut file = BatchFile::open(&self.disk, segment)?;
+            file.seek(from.byte);
+            while let Some(found) = file.next_found()? {
+                match found {
+                    Found::Batch { bytes, .. } => batches.extend_from_slice(&bytes),
+                    Found::Damage(damage) => return Err(io::Error::new(io::ErrorKind::InvalidData, damage.reason)),
+                }
+                if batches.len() >= SavedCopy::READ_BYTES {
+                    return Ok((batches.into(), CopyPosition { segment: from.segment, byte: file.position() }));
+                }
+            }
+            from = CopyPosition { segment: from.segment + 1, byte: 0 };
+        }
+        Ok((batches.into(), from))
+    }
+
+    /// Stores durably that the records before `next` have been sent to this topic.
+    pub fn mark_sent(&self, topic: &str, next: Offset) -> io::Result<()> {
+        types::validate_topic_name(topic).map_err(|error| io::Error::other(error.to_string()))?;
+        let prefix = format!("{topic}=");
+        let others = self.progress.lines().filter(|line| !line.starts_with(&prefix));
+        let mut text: String = others.flat_map(|line| [line, "\n"]).collect();
+        text.push_str(&format!("{prefix}{next}\n"));
+        if text.len() > MAX_PROGRESS_BYTES {
+            return Err(io::Error::other("the copy has been sent to too many topics"));
+        }
+        self.disk.write_durably(&self.path.join(PROGRESS), text.as_bytes())
+    }
+}
+
+impl LogDirectory {
+    /// Opens a copy in this directory. Any other path gives `None`, so it may come from a client.
+    pub fn saved_copy(&self, path: &Path) -> io::Result<Option<SavedCopy>> {
+        let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
+        if path != self.path.join(name) || names::parse_directory(name) != DirectoryName::Stray {
+            return Ok(None);
+        }
+        match SavedCopy::open(&self.disk, &self.path.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            result => result,
+        }
+    }
+}
