@@ -2,6 +2,8 @@
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::net::TcpListener;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -121,6 +123,61 @@ fn check_beside_a_running_broker_checks_everything_else() {
     tokio::runtime::Runtime::new().expect("a runtime").block_on(running.start());
     let output = vltava(&["serve", &running.configuration().display().to_string(), "--check"], directory.path());
     refused(&output, &[&running.address().port().to_string(), "in use by another process", "all other checks passed"]);
+}
+
+#[test]
+fn check_and_start_name_a_key_that_a_stored_value_overrides() {
+    let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let mut node = testkit::BrokerProcess::prepare(program, &[]).keeping_log();
+    node.format();
+    let file = node.configuration();
+    runtime.block_on(node.start());
+    // The broker responds only when the new cluster has stored its `min.insync.replicas`.
+    let listed = vltava(&["topics", "list", "-b", &node.address().to_string()], &node.data());
+    assert!(listed.status.success(), "{listed:?}");
+    node.stop();
+    assert!(!node.log().contains("is overridden"));
+
+    let text = std::fs::read_to_string(&file).expect("the file can be read");
+    std::fs::write(&file, format!("{text}\nmin.insync.replicas=3\n")).expect("a file can be written");
+    let command = "`vltava configs alter --broker-defaults --set min.insync.replicas=3`";
+    warned(&vltava(&["serve", &file.display().to_string(), "--check"], Path::new("/")), &[command]);
+
+    runtime.block_on(node.start());
+    let has_warned = async {
+        while !node.log().contains(command) {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    let waited = runtime.block_on(async { tokio::time::timeout(testkit::DEADLINE, has_warned).await });
+    assert!(waited.is_ok(), "{}", node.log());
+}
+
+#[test]
+fn files_that_root_owns_are_named_with_the_command_that_returns_them() {
+    const NOBODY: u32 = 65534;
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().canonicalize().expect("the directory exists");
+    if path.metadata().expect("the directory exists").uid() != 0 {
+        return testkit::skipped("only root can run a node as another user");
+    }
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("the mode can be changed");
+    properties(&path, &[LISTENERS, VOTERS]);
+    assert!(vltava(&["format", "-t", "c", "-c", "server.properties"], &path).status.success());
+    let data = path.join("data");
+    std::os::unix::fs::chown(&data, Some(NOBODY), Some(NOBODY)).expect("root can change an owner");
+    std::fs::write(data.join(".lock"), "").expect("a file can be written");
+
+    let command = format!("`chown -R {NOBODY}:{NOBODY} {}`", data.display());
+    for flags in [&[][..], &["--check"][..]] {
+        let mut serve = Command::new(env!("CARGO_BIN_EXE_vltava"));
+        serve.args(["serve", "server.properties"]).args(flags).current_dir(&path).uid(NOBODY).gid(NOBODY);
+        let Ok(output) = serve.output() else {
+            return testkit::skipped("another user may not run the program");
+        };
+        refused(&output, &["root owns", "data/.lock", "data/meta.properties", &command]);
+    }
 }
 
 /// Standard output that cannot be written is no reason to end in a panic, which has the exit code 101.

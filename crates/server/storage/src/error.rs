@@ -261,7 +261,7 @@ pub enum DirectoryError {
         reason: String,
     },
     /// The operating system refused.
-    #[error("cannot {operation} {}: {source}; check that the directory exists and belongs to this user", .path.display())]
+    #[error("cannot {operation} {}: {source}; check that the directory exists, and that it and its files belong to this user", .path.display())]
     Io {
         /// What was tried.
         operation: &'static str,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::Report;
 
-use super::{logins, roles, services};
+use super::{logins, ownership, roles, services};
 use crate::service::attempts::{Attempts, Findings};
 use crate::service::{exposure, java_warnings};
 
@@ -41,6 +41,7 @@ async fn check(
     let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
     told.extend(java_warnings(settings.store().as_ref()));
     told.extend(checked.warnings);
+    told.extend(ownership::problems(settings));
     told.iter().for_each(|warning| terminal::warn(warning));
     settings.store().as_ref().map(store::Store::open).transpose()?;
 

@@ -5,6 +5,7 @@ mod check;
 mod console;
 mod environment;
 mod logins;
+mod ownership;
 mod parent;
 mod roles;
 pub(crate) mod services;
@@ -163,7 +164,15 @@ impl Serve {
             stopped
         });
         runtime.shutdown_timeout(Duration::from_secs(2));
-        result.map(|()| ExitCode::SUCCESS)
+        result.map(|()| ExitCode::SUCCESS).map_err(|failure| {
+            // The failure names only the first file that the node could not use.
+            let problems = ownership::problems(&settings);
+            if problems.is_empty() {
+                failure
+            } else {
+                Failure::all(std::iter::once(failure.to_string()).chain(problems))
+            }
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use broker::Server;
 use config::{SecurityProtocol, Settings, Warning};
 
-use super::roles;
+use super::{ownership, roles};
 use crate::service::READY_LINE;
 
 /// Warnings that are printed one by one; the rest is counted.
@@ -21,6 +21,10 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning], 
     for (path, reason) in server.offline_directories() {
         terminal::warn(&format!("log directory {} is offline, and so are its partitions: {reason}", path.display()));
     }
+    if !server.offline_directories().is_empty() {
+        ownership::problems(settings).iter().for_each(|problem| terminal::warn(problem));
+    }
+    server.overridden_keys().iter().for_each(|warning| terminal::warn(warning));
     for feature in server.unserved_features() {
         terminal::warn(&format!("the cluster has finalized {feature}, which this version does not support yet"));
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use broker_state::authentication::Door;
 use controller::kraft;
 use metadata_link::format::directories;
+use metadata_link::live_config::LiveConfig;
 use replicas::peers::{Role, client_config};
 use runtime::Space;
 use storage::{DirectoryError, LogDirectory};
@@ -76,7 +77,9 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
     };
     let survey = survey_beside(options, in_use)?;
     survey.would_be_formatted(options.formats_itself)?;
-    kraft::inspect(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
+    let (_, stored) =
+        kraft::inspect_configs(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
+    warnings.extend(LiveConfig::of(&stored, settings.node_id()).layers(settings).overridden_keys());
     let listeners: Vec<_> = opened.iter().map(|(listener, address)| (listener.name().to_owned(), *address)).collect();
     warnings.extend(exposures(settings, &listeners));
     warnings.extend(ending_certificates(&doors, options.clock.now_ms()));

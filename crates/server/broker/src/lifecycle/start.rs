@@ -8,6 +8,7 @@ use broker_state::authorization::Authorization;
 use broker_state::node::Node;
 use config::Settings;
 use metadata_link::format::{Format, FormatError};
+use metadata_link::live_config::LiveConfig;
 use net::ListenerError;
 use observe::Loggers;
 use replicas::memory::Memory;
@@ -247,6 +248,12 @@ impl Server {
     pub fn offline_directories(&self) -> Vec<(PathBuf, Arc<str>)> {
         let all = self.node.directories.iter();
         all.filter_map(|directory| Some((directory.path().to_owned(), directory.failure()?))).collect()
+    }
+
+    /// A warning for each key of the node's file that a stored value overrides.
+    pub fn overridden_keys(&self) -> Vec<String> {
+        let live = LiveConfig::of(&self.node.cluster.image(), self.node.id);
+        live.layers(&self.node.settings).overridden_keys()
     }
 
     /// Finalized feature levels that this version does not support.

@@ -5,8 +5,10 @@ use std::io;
 use std::path::Path;
 
 use batch::BatchView;
+use metadata::ClusterImage;
 use metadata::controller::Bootstrap;
 use metadata::features::{METADATA_VERSION, supported_levels};
+use metadata::image::ResourceType;
 use quorum::{CheckpointName, Stage};
 use records::{FeatureLevelRecord, MetadataRecord};
 use runtime::Disk;
@@ -21,10 +23,15 @@ use super::{bootstrap, foreign, identity};
 struct Inspected {
     snapshot_end: Offset,
     features: Vec<FeatureLevelRecord>,
+    /// Has only the stored configuration of brokers.
+    configs: ClusterImage,
 }
 
 impl Inspected {
     fn take(&mut self, record: MetadataRecord) -> Result<(), String> {
+        if matches!(&record, MetadataRecord::Config(config) if config.resource_type == ResourceType::BROKER.0) {
+            return self.configs.apply(&record).map_err(|error| error.to_string());
+        }
         if let MetadataRecord::FeatureLevel(feature) = record {
             self.features.push(feature);
         }
@@ -34,6 +41,11 @@ impl Inspected {
 
 /// Checks the metadata in a log directory, and returns its bootstrap records.
 pub fn inspect(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
+    inspect_configs(disk, directory).map(|(bootstrap, _)| bootstrap)
+}
+
+/// Like [`inspect`]. Also returns an image that has only the stored configuration of brokers.
+pub fn inspect_configs(disk: &Disk, directory: &Path) -> Result<(Bootstrap, ClusterImage), String> {
     let bootstrap = bootstrap::read(disk, directory)?;
     let mut found = Inspected::default();
     let read = read_metadata(disk, directory, &mut found);
@@ -47,7 +59,7 @@ pub fn inspect(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
         levels.insert(feature.name.as_str(), feature.feature_level);
     }
     levels.into_iter().try_for_each(|(name, level)| check_level(directory, name, level))?;
-    read.map(|()| bootstrap)
+    read.map(|()| (bootstrap, found.configs))
 }
 
 pub(super) fn check_level(directory: &Path, name: &str, level: i16) -> Result<(), String> {

@@ -29,7 +29,7 @@ mod tagged;
 mod worker;
 
 pub use driver::{Driver, DriverParts};
-pub use inspect::inspect;
+pub use inspect::{inspect, inspect_configs};
 pub use liveness::{Liveness, Presence};
 pub use log::damaged;
 pub use network::Contact;
