@@ -19,7 +19,7 @@ from harness.expectations import expect
 from harness.waiting import becomes_true
 
 HEADING_OR_BLOCK = re.compile(
-    r"^#+ (?P<heading>[^\n]+)|^(?P<indent> *)```(?P<language>\w*)\n(?P<body>.*?)^(?P=indent)```",
+    r"^(?P<level>#+) (?P<heading>[^\n]+)|^(?P<indent> *)```(?P<language>\w*)\n(?P<body>.*?)^(?P=indent)```",
     re.MULTILINE | re.DOTALL)
 
 
@@ -30,15 +30,20 @@ class Step:
 
 
 def steps(address: str) -> list[Step]:
-    """The steps of a page below `docs`, such as `how-to/queues.md`, or of one section: `how-to/queues.md#ANCHOR`."""
+    """The steps of a page below `docs`, such as `how-to/queues.md`, or of one section: `how-to/queues.md#ANCHOR`.
+
+    A section includes its subsections.
+    """
     page, _, wanted = address.partition("#")
     found: list[Step] = []
-    anchor = ""
+    anchors: dict[int, str] = {}
     follows_step = False
     for part in HEADING_OR_BLOCK.finditer((ROOT / "docs" / page).read_text()):
-        is_step = part["language"] == "sh" and wanted in ("", anchor)
+        is_step = part["language"] == "sh" and wanted in ("", *anchors.values())
         if part["heading"]:
-            anchor = re.sub(r"[^\w -]", "", part["heading"].lower()).replace(" ", "-")
+            level = len(part["level"])
+            anchors = {outer: anchor for outer, anchor in anchors.items() if outer < level}
+            anchors[level] = re.sub(r"[^\w -]", "", part["heading"].lower()).replace(" ", "-")
         elif is_step:
             found.append(Step(textwrap.dedent(part["body"])))
         elif follows_step and part["language"] in ("text", "json"):

@@ -1,51 +1,47 @@
 """Follows the operator's pages to a secured, monitored, backed-up cluster, and then maintains it."""
 
-import shutil
 import socket
 from contextlib import closing
 
 import pytest
 
-from connect.lake import ACCESS_KEY, BUCKET, SECRET_KEY, Minio
 from harness.expectations import CheckError
 from harness.node import SLOW_FAILOVER
 from harness.pages import Shell, Step, missing_line, steps
-from manual.machines import AWAIT_METADATA, Machines
+from manual.incidents import replace_machine
+from manual.machines import AWAIT_METADATA, TO_PRODUCTION
+from manual.rehearsal import rehearse
 
-TO_PRODUCTION = ["cluster.md", "security.md", "monitor.md", "back-up.md#connect-the-bucket",
-                 "resize-and-restart.md#restart", "back-up.md#choose-the-topics"]
-MAINTENANCE = ["repair-the-quorum.md", "resize-and-restart.md#add-a-broker", "resize-and-restart.md#remove-a-node",
+MAINTENANCE = ["resize-and-restart.md#add-a-broker", "resize-and-restart.md#remove-a-node",
                "size-and-tune.md", "run-connect.md", "resize-and-restart.md#changing-the-voters"]
+RUNBOOKS = ["replace-a-machine.md", "replace-a-disk.md", "full-disk.md", "repair-the-quorum.md", "power-cut.md",
+            "upgrading.md", "rotate-certificates.md", "restore.md", "rehearse-a-restore.md", "fail-over.md",
+            "fail-back.md", "lagging-group.md"]
 
 
-def test_operator(rebalance_folder, checks):
-    with Minio(rebalance_folder) as minio:
-        store = {"my-bucket": BUCKET, "MY_KEY_ID": ACCESS_KEY,
-                 "MY_SECRET_KEY": f"{SECRET_KEY}\nvltava.store.endpoint=http://{minio.address}"}
-        with closing(Machines(rebalance_folder, store)) as machines:
-            for page in TO_PRODUCTION:
-                with checks.step(page):
-                    machines.follow(f"how-to/{page}")
-            with checks.step("replace-a-disk.md"):
-                replace_disk(machines)
-            # The steps for a new broker refer to this one.
-            certificates = steps("how-to/security.md")[1].commands
-            machines.run(Step(certificates.replace("node-1.example node-2.example node-3.example", "node-4.example")))
-            for page in MAINTENANCE:
-                with checks.step(page):
-                    machines.follow(f"how-to/{page}")
-            with checks.step("the first record is still there"):
-                machines.run(Step("vltava consume orders\n", "hello"))
+def test_operator(machines, checks):
+    for page in TO_PRODUCTION:
+        with checks.step(page):
+            machines.follow(f"how-to/{page}")
+    with checks.step("rehearse-a-restore.md"):
+        rehearse(machines)
+    with checks.step("replace-a-machine.md"):
+        replace_machine(machines)
+
+    # The rehearsal has used this machine. The steps for a new broker refer to the step for certificates.
+    machines.wipe(4)
+    certificates = steps("how-to/security.md")[1].commands
+    machines.run(Step(certificates.replace("node-1.example node-2.example node-3.example", "node-4.example")))
+    for page in MAINTENANCE:
+        with checks.step(page):
+            machines.follow(f"how-to/{page}")
+    with checks.step("the first record is still there"):
+        machines.run(Step("vltava consume orders\n", "hello"))
 
 
-def replace_disk(machines):
-    stop, *others = steps("how-to/replace-a-disk.md")
-    machines.run(stop)
-    disk = machines.root(2) / "var/lib/vltava"
-    shutil.rmtree(disk)
-    (disk / "lost+found").mkdir(parents=True)
-    for step in others:
-        machines.run(step)
+@pytest.mark.parametrize("page", RUNBOOKS)
+def test_runbook_says_where_each_command_runs(page):
+    assert [step.commands for step in steps(f"how-to/{page}") if not step.commands.startswith("# On ")] == []
 
 
 def first_of_free_ports():
