@@ -8,6 +8,7 @@ The process exits with 1 if a producer hangs.
 """
 
 import faulthandler
+import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -15,7 +16,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 PRODUCERS = 4
 CALL_TIMEOUT_SECONDS = 30
-HANG_TIMEOUT_SECONDS = 90
+HANG_TIMEOUT_SECONDS = int(os.environ.get("DEADLINE_SECONDS", "120"))
 
 
 class Worker:

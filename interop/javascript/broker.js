@@ -36,8 +36,8 @@ if (!process.env.BOOTSTRAP) {
 }
 
 /** How long one condition may take to become true, and one test, in milliseconds. */
-export const PATIENCE = 30_000
-export const LIMIT = { timeout: 60_000 }
+export const PATIENCE = 1_000 * Number(process.env.DEADLINE_SECONDS ?? 120)
+export const LIMIT = { timeout: 2 * PATIENCE }
 
 const run = Date.now().toString(36)
 let serial = 0

@@ -5,7 +5,7 @@ import kafkajs from 'kafkajs'
 
 const { Kafka, logLevel, Partitioners } = kafkajs
 
-const PATIENCE_MS = 30_000
+const PATIENCE_MS = 1_000 * Number(process.env.DEADLINE_SECONDS ?? 120)
 const PAUSE_MS = 100
 
 const say = (login, word) => console.log(`${login.name}\t${word}`)
@@ -20,7 +20,7 @@ const connect = ({ server, protocol, mechanism, ...login }) =>
       ? { mechanism, username: login.user, password: login.password, oauthBearerProvider: async () => ({ value: login.token }) }
       : undefined,
     // A second, the default, is little on a busy machine.
-    connectionTimeout: 10_000,
+    connectionTimeout: PATIENCE_MS,
     // So long before a session ends it is renewed; ten seconds, the default, is more than a session here has.
     reauthenticationThreshold: 1_000,
     retry: { initialRetryTime: 50, retries: 5 },

@@ -10,6 +10,7 @@ from pathlib import Path
 from harness.environment import ROOT, Kind
 from harness.expectations import CheckError
 from harness.java import QUICK_FLAGS
+from harness.waiting import TIMEOUT_SECONDS
 from runner import catalog, lanes, setups
 from runner.broker import common_broker
 from runner.catalog import Setup, Suite
@@ -32,7 +33,8 @@ class Options:
     def variables(self) -> dict[str, str]:
         """What `harness.environment` and the suites in other languages read."""
         return {"VLTAVA": str(self.binary), "AGAINST": self.against.name.lower(), "LONG": str(self.is_long).lower(),
-                "REPLICATION_FACTOR": str(min(self.nodes, 3)), "BOOTSTRAP": self.bootstrap or ""}
+                "REPLICATION_FACTOR": str(min(self.nodes, 3)), "BOOTSTRAP": self.bootstrap or "",
+                "DEADLINE_SECONDS": str(TIMEOUT_SECONDS)}
 
 
 def set_up_process() -> None:

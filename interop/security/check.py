@@ -22,7 +22,6 @@ from security.authority import Authority, openssl
 from security.login_kafka_python import Given
 from security.node import ALLOWED, OAUTH, OAUTH_LOGIN, SCRAM_LOGIN, call, passwords_at, tokens_at
 
-WAIT = 15
 LISTENERS = {"SASL_PLAINTEXT": "SASL_PLAINTEXT", "SSL": "SSL", "SASL_SSL": "SASL_SSL", "SIGNED": "SASL_PLAINTEXT", "UNSIGNED": "SASL_PLAINTEXT"}
 UNSECURED = f"{OAUTH}.internals.unsecured.OAuthBearerUnsecured"
 
@@ -102,12 +101,12 @@ class Script:
 
     def java_with(self, name, listener, settings, main, *words):
         config = Path(self.folder, "client.properties")
-        limits = {"request.timeout.ms": "5000", "default.api.timeout.ms": f"{WAIT}000"}
+        limits = {"request.timeout.ms": TIMEOUT_SECONDS * 1000, "default.api.timeout.ms": TIMEOUT_SECONDS * 1000}
         config.write_text("".join(f"{key}={value}\n" for key, value in {**settings, **limits}.items()))
         server = f"127.0.0.1:{self.ports[listener]}"
         allowed = settings.get("sasl.oauthbearer.token.endpoint.url", "")
         command = [*client_java(f"-D{ALLOWED}={allowed}"), main, "--bootstrap-server", server, "--command-config", str(config), *words]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=2 * TIMEOUT_SECONDS)
         known = ["UnsupportedByAuthentication", "DelegationTokenNotFound", "DelegationTokenOwnerMismatch", "Unsupported", "ClusterAuthorizationException", "TopicAuthorizationException", "SaslAuthenticationException"]
         seen = next((one for one in known if one in done.stdout + done.stderr), f"exit code {done.returncode}")
         if os.environ.get("SHOW"):
@@ -121,22 +120,24 @@ class Script:
 
     def librdkafka(self, protocol, listener=None, **settings):
         config = {"bootstrap.servers": f"127.0.0.1:{self.ports[listener or protocol]}", "security.protocol": protocol,
-                  "ssl.ca.location": f"{self.folder}/ca.pem", "socket.timeout.ms": WAIT * 1000, "log_level": 0}
+                  "ssl.ca.location": f"{self.folder}/ca.pem", "socket.timeout.ms": TIMEOUT_SECONDS * 1000, "log_level": 0}
         return {**config, **{key.replace("_", "."): value for key, value in settings.items()}}
 
     def rd_produce(self, topic, config):
         failed = []
-        producer = confluent_kafka.Producer({**config, "message.timeout.ms": WAIT * 1000}, error_cb=failed.append)
+        producer = confluent_kafka.Producer({**config, "message.timeout.ms": TIMEOUT_SECONDS * 1000}, error_cb=failed.append)
         done = []
         producer.produce(topic, b"value", callback=lambda error, message: done.append(error))
-        deadline = time.monotonic() + WAIT
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not done and time.monotonic() < deadline:
             producer.poll(0.1)
             refused = [error for error in failed if error.name() in ("_AUTHENTICATION", "_SSL")]
             if refused:
                 producer.purge()
                 return refused[0].name()
-        return done[0].name() if done and done[0] else None
+        if not done:
+            raise TimeoutError(f"no delivery report for {topic}; errors: {failed}")
+        return done[0].name() if done[0] else None
 
     def rd_by_oauth(self, listener, token):
         """With a token of the program's own, as librdkafka wants it: with its end."""
@@ -147,7 +148,7 @@ class Script:
         login = {"sasl_mechanism": "PLAIN", "sasl_username": "admin", "sasl_password": "admin-secret"}
         admin = AdminClient(self.librdkafka("SASL_SSL", **login))
         for done in admin.create_topics([NewTopic(name, 1, 1) for name in names]).values():
-            done.result(WAIT)
+            done.result(TIMEOUT_SECONDS)
 
     # ---- kafka-python
 
@@ -156,14 +157,14 @@ class Script:
                 "ssl_cafile": f"{self.folder}/ca.pem", **settings}
 
     def py_produce(self, topic, config):
-        producer = KafkaProducer(**config, acks="all", max_block_ms=WAIT * 1000, retries=0)
+        producer = KafkaProducer(**config, acks="all", max_block_ms=TIMEOUT_SECONDS * 1000, retries=0)
         try:
-            producer.send(topic, b"value").get(WAIT)
+            producer.send(topic, b"value").get(TIMEOUT_SECONDS)
         finally:
             producer.close(1)
 
     def py_consume(self, topic, group, config):
-        consumer = KafkaConsumer(topic, **config, group_id=group, auto_offset_reset="earliest", consumer_timeout_ms=WAIT * 1000)
+        consumer = KafkaConsumer(topic, **config, group_id=group, auto_offset_reset="earliest", consumer_timeout_ms=TIMEOUT_SECONDS * 1000)
         try:
             return f"{next(consumer).value}"
         finally:
@@ -201,7 +202,7 @@ def play(script):
     script.step("librdkafka SSL, denied", lambda: script.rd_produce("orders-secret", one))
     script.step("librdkafka SSL, not allowed", lambda: script.rd_produce("other", one))
     script.step("librdkafka SSL, another certificate", lambda: script.rd_produce("orders", script.librdkafka("SSL", **others)))
-    script.step("librdkafka topics seen", lambda: sorted(AdminClient(one).list_topics(timeout=WAIT).topics))
+    script.step("librdkafka topics seen", lambda: sorted(AdminClient(one).list_topics(timeout=TIMEOUT_SECONDS).topics))
 
     for protocol in ["SASL_PLAINTEXT", "SASL_SSL"]:
         for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]:

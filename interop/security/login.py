@@ -9,8 +9,10 @@ import sys
 import time
 from pathlib import Path
 
+from harness.waiting import TIMEOUT_SECONDS
+
 # How many seconds a record may take, and how many pass between two.
-PATIENCE = 30
+PATIENCE = TIMEOUT_SECONDS
 PAUSE = 0.1
 
 

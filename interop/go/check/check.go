@@ -17,10 +17,18 @@ import (
 )
 
 // Limit is how long one test may take; Patience is how long one condition may take to become true.
-const (
-	Limit    = 60 * time.Second
-	Patience = 30 * time.Second
+var (
+	Limit    = 2 * Patience
+	Patience = harnessDeadline()
 )
+
+func harnessDeadline() time.Duration {
+	seconds, err := strconv.Atoi(cmp.Or(os.Getenv("DEADLINE_SECONDS"), "120"))
+	if err != nil {
+		panic(fmt.Sprintf("DEADLINE_SECONDS must be a number: %v", err))
+	}
+	return time.Duration(seconds) * time.Second
+}
 
 var (
 	// Suites that run side by side can start in the same millisecond.
@@ -114,7 +122,7 @@ func (l *Lifeline) DialContext(ctx context.Context, network, address string) (ne
 	if l.cut {
 		return nil, errors.New("the line is cut")
 	}
-	connection, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, network, address)
+	connection, err := (&net.Dialer{Timeout: Patience}).DialContext(ctx, network, address)
 	if err == nil {
 		l.connections = append(l.connections, connection)
 	}

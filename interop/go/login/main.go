@@ -20,12 +20,11 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"vltava/interop/check"
 )
 
-const (
-	patience = 30 * time.Second
-	pause    = 100 * time.Millisecond
-)
+const pause = 100 * time.Millisecond
 
 // login says where to, as whom, and whom to believe.
 type login struct {
@@ -121,7 +120,7 @@ func (l login) sasl() sasl.Mechanism {
 
 // ping says why the client is refused; producing and consuming would try again and again.
 func ping(client *kgo.Client) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
 	for {
 		err := client.Ping(ctx)
@@ -135,7 +134,7 @@ func ping(client *kgo.Client) error {
 
 // passOn writes a record, and reads until it comes back.
 func (l login) passOn(client *kgo.Client) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
 	written, err := client.ProduceSync(ctx, &kgo.Record{Topic: l.Topic, Value: []byte("a record")}).First()
 	if err != nil {

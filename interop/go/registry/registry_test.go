@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
@@ -19,7 +18,7 @@ import (
 
 func client(t *testing.T) *sr.Client {
 	// The default timeout of five seconds is too short for a write on a busy machine.
-	registry, err := sr.NewClient(sr.URLs(os.Getenv("REGISTRY")), sr.HTTPClient(&http.Client{Timeout: time.Minute}))
+	registry, err := sr.NewClient(sr.URLs(os.Getenv("REGISTRY")), sr.HTTPClient(&http.Client{Timeout: check.Patience}))
 	check.OK(t, err)
 	return registry
 }

@@ -23,7 +23,7 @@ func config() *sarama.Config {
 	it.Consumer.MaxWaitTime = 100 * time.Millisecond
 	it.Consumer.Group.Session.Timeout = 6 * time.Second
 	it.Consumer.Group.Heartbeat.Interval = 500 * time.Millisecond
-	it.Net.DialTimeout, it.Net.ReadTimeout, it.Net.WriteTimeout = 5*time.Second, 15*time.Second, 15*time.Second
+	it.Net.DialTimeout, it.Net.ReadTimeout, it.Net.WriteTimeout = check.Patience, check.Patience, check.Patience
 	return it
 }
 

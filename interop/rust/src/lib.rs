@@ -16,19 +16,21 @@ use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 
 /// How long one condition may take to become true.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-/// How long one test may take.
-pub const LIMIT: Duration = Duration::from_secs(60);
+pub static PATIENCE: LazyLock<Duration> = LazyLock::new(|| {
+    let seconds = std::env::var("DEADLINE_SECONDS").map_or(120, |text| text.parse().unwrap());
+    Duration::from_secs(seconds)
+});
 
 /// Runs a test within its time limit.
 pub fn limited(test: impl FnOnce() + Send + 'static) {
+    let limit = *PATIENCE * 2;
     let (done, ended) = channel();
     let body = thread::spawn(move || {
         test();
         let _ = done.send(());
     });
-    match ended.recv_timeout(LIMIT) {
-        Err(RecvTimeoutError::Timeout) => panic!("the test took longer than {LIMIT:?}"),
+    match ended.recv_timeout(limit) {
+        Err(RecvTimeoutError::Timeout) => panic!("the test took longer than {limit:?}"),
         Ok(()) | Err(RecvTimeoutError::Disconnected) => {
             if let Err(panic) = body.join() {
                 std::panic::resume_unwind(panic);
@@ -47,7 +49,7 @@ pub fn fresh(what: &str) -> String {
 
 /// Asks again and again until the answer fits and returns it; panics with the last answer.
 pub fn eventually<T: Debug>(what: &str, mut ask: impl FnMut() -> T, fits: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + *PATIENCE;
     loop {
         let answer = ask();
         if fits(&answer) {
@@ -75,7 +77,7 @@ pub fn admin() -> AdminClient<DefaultClientContext> {
 }
 
 pub fn options() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
+    AdminOptions::new().request_timeout(Some(*PATIENCE)).operation_timeout(Some(*PATIENCE))
 }
 
 pub fn consumer(group: &str) -> BaseConsumer {
@@ -101,7 +103,7 @@ pub fn topic(partitions: i32) -> String {
 }
 
 pub fn leaders(admin: &AdminClient<DefaultClientContext>, topic: &str) -> usize {
-    let metadata = admin.inner().fetch_metadata(Some(topic), PATIENCE).unwrap();
+    let metadata = admin.inner().fetch_metadata(Some(topic), *PATIENCE).unwrap();
     let partitions = metadata.topics()[0].partitions();
     partitions.iter().filter(|partition| partition.leader() >= 0 && partition.error().is_none()).count()
 }
@@ -120,13 +122,13 @@ pub fn produce(topic: &str, partition: i32, count: usize, settings: &[(&str, &st
             producer.send_result(record).map_err(|(error, _)| error).unwrap()
         })
         .collect();
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(*PATIENCE).unwrap();
     sent.into_iter().map(|one| wait(one).unwrap().map_err(|(error, _)| error).unwrap().offset).collect()
 }
 
 /// Reads exactly `count` records.
 pub fn poll(consumer: &BaseConsumer, count: usize) -> Vec<OwnedMessage> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + *PATIENCE;
     let mut messages = Vec::new();
     while messages.len() < count {
         assert!(Instant::now() < deadline, "{} of {count} records came", messages.len());

@@ -16,7 +16,7 @@ fn topics_are_created_described_and_deleted() {
         assert_eq!(create(), Ok(name.clone()));
         assert_eq!(create(), Err((name.clone(), RDKafkaErrorCode::TopicAlreadyExists)));
         eventually("leaders", || leaders(&admin, &name), |led| *led == 3);
-        let metadata = admin.inner().fetch_metadata(Some(&name), PATIENCE).unwrap();
+        let metadata = admin.inner().fetch_metadata(Some(&name), *PATIENCE).unwrap();
         for partition in metadata.topics()[0].partitions() {
             assert_eq!(partition.replicas(), [partition.leader()]);
             assert_eq!(partition.isr(), [partition.leader()]);
@@ -24,7 +24,7 @@ fn topics_are_created_described_and_deleted() {
         let delete = || wait(admin.delete_topics(&[&name], &options())).unwrap().remove(0);
         assert_eq!(delete(), Ok(name.clone()));
         let listed = || {
-            let all = admin.inner().fetch_metadata(None, PATIENCE).unwrap();
+            let all = admin.inner().fetch_metadata(None, *PATIENCE).unwrap();
             all.topics().iter().any(|topic| topic.name() == name)
         };
         eventually("the topic is gone", listed, |listed| !listed);
@@ -48,9 +48,9 @@ fn partitions_are_added() {
 fn cluster_is_described() {
     limited(|| {
         let consumer: BaseConsumer = config().create().unwrap();
-        let metadata = consumer.fetch_metadata(None, PATIENCE).unwrap();
+        let metadata = consumer.fetch_metadata(None, *PATIENCE).unwrap();
         assert!(!metadata.brokers().is_empty());
-        assert!(consumer.client().fetch_cluster_id(PATIENCE).is_some_and(|id| !id.is_empty()));
+        assert!(consumer.client().fetch_cluster_id(*PATIENCE).is_some_and(|id| !id.is_empty()));
     });
 }
 

@@ -78,7 +78,7 @@ fn consumer_resumes_from_its_commit() {
         let committed = || {
             let mut asked = TopicPartitionList::new();
             asked.add_partition(&topic, 0);
-            let found = second.committed_offsets(asked, PATIENCE).unwrap();
+            let found = second.committed_offsets(asked, *PATIENCE).unwrap();
             let found = found.find_partition(&topic, 0).unwrap();
             (found.offset(), found.metadata().to_owned())
         };
@@ -98,11 +98,11 @@ fn groups_are_listed_described_and_deleted() {
         member.subscribe(&[&topic]).unwrap();
         await_partitions(2, &[&member]);
         let state = || {
-            let list = admin.inner().fetch_group_list(Some(&group), PATIENCE).unwrap();
+            let list = admin.inner().fetch_group_list(Some(&group), *PATIENCE).unwrap();
             list.groups().first().map(|found| (found.state().to_owned(), found.members().len()))
         };
         let listed = || {
-            let list = admin.inner().fetch_group_list(None, PATIENCE).unwrap();
+            let list = admin.inner().fetch_group_list(None, *PATIENCE).unwrap();
             list.groups().iter().any(|found| found.name() == group && found.protocol_type() == "consumer")
         };
         assert_eq!(state(), Some(("Stable".to_owned(), 1)));

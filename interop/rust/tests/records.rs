@@ -60,7 +60,7 @@ fn headers_nulls_and_empty_values_come_back_as_they_were() {
             to().key("no value"),
             to().key("").payload(""),
         ] {
-            wait(producer.send(record, PATIENCE)).map_err(|(error, _)| error).unwrap();
+            wait(producer.send(record, *PATIENCE)).map_err(|(error, _)| error).unwrap();
         }
         let messages = read(&topic, 0, Offset::Beginning, 4);
         let came = messages[0].headers().unwrap();
@@ -82,7 +82,7 @@ fn offsets_are_found_by_timestamp() {
         let producer: FutureProducer = config().create().unwrap();
         for i in 0..10 {
             let record = FutureRecord::<str, str>::to(&topic).partition(0).payload("v").timestamp(start + i * 1_000);
-            wait(producer.send(record, PATIENCE)).map_err(|(error, _)| error).unwrap();
+            wait(producer.send(record, *PATIENCE)).map_err(|(error, _)| error).unwrap();
         }
         let reader = consumer(&fresh("no-group"));
         let searches = [
@@ -94,7 +94,7 @@ fn offsets_are_found_by_timestamp() {
         for (after, offset) in searches {
             let mut wanted = TopicPartitionList::new();
             wanted.add_partition_offset(&topic, 0, Offset::Offset(start + after)).unwrap();
-            let found = reader.offsets_for_times(wanted, PATIENCE).unwrap();
+            let found = reader.offsets_for_times(wanted, *PATIENCE).unwrap();
             assert_eq!(found.elements()[0].offset(), offset);
         }
     });
@@ -105,7 +105,7 @@ fn earliest_and_latest_bound_the_log() {
     limited(|| {
         let topic = topic(1);
         produce(&topic, 0, 7, &[]);
-        assert_eq!(consumer(&fresh("no-group")).fetch_watermarks(&topic, 0, PATIENCE).unwrap(), (0, 7));
+        assert_eq!(consumer(&fresh("no-group")).fetch_watermarks(&topic, 0, *PATIENCE).unwrap(), (0, 7));
         assert_eq!(read(&topic, 0, Offset::OffsetTail(2), 2)[0].offset(), 5);
     });
 }

@@ -7,7 +7,7 @@ use rdkafka::{Offset, TopicPartitionList};
 
 fn transactional(id: &str) -> BaseProducer {
     let producer: BaseProducer = config().set("transactional.id", id).create().unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(*PATIENCE).unwrap();
     producer
 }
 
@@ -34,11 +34,11 @@ fn transactions_commit_and_abort() {
             let value = format!("round-{round}");
             producer.begin_transaction().unwrap();
             producer.send(BaseRecord::<str, str>::to(&topic).partition(0).payload(&value)).unwrap();
-            producer.flush(PATIENCE).unwrap();
+            producer.flush(*PATIENCE).unwrap();
             if round % 3 == 1 {
-                producer.abort_transaction(PATIENCE).unwrap();
+                producer.abort_transaction(*PATIENCE).unwrap();
             } else {
-                producer.commit_transaction(PATIENCE).unwrap();
+                producer.commit_transaction(*PATIENCE).unwrap();
                 wanted.push(value);
             }
         }
@@ -68,19 +68,19 @@ fn offsets_and_records_of_a_transaction_take_effect_together() {
             let mut offsets = TopicPartitionList::new();
             offsets.add_partition_offset(&input, 0, Offset::Offset(copied + 5)).unwrap();
             let metadata = member.group_metadata().unwrap();
-            producer.flush(PATIENCE).unwrap();
-            producer.send_offsets_to_transaction(&offsets, &metadata, PATIENCE).unwrap();
+            producer.flush(*PATIENCE).unwrap();
+            producer.send_offsets_to_transaction(&offsets, &metadata, *PATIENCE).unwrap();
             if round % 3 == 1 {
-                producer.abort_transaction(PATIENCE).unwrap();
-                member.seek(&input, 0, Offset::Offset(copied), PATIENCE).unwrap();
+                producer.abort_transaction(*PATIENCE).unwrap();
+                member.seek(&input, 0, Offset::Offset(copied), *PATIENCE).unwrap();
             } else {
-                producer.commit_transaction(PATIENCE).unwrap();
+                producer.commit_transaction(*PATIENCE).unwrap();
                 copied += 5;
             }
         }
         let wanted: Vec<String> = (0..20).map(|i| format!("value-{i}")).collect();
         assert_eq!(committed(&output, 20), wanted);
-        let standing = || member.committed(PATIENCE).unwrap().find_partition(&input, 0).map(|it| it.offset());
+        let standing = || member.committed(*PATIENCE).unwrap().find_partition(&input, 0).map(|it| it.offset());
         eventually("the group stands at the end", standing, |offset| *offset == Some(Offset::Offset(20)));
     });
 }

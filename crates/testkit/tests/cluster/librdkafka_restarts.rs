@@ -27,6 +27,7 @@ impl Producers {
         }
         let mut command = python();
         command.arg(format!("{INTEROP}/histories/transactional_producers.py")).args([servers, "t"]);
+        command.env("DEADLINE_SECONDS", testkit::DEADLINE.as_secs().to_string());
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("it runs");
         let output = BufReader::new(child.stdout.take().expect("piped")).lines();

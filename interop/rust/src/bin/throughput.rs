@@ -63,7 +63,7 @@ fn write(config: &ClientConfig, topic: &str, records: usize, bytes: usize) -> Re
     let producer: BaseProducer<Delivered> = config.create_with_context(delivered.clone())?;
     let value = vec![b'v'; bytes];
     send(&producer, topic, &value)?;
-    producer.flush(PATIENCE)?;
+    producer.flush(*PATIENCE)?;
     let begun = Instant::now();
     for number in 1..records {
         send(&producer, topic, &value)?;
@@ -71,7 +71,7 @@ fn write(config: &ClientConfig, topic: &str, records: usize, bytes: usize) -> Re
             producer.poll(Duration::ZERO);
         }
     }
-    producer.flush(PATIENCE)?;
+    producer.flush(*PATIENCE)?;
     let took = begun.elapsed();
     let acknowledged = delivered.0.load(Ordering::Relaxed);
     if acknowledged == records {
@@ -103,7 +103,7 @@ fn read(config: &mut ClientConfig, topic: &str, records: usize, bytes: usize) ->
     consumer.assign(&first)?;
     let mut begun = None;
     for seen in 0..records {
-        let message = consumer.poll(PATIENCE).ok_or_else(|| format!("{seen} of {records} records came"))??;
+        let message = consumer.poll(*PATIENCE).ok_or_else(|| format!("{seen} of {records} records came"))??;
         begun.get_or_insert_with(Instant::now);
         if message.payload().map(<[u8]>::len) != Some(bytes) {
             return Err(format!("a record has not {bytes} bytes").into());

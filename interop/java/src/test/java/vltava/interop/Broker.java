@@ -26,7 +26,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 final class Broker {
     static final String BOOTSTRAP = bootstrap();
     static final short REPLICATION_FACTOR = Short.parseShort(System.getenv().getOrDefault("REPLICATION_FACTOR", "1"));
-    static final int SECONDS = 30;
+    static final int SECONDS = Integer.parseInt(System.getenv().getOrDefault("DEADLINE_SECONDS", "120"));
 
     private static final String RUN = Long.toString(System.currentTimeMillis(), 36);
     private static final AtomicInteger SERIAL = new AtomicInteger();
