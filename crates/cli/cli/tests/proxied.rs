@@ -183,7 +183,7 @@ async fn killed_node_behind_a_proxy_is_replaced_and_leads_again_only_when_it_is_
     cluster.broker_proxies[first] = None;
     cluster.nodes[first].start().await;
     cluster.write(second, 3, "c").await;
-    // Time for a preferred election.
+    // Time for a preferred election, which must not happen. A longer sleep cannot fail the test.
     tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
     cluster.await_readiness(first, "have not reached this node").await;
     assert_eq!(cluster.write(second, 3, "d").await, epoch);

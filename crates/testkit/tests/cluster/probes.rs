@@ -71,10 +71,10 @@ async fn controller_is_live_without_a_quorum_and_stays_ready_when_it_loses_one()
     assert!(is_ok(port, "/ready").await && is_ok(port, "/live").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_voters_with_empty_disks_wait_for_the_one_that_has_the_log() {
-    let builder = combined(3).set("vltava.quorum.unanimous.bootstrap", "true");
-    let mut cluster = builder.set("controller.quorum.election.timeout.ms", "200").start().await;
+    testkit::simulate();
+    let mut cluster = combined(3).set("vltava.quorum.unanimous.bootstrap", "true").start().await;
     create(&cluster, "t", &[1], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
     let cluster_id = cluster.cluster_id().to_owned();
@@ -85,8 +85,8 @@ async fn two_voters_with_empty_disks_wait_for_the_one_that_has_the_log() {
         cluster.replace_disk(id, &cluster_id);
         cluster.begin_start(id);
     }
-    // Time for several elections, in which a plain majority would start a new log.
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    // Virtual time for several elections, in which a plain majority would start a new log.
+    tokio::time::sleep(Duration::from_secs(10)).await;
     cluster.start(&[1]).await;
     for id in [2, 3] {
         cluster.finish_start(id).await.expect("it joins");

@@ -92,19 +92,21 @@ async fn unused_member_leaves_its_partitions_and_keeps_its_jobs() {
 async fn job_from_a_slow_leader_waits_for_the_next_receive_and_keeps_its_attempts() {
     let network = testkit::Proxy::start().await;
     let advertised = format!("PLAINTEXT://{}", network.address());
-    let broker =
-        TestBroker::in_memory_with(&[&BROKER_KEYS[..], &[("advertised.listeners", &advertised)]].concat()).await;
+    // Neither a lock nor the member expires during the test.
+    let hour = "3600000";
+    let keys = [("advertised.listeners", advertised.as_str()), ("group.share.max.record.lock.duration.ms", hour)];
+    let broker = TestBroker::in_memory_with(&[&BROKER_KEYS[..], &keys[..]].concat()).await;
     network.pass_to(broker.address());
     let admin = admin(&broker);
     assert!(admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await["t"].is_ok());
-    configure_queue(&admin, &[("share.record.lock.duration.ms", "60000")]).await;
-    let (_proxy, api) = start(&broker, &[("queue.idle.timeout.ms", "60000")]).await;
+    configure_queue(&admin, &[("share.record.lock.duration.ms", hour)]).await;
+    let (_proxy, api) = start(&broker, &[("queue.idle.timeout.ms", hour)]).await;
     api.produce(0..2, 1).await;
     assert_eq!(deliveries(&receive(&api, 1, 60_000).await), json!([[0, 1]]));
     network.pause();
     assert_eq!(receive(&api, 1, 0).await, [Value::Null; 0]);
     network.resume();
-    // The member sweeps once a second.
+    // The member sweeps once a second, and must not release the job. A longer sleep cannot fail the test.
     tokio::time::sleep(Duration::from_millis(1200)).await;
     assert_eq!(deliveries(&receive(&api, 1, 60_000).await), json!([[1, 1]]));
 }

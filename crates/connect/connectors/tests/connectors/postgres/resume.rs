@@ -173,9 +173,11 @@ async fn slot_follows_stored_offsets_and_survives_a_pause() {
     fixture.stream().await;
     let stored = fixture.host.stored().offsets[0].1["lsn_commit"].to_string();
     fixture.db.execute("INSERT INTO t SELECT generate_series(1, 100)").await;
+    // The pause must outlast `wal_sender_timeout`. A longer sleep cannot fail the test.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(fixture.slot("confirmed_flush_lsn - '0/0', active").await, format!("{stored}|t"));
-    assert!(fixture.host.stored().details["slot"]["retained_wal_bytes"].as_u64() > Some(0));
+    let retained = async || fixture.host.stored().details.get("slot").and_then(|it| it["retained_wal_bytes"].as_u64());
+    testkit::wait_until("the task reports retained WAL", retained, |bytes: &Option<u64>| *bytes > Some(0)).await;
     assert_eq!(fixture.drain().await.len(), 100);
 
     fixture.db.execute("CREATE VIEW not_captured AS SELECT 1").await;
