@@ -1,6 +1,7 @@
-//! Counts a broker's user-space instructions for a fetch in a session with one active partition, under Callgrind.
+//! Counts a broker's user-space instructions under Callgrind: for small Produce requests, and for a fetch in a session with one
+//! active partition.
 //!
-//! A cycle sends an incremental fetch, lets it park, and completes it with one record. Cycles without the fetch are
+//! A fetch's cycle sends an incremental fetch, lets it park, and completes it with one record. Cycles without the fetch are
 //! subtracted. The lower quartile of the samples leaves out periodic work, such as checkpoints of all partitions.
 
 use std::path::{Path, PathBuf};
@@ -25,12 +26,17 @@ const SAMPLES: usize = 24;
 const CYCLES: u32 = 10;
 const TIME_TO_PARK: Duration = Duration::from_millis(20);
 const MAX_BYTES: i32 = 1 << 20;
+/// Produce requests that are sent together, as an idempotent producer's window allows.
+const IN_FLIGHT: usize = 5;
 
 /// What is measured.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
     binary: BinaryOptions,
+    /// An earlier Vltava binary, whose Produce requests are counted too.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
     /// Where the broker keeps its data.
     #[arg(long, default_value = "target/bench")]
     data: PathBuf,
@@ -39,15 +45,60 @@ pub struct Options {
     port: u16,
 }
 
-/// Measures both session sizes and prints a table.
+/// Measures both requests, and prints a table for each.
 pub fn run(options: &Options) -> Result<(), Failure> {
     let vltava = options.binary.measured()?;
     machine::raise_open_files_limit();
     let scratch = Scratch::create(&options.data, options.port, None)?;
+    let baseline = options.baseline.as_deref().map(|binary| options.binary.find(binary)).transpose()?;
+
+    println!("| Instructions per produced record | Vltava | Baseline | Ratio |\n|---|--:|--:|--:|");
+    for (partitions, name) in [(1, "One record in a request"), (100, "One record for each of 100 partitions")] {
+        let own = per_record(&vltava, &scratch, partitions)?;
+        match &baseline {
+            Some(baseline) => {
+                let earlier = per_record(baseline, &scratch, partitions)?;
+                println!("| {name} | {} | {} | {}x |", number(own), number(earlier), number(own / earlier));
+            }
+            None => println!("| {name} | {} | | |", number(own)),
+        }
+    }
+    println!();
+
     let (few, many) = (per_fetch(&vltava, &scratch, 10)?, per_fetch(&vltava, &scratch, 10_000)?);
     println!("| Figure | 10 partitions | 10,000 partitions | Ratio |\n|---|--:|--:|--:|");
     println!("| Instructions per fetch | {} | {} | {}x |", number(few), number(many), number(many / few));
     Ok(())
+}
+
+fn per_record(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<f64, Failure> {
+    let place = scratch.place("server")?;
+    let profile = place.directory.join("profile");
+    let server = Server::start(&Program::Vltava(vltava.under_callgrind(&profile)), place)?;
+    let callgrind = |command| tool::run("vgdb", &[&format!("--pid={}", server.pid()), command]);
+
+    let mut producer = server.connect()?;
+    topics::create(&mut producer, TOPIC, partitions)?;
+    let mut requests = ProduceFrames::new(TOPIC, partitions, &batch(100, 0, loads::now_ms())?, IN_FLIGHT)?;
+    callgrind("instrumentation on")?;
+
+    let rounds = (200 / partitions).max(10);
+    let mut samples = Vec::new();
+    for dump in 1..=SAMPLES {
+        for _ in 0..rounds {
+            requests.send(&mut producer, IN_FLIGHT)?;
+            for _ in 0..IN_FLIGHT {
+                requests.take_answer(&mut producer)?;
+            }
+        }
+        callgrind("dump")?;
+        samples.push(total_of(&profile.with_extension(dump.to_string()))?);
+    }
+    Ok(lower_quartile(samples) / f64::from(rounds * partitions) / IN_FLIGHT as f64)
+}
+
+fn lower_quartile(mut samples: Vec<f64>) -> f64 {
+    *samples.select_nth_unstable_by(SAMPLES / 4, f64::total_cmp).1
 }
 
 fn per_fetch(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<f64, Failure> {
@@ -79,8 +130,7 @@ fn per_fetch(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<f64,
         without.push(sample(false)?);
         with.push(sample(true)?);
     }
-    let quartile = |mut samples: Vec<f64>| *samples.select_nth_unstable_by(SAMPLES / 4, f64::total_cmp).1;
-    let count = (quartile(with) - quartile(without)) / f64::from(CYCLES);
+    let count = (lower_quartile(with) - lower_quartile(without)) / f64::from(CYCLES);
     if count > 0.0 {
         Ok(count)
     } else {
