@@ -5,6 +5,7 @@ import itertools
 import json
 import random
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from typing import Any
 
 from confluent_kafka.schema_registry import SchemaRegistryClient
@@ -98,6 +99,19 @@ def protobuf_type(of: Type, file: Any) -> dict[str, str]:
     return {"type": "TYPE_MESSAGE", "type_name": f".p.{message.name}"}
 
 
+def with_timestamps(value: Any) -> Any:
+    """Replaces each time by the fields of a Timestamp. A message's constructor takes no `datetime` in a map."""
+    if isinstance(value, dict):
+        return {name: with_timestamps(it) for name, it in value.items()}
+    if isinstance(value, list):
+        return [with_timestamps(it) for it in value]
+    if not isinstance(value, datetime):
+        return value
+    timestamp = timestamp_pb2.Timestamp()
+    timestamp.FromDatetime(value)
+    return {"seconds": timestamp.seconds, "nanos": timestamp.nanos}
+
+
 def protobuf_class(root: Type) -> Any:
     pool = descriptor_pool.DescriptorPool()
     imported = pool.AddSerializedFile(timestamp_pb2.DESCRIPTOR.serialized_pb).name
@@ -131,7 +145,7 @@ class Source:
         if self.kind == "protobuf":
             message = protobuf_class(root)
             serializer = ProtobufSerializer(message, self.registry)
-            return lambda it: serializer(message(**plain(it, keeps_nulls=False)), self.context)
+            return lambda it: serializer(message(**with_timestamps(plain(it, keeps_nulls=False))), self.context)
         if self.kind == "avro":
             serializer = AvroSerializer(self.registry, json.dumps(avro_schema(root, itertools.count())))
         else:
