@@ -68,7 +68,7 @@ pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now
                 let mut frame = Vec::with_capacity(4 + token.len());
                 frame.extend_from_slice(&(token.len() as u32).to_be_bytes());
                 frame.extend_from_slice(&token);
-                Answer::Send(vec![Segment::Bytes(frame.into())])
+                Answer::Send([Segment::Bytes(frame.into())].into())
             }
             Heard::Refused { .. } | Heard::Retry { .. } => {
                 tasks::sleep(session.door().failure_delay).await;
