@@ -1,21 +1,25 @@
 //! Reads what a cluster has accumulated: configs, ACLs, quotas, users, groups and transactional ids.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use metadata::ClusterImage;
 use records::{AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, MetadataRecord, UserScramCredentialRecord};
 use types::{ErrorCode, Str, Uuid};
 use vltava_client::{
     AclFilter, Admin, AdminError, ConfigEntry, ConfigResource, ConfigResourceKind, ConfigSource, DescribeConfigs,
-    GroupFilter, QuotaEntity, QuotaFilter, TransactionFilter,
+    GroupDescription, GroupFilter, QuotaEntity, QuotaFilter, TransactionFilter,
 };
 
-use super::sizes::{GroupSize, Usage};
+use super::sizes::{GroupSize, Usage, is_measurable};
 use crate::cluster::findings::Finding;
 use crate::cluster::snapshot::Snapshot;
 
 /// Limits the size of a response.
 const RESOURCES_PER_REQUEST: usize = 500;
+/// How often the groups that rebalance are described again, and the pause before each time.
+const REBALANCE_RETRIES: usize = 6;
+const REBALANCE_BACKOFF: Duration = Duration::from_millis(500);
 
 /// What was read.
 #[derive(Default)]
@@ -24,6 +28,8 @@ pub(super) struct Inventory {
     pub(super) configs: Vec<(ConfigResource, Vec<ConfigEntry>)>,
     pub(super) quotas: Vec<QuotaEntity>,
     pub(super) largest_group: Option<GroupSize>,
+    /// The classic groups that were rebalancing at each attempt.
+    pub(super) rebalancing: Vec<GroupDescription>,
     /// `max.message.bytes` of `__consumer_offsets`.
     pub(super) group_record_limit: Option<usize>,
     pub(super) usage: Usage,
@@ -156,11 +162,7 @@ impl Inventory {
 
         for chunk in listed.found.chunks(RESOURCES_PER_REQUEST) {
             let with_members = chunk.iter().filter(|it| it.state != "Empty").map(|it| it.group_id.as_str());
-            for described in admin.describe_groups(with_members).await.into_values() {
-                let Some(group) = self.take("groups", described) else { continue };
-                self.usage.add_members(&group);
-                self.largest_group = self.largest_group.take().max(Some(GroupSize::of(&group)));
-            }
+            self.measure_groups(admin, with_members.collect()).await;
 
             let ids: Vec<String> = chunk.iter().map(|it| it.group_id.clone()).collect();
             for (id, offsets) in admin.list_offsets_of_groups(&ids).await {
@@ -168,6 +170,41 @@ impl Inventory {
                 self.usage.add_offsets(&id, offsets.keys());
             }
         }
+
+        for _ in 0..REBALANCE_RETRIES {
+            if self.rebalancing.is_empty() {
+                break;
+            }
+            tokio::time::sleep(REBALANCE_BACKOFF).await;
+            let groups = std::mem::take(&mut self.rebalancing);
+            for chunk in groups.chunks(RESOURCES_PER_REQUEST) {
+                self.measure_groups(admin, chunk.iter().map(|it| it.group_id.as_str()).collect()).await;
+            }
+        }
+
+        // Their members still count, without the subscriptions.
+        let unmeasured = std::mem::take(&mut self.rebalancing);
+        for group in &unmeasured {
+            self.add_group(group);
+        }
+        self.rebalancing = unmeasured;
+    }
+
+    /// Counts the groups that can be measured now, and adds the others to `rebalancing`.
+    async fn measure_groups(&mut self, admin: &Admin, ids: Vec<&str>) {
+        for described in admin.describe_groups(ids).await.into_values() {
+            let Some(group) = self.take("groups", described) else { continue };
+            if is_measurable(&group) {
+                self.add_group(&group);
+            } else {
+                self.rebalancing.push(group);
+            }
+        }
+    }
+
+    fn add_group(&mut self, group: &GroupDescription) {
+        self.usage.add_members(group);
+        self.largest_group = self.largest_group.take().max(Some(GroupSize::of(group)));
     }
 
     async fn read_transactions(&mut self, admin: &Admin) {

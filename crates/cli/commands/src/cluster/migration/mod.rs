@@ -97,6 +97,7 @@ async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Repor
     let mut findings = stored::keys(brokers.iter().map(|(resource, entries)| (resource, *entries)).chain(others));
     findings.extend(stored::host_quotas(inventory.quotas.iter()));
     findings.extend(inventory.incompleteness());
+    findings.extend(sizes::unmeasured(&inventory.rebalancing));
 
     report.set("largest_group", serde_json::Value::Null);
     if let Some(group) = &inventory.largest_group {

@@ -27,6 +27,7 @@ const NOT_COUNTED: [&str; 3] = ["connections", "producers", "segments"];
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct GroupSize {
     /// Of a classic group, whose members share one record. The other protocols write one for each member.
+    /// Also `None` while it rebalances.
     record_bytes: Option<usize>,
     members: usize,
     id: String,
@@ -38,7 +39,8 @@ impl GroupSize {
             let topics: usize = topics(member.assignment.iter()).iter().map(|topic| 6 + topic.len()).sum();
             MEMBER_RECORD_BYTES + text_bytes(member) + topics + 4 * member.assignment.len()
         };
-        let record_bytes = (group.kind == GroupKind::Classic).then(|| group.members.iter().map(of_member).sum());
+        let has_record = group.kind == GroupKind::Classic && is_measurable(group);
+        let record_bytes = has_record.then(|| group.members.iter().map(of_member).sum());
         GroupSize { record_bytes, members: group.members.len(), id: group.group_id.clone() }
     }
 
@@ -65,6 +67,33 @@ impl GroupSize {
             ));
         Some(finding)
     }
+}
+
+/// DescribeGroups returns the subscriptions and assignments of a classic group only while it is stable.
+pub(super) fn is_measurable(group: &GroupDescription) -> bool {
+    group.kind != GroupKind::Classic || group.state == "Stable" || group.members.is_empty()
+}
+
+/// The warning about the groups that are not [measurable](is_measurable).
+pub(super) fn unmeasured(groups: &[GroupDescription]) -> Option<Finding> {
+    let widest = groups.iter().max_by_key(|group| group.members.len())?;
+    let others =
+        if groups.len() > 1 { format!(" and {}", counted(groups.len() - 1, "other group")) } else { String::new() };
+    let finding = Finding::warning(
+        "unmeasured-group",
+        format!("group {}{others} could not be measured", widest.group_id),
+    )
+    .cause(format!(
+        "it is in state {} with {}, and a classic group reports no subscriptions or assignments during a rebalance. \
+             The memory budget and the largest group may be too small",
+        widest.state,
+        counted(widest.members.len(), "member"),
+    ))
+    .remedy(
+        "repeat the check when the group is stable; if it keeps rebalancing, its record may exceed \
+             max.message.bytes of __consumer_offsets, which its coordinator logs",
+    );
+    Some(finding)
 }
 
 fn topics<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> BTreeSet<&'a str> {
@@ -206,6 +235,23 @@ mod tests {
         let many = GroupSize::of(&group(GroupKind::Consumer, 100, 30_000));
         assert_eq!(many.finding(1 << 20), None);
         assert!(wide > many);
+    }
+
+    #[test]
+    fn rebalancing_classic_group_gets_a_warning_instead_of_a_size() {
+        for state in ["PreparingRebalance", "CompletingRebalance"] {
+            let rebalancing = GroupDescription { state: state.to_owned(), ..group(GroupKind::Classic, 14, 0) };
+            assert!(!is_measurable(&rebalancing));
+            assert_eq!(GroupSize::of(&rebalancing).record_bytes, None);
+            assert!(unmeasured(&[rebalancing]).is_some());
+        }
+
+        assert!(is_measurable(&group(GroupKind::Classic, 14, 0)));
+        assert!(is_measurable(&GroupDescription {
+            state: "Reconciling".to_owned(),
+            ..group(GroupKind::Consumer, 14, 0)
+        }));
+        assert_eq!(unmeasured(&[]), None);
     }
 
     #[test]
