@@ -55,8 +55,8 @@ kinds! {
     /// within the last minute.
     LIMIT_REACHED = Kind::warning("limit-reached")
         .problem("{reporter} is at or near {key}")
-        .remedy("delete what is not needed, make the clients use less, or restart the node with a higher limit: \
-             `vltava serve {file} {flags...}`");
+        .remedy("delete what is not needed, make the clients use less, or raise the limit on every node, because \
+             clients, leaders and coordinators move; restart them one at a time, this one with `vltava serve {file} {flags...}`");
 
     /// A broker has rejected a producer's batch at a [limit](limits.md#limits-that-reject) of its topic within the last minute.
     BATCH_TOO_LARGE = Kind::warning("batch-too-large")

@@ -90,7 +90,10 @@ kinds! {
     GROUP_UNASSIGNED = Kind::error("group-unassigned")
         .problem("partitions of group {group} cannot be assigned")
         .cause("the assignment exceeds vltava.group.memory.bytes, or max.message.bytes of __consumer_offsets")
-        .remedy("delete unused groups, or restart the node with a higher limit: `vltava serve {file} {flags...}`")
+        .remedy(
+            "delete unused groups, or raise the limit on every broker, because coordinators move; restart them one at a \
+             time, this one with `vltava serve {file} {flags...}`",
+        )
         .after_seconds(3);
 
     /// Within the last minute, the records of a group, a share partition or a transaction [did not fit](limits.md#internal-topics)

@@ -88,6 +88,7 @@ async fn rejected_work_names_its_key_and_passes_after_the_command() {
     assert!(!operator.try_run("vltava topics create wide --partitions 150").status.success());
     let condition = operator.wait_for("limit-reached").await;
     assert_eq!(condition["subject"]["key"], "vltava.max.partitions");
+    assert!(condition["remedy"].as_str().unwrap().contains("on every node"), "{condition}");
     node.stop();
     let _restarted = operator.spawn(condition["command"].as_str().unwrap());
     operator.wait_until_cleared("limit-reached").await;
