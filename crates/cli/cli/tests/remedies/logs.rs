@@ -134,7 +134,7 @@ async fn lost_records_are_reported_across_restarts_until_the_command_dismisses_t
         let condition = operator.wait_for("records-lost").await;
         assert!(condition["cause"].as_str().unwrap().starts_with("t-0 came back without the offsets 0 to 1;"));
         assert!(!operator.try_run("vltava cluster health --ignore disk-low,disk-full").status.success());
-        operator.run_all_commands(&condition);
+        assert!(operator.run_all_commands(&condition).contains("can report the condition for about 5 more seconds"));
         operator.wait_until_cleared("records-lost").await;
     }
 }

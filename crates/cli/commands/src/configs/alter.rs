@@ -81,6 +81,10 @@ impl Alter {
                 Err(error) => report.fail("settings of", title(&resource), &error),
             }
         }
+        let dismisses = self.changes.set.iter().any(|(key, _)| key.ends_with(".dismissed.ms"));
+        if dismisses && !self.validate_only && !altered.is_empty() {
+            report.line("The dismissal is stored. Brokers can report the condition for about 5 more seconds.");
+        }
         if !altered.is_empty() {
             crate::topics::table_service::warn_if_missing(admin, &self.changes.set).await;
         }
