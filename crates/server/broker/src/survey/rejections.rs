@@ -116,6 +116,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn limits_of_one_controller_request_are_in_the_manual() {
+        use metadata::controller::{MAX_ACLS_PER_REQUEST, MAX_BROKERS};
+
+        let manual = include_str!("../../../../../docs/reference/limits.md").replace(',', "");
+        let rows = [
+            ("ACLs that one CreateAcls creates", MAX_ACLS_PER_REQUEST),
+            ("ACLs that one DeleteAcls deletes", MAX_ACLS_PER_REQUEST),
+            ("Registered brokers", MAX_BROKERS),
+        ];
+        for (name, value) in rows {
+            assert!(manual.contains(&format!("| {name} | {value} |")), "limits.md lacks {name}: {value}");
+        }
+    }
+
+    #[test]
     fn every_limit_has_existing_keys_and_a_row_in_the_manual() {
         let manual = include_str!("../../../../../docs/reference/limits.md").to_lowercase();
         for limit in limits::ALL {
