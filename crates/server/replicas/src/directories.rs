@@ -30,6 +30,10 @@ pub struct Directories {
     incomplete: BTreeMap<TopicPartition, Offset>,
     /// The ends of those that were taken out of use.
     incomplete_ends: Mutex<HashMap<TopicPartition, IncompleteEnd>>,
+    /// Those of them that lack only their first segments. They are used if no replica has a whole log.
+    late_starts: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
+    /// One of these was opened since the last report of the replicas' directories.
+    has_opened_late_start: AtomicBool,
     /// Logs that were found at the start and that nobody has asked for yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
     /// Topics of which the metadata log says that they were deleted, as far as the start has read it.
@@ -60,6 +64,8 @@ pub struct Place {
     /// Another broker leads and this replica is outside the ISR and the ELR, so an empty log loses nothing.
     pub can_be_fetched: bool,
     pub has_other_replicas: bool,
+    /// There is no leader, and every replica has reported that its log is corrupt or incomplete.
+    pub is_lost_everywhere: bool,
 }
 
 impl Place {
@@ -70,6 +76,8 @@ impl Place {
             is_new: false,
             can_be_fetched: registration.has_leader() && !is_electable(registration, node),
             has_other_replicas: registration.replicas.len() > 1,
+            is_lost_everywhere: !registration.has_leader()
+                && registration.replicas.iter().all(|id| registration.directory_of(*id) == Some(Uuid::DIRECTORY_LOST)),
         }
     }
 }
@@ -152,6 +160,8 @@ impl Directories {
             damaged,
             incomplete,
             incomplete_ends: Mutex::default(),
+            late_starts: Mutex::default(),
+            has_opened_late_start: AtomicBool::new(false),
             loaded,
             deleted_topics,
             removals,
@@ -245,6 +255,9 @@ impl Directories {
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
         self.check_segments(name, place)?;
+        if place.is_lost_everywhere {
+            self.accept_late_start(name, topic_id)?;
+        }
         if place.is_new {
             self.incomplete_ends.lock().remove(name);
             self.replaced.remove(name);
@@ -287,15 +300,18 @@ impl Directories {
         let Some((log, index)) = self.loaded.lock().get(name).cloned() else { return Ok(()) };
         let directory = &self.all.all()[index];
         if !place.has_other_replicas {
+            directory.record_missing_start(&log, *segment)?;
             return directory.accept_missing_segments(name);
         }
         tracing::error!(
             partition = %name, segment, directory = %directory.path().display(),
-            "a segment was removed or the log start offset was changed, so the replica is fetched again when another \
-             one leads; to use the log as it is, delete vltava-missing-segments in the directory and vltava-gaps-* in \
-             the partition's, and restart"
+            "the log lacks records that it had: a segment is missing or shorter, or the log start offset was changed; \
+             the replica is fetched again when another one leads"
         );
         directory.keep_offline(&log);
+        if *segment < log.local_start_offset() {
+            self.late_starts.lock().insert(name.clone(), (log.clone(), index));
+        }
         let end = IncompleteEnd {
             last_epoch: log.latest_epoch().unwrap_or(NO_EPOCH),
             offset: log.log_end_offset(),
@@ -305,6 +321,77 @@ impl Directories {
         self.loaded.lock().remove(name);
         self.damaged.lock().insert(name.clone(), index);
         Ok(())
+    }
+
+    /// Puts a log that lacks only its first segments back into use, because no replica can supply a whole one.
+    fn accept_late_start(&self, name: &TopicPartition, topic_id: Uuid) -> Result<(), StorageError> {
+        let held = self.late_starts.lock().get(name).cloned();
+        let (Some((log, index)), Some(first)) = (held, self.incomplete.get(name)) else { return Ok(()) };
+        let is_other_topic = log.topic_id() != topic_id && !log.topic_id().is_zero();
+        if is_other_topic || self.loaded.lock().contains_key(name) {
+            return Ok(());
+        }
+
+        // The loss is durable before the log counts as whole.
+        let directory = &self.all.all()[index];
+        directory.record_missing_start(&log, *first)?;
+        directory.accept_missing_segments(name)?;
+        directory.end_offline(name);
+        tracing::warn!(
+            partition = %name, log_start = log.local_start_offset(),
+            "no replica has a whole log; using this one without its first segments"
+        );
+
+        self.forget_damaged(name);
+        self.loaded.lock().insert(name.clone(), (log, index));
+        self.has_opened_late_start.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Was a log without its first segments opened since the last call?
+    pub fn take_opened_late_start(&self) -> bool {
+        self.has_opened_late_start.swap(false, Ordering::AcqRel)
+    }
+
+    /// Does this log lack only its first segments, and wait for another replica?
+    pub fn has_late_start(&self, name: &TopicPartition) -> bool {
+        self.late_starts.lock().contains_key(name)
+    }
+
+    fn forget_damaged(&self, name: &TopicPartition) {
+        self.damaged.lock().remove(name);
+        self.incomplete_ends.lock().remove(name);
+        self.late_starts.lock().remove(name);
+    }
+
+    /// Deletes a corrupt log if `is_gone` holds for its topic id, or the start has read the deletion of its topic.
+    /// Otherwise it is set aside if the metadata lacks its topic.
+    pub fn release_damaged(&self, name: &TopicPartition, has_topic: bool, is_gone: impl Fn(Uuid) -> bool) {
+        let index = self.damaged.lock().get(name).copied();
+        let Some(directory) = index.and_then(|index| self.at(index)) else { return };
+        let topic_id = directory.topic_id_of(name);
+
+        let released = if is_gone(topic_id) || self.deleted_topics.lock().contains(&topic_id) {
+            tracing::info!(partition = %name, "deleting a corrupt log that was deleted or reassigned");
+            directory.delete_offline(name).map(|removal| self.later(removal))
+        } else if !has_topic && !self.loaded.lock().contains_key(name) {
+            directory.set_aside(name).map(|kept| {
+                tracing::warn!(
+                    partition = %name, %topic_id, kept = %kept.display(),
+                    "set aside a corrupt log: its topic is not in the cluster metadata"
+                );
+            })
+        } else {
+            return;
+        };
+
+        match released {
+            Ok(()) => {
+                self.forget_damaged(name);
+                self.replaced.remove(name);
+            }
+            Err(error) => tracing::error!(partition = %name, %error, "cannot remove a corrupt log"),
+        }
     }
 
     /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
@@ -321,10 +408,20 @@ impl Directories {
             let kept = directory.set_aside(name)?;
             if place.is_new {
                 tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
+            } else if let Some(end) = self.incomplete_end(&name.topic, name.partition) {
+                tracing::warn!(
+                    partition = %name, kept = %kept.display(),
+                    "replacing an incomplete replica with a copy from its leader; the old files are deleted once the \
+                     replica has the same batches"
+                );
+                if let Err(error) = directory.mark_replaced(&kept, end.offset) {
+                    tracing::warn!(partition = %name, %error, "the old files stay until an operator deletes them");
+                }
             } else {
                 log_replaced(name, &kept);
             }
         }
+        self.late_starts.lock().remove(name);
         self.damaged.lock().remove(name);
         Ok(())
     }

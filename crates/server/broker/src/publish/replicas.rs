@@ -2,6 +2,7 @@
 //! and coordinators, and updates configurations.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use config::{Settings, key};
@@ -85,6 +86,7 @@ impl ReplicaPublisher {
         self.update_mirrored(changes, image);
         let deleted = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted);
         self.delete(deleted.flat_map(|change| self.delete_topic(change.id)).collect());
+        self.release_damaged(changes, image);
         for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
             if let Some(topic) = image.topic_by_id(change.id) {
                 let before = before.topic_by_id(change.id).map(Arc::as_ref);
@@ -127,6 +129,26 @@ impl ReplicaPublisher {
         for topic in changed.filter_map(|it| self.partitions.topic_by_id(image.topic_id(&it.name)?)) {
             let state = image.mirrored_topic(topic.name());
             topic.partitions().iter().for_each(|partition| Mirrored::of(partition).set_topic(state.clone()));
+        }
+    }
+
+    /// Corrupt logs that are out of use have no replica, so the deletion of replicas misses them.
+    fn release_damaged(&self, changes: &Changes, image: &ClusterImage) {
+        let damaged = self.directories.damaged();
+        if damaged.is_empty() {
+            return;
+        }
+        let changed: BTreeSet<&str> = changes.topics.iter().map(|change| change.name.as_str()).collect();
+        let deleted: Vec<_> = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted).collect();
+
+        for name in damaged.iter().filter(|name| !self.is_started() || changed.contains(&*name.topic)) {
+            self.directories.release_damaged(name, image.topic(&name.topic).is_some(), |id| {
+                // A log whose `partition.metadata` was removed has no id.
+                let is_deleted =
+                    deleted.iter().any(|it| it.id == id || id.is_zero() && *it.name.as_str() == *name.topic);
+                let partition = image.topic_by_id(id).and_then(|topic| topic.partitions.get(&name.partition));
+                is_deleted || partition.is_some_and(|it| it.has_leader() && !it.replicas.contains(&self.node))
+            });
         }
     }
 
@@ -188,7 +210,7 @@ impl ReplicaPublisher {
             // An unclean election can also assign it to a new disk, where it is rebuilt from the bucket.
             let earlier = before.and_then(|topic| topic.partitions.get(&number)?.directory_of(self.node));
             let is_moved = !place.assigned.is_reserved() && earlier != Some(place.assigned);
-            if here.is_none() && (!was_here || place.can_be_fetched || is_moved) {
+            if here.is_none() && (!was_here || place.can_be_fetched || place.is_lost_everywhere || is_moved) {
                 let is_retry = was_here && place.can_be_fetched;
                 let place = Place { is_new: self.is_started() && !was_here, ..place };
                 here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, is_retry);

@@ -8,11 +8,28 @@ use conditions::table::logs::*;
 use conditions::table::store::STORE_FAILING;
 use conditions::{Condition, Kind};
 use replicas::partition::LaterStart;
-use storage::{LogDirectory, StorageError, Stray, Truncation};
+use storage::{Log, LogDirectory, StorageError, Stray, Truncation};
 use types::TopicPartition;
 
 const FAILBACK: &str = "a failback removed them, because the other cluster had not copied them before its failover; \
                         they can be sent again once the failback's mirror is promoted";
+
+const LATE_START: &str = "its first segments were removed; it is fetched again when another replica leads, or used \
+                          without them when all brokers have started and none has a whole log";
+
+/// `vltava log verify` cannot see that the first segments are missing, so the cause names the way on.
+fn corruption_cause(log: &Log) -> String {
+    let Some(end) = log.missing_start_end() else { return CORRUPT_LOG.usual_cause.to_owned() };
+    let TopicPartition { topic, partition } = log.partition();
+    let remedy = match log.options().delete {
+        true => format!("run `vltava topics delete-records {topic}:{partition}={end}`"),
+        false => "stop the brokers of all replicas, and then start them".to_owned(),
+    };
+    format!(
+        "the segment files of {topic}-{partition} before offset {end} were removed, and no other replica has supplied \
+         the records yet; to give them up, {remedy}"
+    )
+}
 
 fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
     kind.because(cause).partition(&name.topic, name.partition)
@@ -63,7 +80,8 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     let (mut found, mut has_tiered, image) = (Vec::new(), false, node.cluster.image());
     let usual = |kind: &'static Kind, name: &TopicPartition| about(kind, name, kind.usual_cause);
     for (name, path) in node.directories.damaged_paths() {
-        found.push(usual(&CORRUPT_LOG, &name).path(path.display()));
+        let cause = if node.directories.has_late_start(&name) { LATE_START } else { CORRUPT_LOG.usual_cause };
+        found.push(about(&CORRUPT_LOG, &name, cause).path(path.display()));
     }
     let partitions = &node.broker().partitions;
     for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
@@ -80,7 +98,7 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
             let log = partition.log();
             has_tiered |= log.is_tiered();
             if partition.is_damaged() {
-                found.push(usual(&CORRUPT_LOG, log.partition()).path(log.path().display()));
+                found.push(about(&CORRUPT_LOG, log.partition(), &corruption_cause(log)).path(log.path().display()));
             }
             if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
                 found.push(usual(&MISSING_RECORDS, log.partition()).path(log.path().display()));

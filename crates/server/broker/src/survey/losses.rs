@@ -75,6 +75,10 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
         Ok(Some(first)) => {
             loss.topic_id = topic.id;
             loss.first = first;
+            if loss.state == LossState::Start {
+                // The leader may have lacked fewer segments.
+                loss.end = loss.end.min(replica.log_start()).max(first + 1);
+            }
             // An earlier dismissal must not cover it, whatever the clocks say.
             loss.state = LossState::Lost(node.clock.now_ms().max(dismissed_ms.saturating_add(1)));
             true

@@ -20,10 +20,17 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a report that failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A report ends the state in which every replica is LOST. The other brokers get this long to see it and open their logs
+/// too. One that misses it fetches its replica again.
+const LATE_START_DELAY: Duration = Duration::from_secs(2);
+
 /// Reports as long as the broker runs: at its start, and then whenever a replica needs it.
 pub async fn keep_reported(moves: Arc<Moves>) {
     let mut retry = moves.logs.conditions.retry(Backoff::constant(RETRY_INTERVAL));
     loop {
+        if moves.logs.directories.take_opened_late_start() {
+            tasks::sleep(LATE_START_DELAY).await;
+        }
         match report(&moves).await {
             Ok(()) => {
                 retry.succeeded();

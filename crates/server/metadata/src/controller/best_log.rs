@@ -124,6 +124,8 @@ struct Known<'c> {
     is_last_leader: bool,
     /// The broker no longer has the directory of this replica. Its disk may only be unmounted.
     lacks_directory: bool,
+    /// The broker has opened a log that it had reported as lost, and is about to report its directory.
+    is_returning: bool,
 }
 
 impl Known<'_> {
@@ -224,6 +226,9 @@ impl<'c> Comparison<'c> {
                         is_eligible,
                         is_last_leader,
                         lacks_directory,
+                        is_returning: log.end_offset > 0
+                            && broker.is_active()
+                            && partition.directory_of(broker.id) == Some(Uuid::DIRECTORY_LOST),
                     });
                 }
                 Some((log, _)) if log.end_offset > 0 => {
@@ -253,13 +258,20 @@ impl<'c> Comparison<'c> {
         let winner = self
             .best(&|it| can_lead(it) && is_complete(it))
             .or_else(|| {
-                self.best(&|_| true).filter(|best| can_lead(best) && !self.must_wait() && !self.needs_operator(best))
+                let best = self.best(&|_| true).filter(|best| !self.awaits_earlier_start(best));
+                best.filter(|best| can_lead(best) && !self.must_wait() && !self.needs_operator(best))
             })
             .or_else(|| self.best(&can_lead).filter(|_| accepts_loss));
         winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
             leader: it.id,
             unclean: !it.is_eligible,
         })
+    }
+
+    /// Is a replica about to become electable that has the records of `best`, and earlier ones too?
+    fn awaits_earlier_start(&self, best: &Known<'_>) -> bool {
+        let has_more = |it: &Known<'_>| it.position() == best.position() && it.log.start_offset < best.log.start_offset;
+        self.known.iter().any(|it| it.is_returning && has_more(it))
     }
 
     /// Could a replica whose log is unknown hold committed records that the known ones lack?

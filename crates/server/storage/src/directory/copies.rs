@@ -29,6 +29,9 @@ const OVERHEAD: u64 = 16 * 1024;
 /// The copies are measured at most this often, because an election can truncate thousands of logs.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The note in a whole log that was set aside because it lacked records.
+const REPLACED_NOTE: &str = "vltava-replaced";
+
 /// Why truncated records were kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truncation {
@@ -144,10 +147,19 @@ impl LogDirectory {
         Ok(())
     }
 
+    /// Lets a log that was set aside, and that ended at this offset, go once its replica has the same batches.
+    pub fn mark_replaced(&self, stray: &Path, end: Offset) -> Result<(), StorageError> {
+        let path = stray.join(REPLACED_NOTE);
+        let note = format!("log.end.offset={end}\nomitted.bytes=0\n");
+        self.disk.write_durably(&path, note.as_bytes()).map_err(|error| StorageError::io("write", &path, error))
+    }
+
     /// Removes a copy that a start has made, if the replica has committed the same batches. Returns true if it did.
     pub fn remove_redundant_copy(&self, stray: &Stray, log: &Log) -> Result<bool, StorageError> {
-        let Some(reason @ (Truncation::Unconfirmed | Truncation::Unplaced)) = stray.truncation else {
-            return Ok(false);
+        let note = match stray.truncation {
+            Some(reason @ (Truncation::Unconfirmed | Truncation::Unplaced)) => reason.note(),
+            None if self.disk.exists(&stray.path.join(REPLACED_NOTE)) => REPLACED_NOTE,
+            _ => return Ok(false),
         };
         if self.copies.lock().different.contains(&stray.path) {
             return Ok(false);
@@ -155,7 +167,7 @@ impl LogDirectory {
 
         // The operator may be removing the copy, so a failed read is no failure of the directory.
         let unreadable = |error| StorageError::io("read", &stray.path, error);
-        let note = self.disk.read(&stray.path.join(reason.note())).map_err(unreadable)?;
+        let note = self.disk.read(&stray.path.join(note)).map_err(unreadable)?;
         let note = String::from_utf8_lossy(&note);
         let number = |key: &str| note.lines().find_map(|line| line.strip_prefix(key)?.parse::<i64>().ok());
         let is_committed = number("log.end.offset=").is_some_and(|end| end <= log.high_watermark());

@@ -150,7 +150,7 @@ impl LogDirectory {
                 None => listed?.segments(partition, hints.recovery_point),
             };
             let missing = self
-                .find_missing_segment(partition, &expected, hints.log_start)
+                .find_missing_segment(partition, &expected, hints.log_start, hints.recovery_point)
                 .or_else(|| self.find_missing_start(partition, listed?.max_first_segment(partition), hints.log_start));
             // Only the summary has a checksum. A leader with too high a start would make its followers delete records.
             let start = last.closed(partition).map(|closed| closed.summary.log_start);

@@ -39,6 +39,8 @@ impl Loss {
             }
             LossState::Hole if has_offset(log, self.first)? => self.end,
             LossState::Hole => self.first,
+            LossState::Start if log.log_start_offset() <= self.first => self.end,
+            LossState::Start => self.first,
         };
         Ok((first < self.end).then_some(first))
     }
@@ -72,6 +74,34 @@ impl LogDirectory {
             self.store_losses(losses)?;
         }
         Ok(())
+    }
+
+    /// Lists the offsets from `first` up to the start of a log whose first segments were removed.
+    pub fn record_missing_start(&self, log: &Log, first: Offset) -> Result<(), StorageError> {
+        let loss = Loss {
+            partition: log.partition().clone(),
+            topic_id: log.topic_id(),
+            first,
+            end: log.local_start_offset(),
+            state: LossState::Start,
+        };
+        if !(0..loss.end).contains(&first) {
+            return Ok(());
+        }
+
+        let _turn = self.reviewing.lock();
+        let mut losses = self.losses();
+        let mut known: Vec<_> = losses.iter_mut().filter(|it| it.partition == loss.partition).collect();
+        let is_full = known.len() >= MAX_LOSSES_PER_PARTITION;
+        match known.pop() {
+            // An interrupted start may have listed it.
+            Some(last) if is_full || *last == loss => {
+                last.first = last.first.min(loss.first);
+                last.end = last.end.max(loss.end);
+            }
+            _ => losses.push(loss),
+        }
+        self.store_losses(losses)
     }
 
     fn store_losses(&self, losses: Vec<Loss>) -> Result<(), StorageError> {

@@ -4,14 +4,16 @@
 
 use std::path::Path;
 
-use types::{CLUSTER_METADATA, Offset, TopicPartition};
+use types::{CLUSTER_METADATA, Offset, TopicPartition, Uuid};
 
 use super::LogDirectory;
 use super::changes::Listing;
 use crate::error::StorageError;
 use crate::format::offset_checkpoint::Offsets;
-use crate::log::Log;
+use crate::journal::contents::topic_id_in;
+use crate::log::{Log, Removal};
 use crate::names;
+use crate::segment::Home;
 
 impl LogDirectory {
     /// The partitions that lack a closed segment, each with that segment's base offset.
@@ -49,12 +51,40 @@ impl LogDirectory {
         }
     }
 
+    /// Undoes [`LogDirectory::keep_offline`].
+    pub fn end_offline(&self, partition: &TopicPartition) {
+        for offsets in self.kept.lock().values_mut() {
+            offsets.remove(partition);
+        }
+    }
+
+    /// The topic id in the directory of a log that is out of use; zero if it is unknown.
+    pub fn topic_id_of(&self, partition: &TopicPartition) -> Uuid {
+        topic_id_in(&self.disk, &self.path.join(names::partition_directory(partition)))
+    }
+
+    /// Deletes a log that is out of use: its directory is renamed at once, and removed later.
+    pub fn delete_offline(&self, partition: &TopicPartition) -> Result<Removal, StorageError> {
+        let path = self.path.join(names::partition_directory(partition));
+        let mut paths = Vec::new();
+        // The operator may have removed it.
+        if self.disk.exists(&path) {
+            let home = Home::new(self.disk.clone(), partition.clone(), path, self.health.clone());
+            let id = Uuid::from_bytes(runtime::random_bytes());
+            paths.push(home.move_away(&names::deleted_directory(partition, id))?);
+        }
+        self.forget(std::slice::from_ref(partition))?;
+        Ok(Removal::new(self.disk.clone(), self.health.clone(), paths, 0))
+    }
+
     /// The first of the `expected` segments that is absent or shorter than expected, although a later one exists.
+    /// A hole below the recovery point comes first, so an offset before the log's start means that it has none.
     pub(super) fn find_missing_segment(
         &self,
         partition: &TopicPartition,
         expected: &[(Offset, u64)],
         log_start: Offset,
+        recovery_point: Offset,
     ) -> Option<Offset> {
         if expected.len() < 2 || *partition.topic == *CLUSTER_METADATA {
             return None;
@@ -67,7 +97,9 @@ impl LogDirectory {
             found.binary_search_by_key(base, |it| it.0).map_or(true, |index| found[index].1 < *length)
                 && !self.is_swapped(&path, *base)
         };
-        closed.map(|pair| pair[0]).find(is_missing).map(|(base, _)| base)
+        let missing: Vec<Offset> = closed.map(|pair| pair[0]).filter(is_missing).map(|(base, _)| base).collect();
+        let hole = missing.iter().find(|base| (found[0].0..recovery_point).contains(*base));
+        hole.or(missing.first()).copied()
     }
 
     /// Returns `max_first` if the log has records, and its first segment starts after that offset and after `log_start`.

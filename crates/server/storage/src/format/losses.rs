@@ -4,7 +4,7 @@
 //! ```text
 //! vltava-epoch-checkpoint   <topic> <partition> <topic id> <leader epoch>
 //! vltava-lost-offsets       <topic> <partition> <topic id> <first offset> <end offset> <state>
-//! state                     short <leader epoch> | hole 0 | lost <time in milliseconds>
+//! state                     short <leader epoch> | hole 0 | start 0 | lost <time in milliseconds>
 //! ```
 
 use std::collections::BTreeMap;
@@ -41,6 +41,8 @@ pub enum LossState {
     Short(LeaderEpoch),
     /// They were missing between two segments of a copy, and another replica may have them.
     Hole,
+    /// They were in the first segments, which were removed. Another replica or the bucket may have some.
+    Start,
     /// The partition continues without them, as the broker found at this time.
     Lost(TimestampMs),
 }
@@ -58,6 +60,7 @@ pub(crate) fn encode_losses(losses: &[Loss]) -> Vec<u8> {
         let (state, value) = match *state {
             LossState::Short(epoch) => ("short", epoch.into()),
             LossState::Hole => ("hole", 0),
+            LossState::Start => ("start", 0),
             LossState::Lost(time_ms) => ("lost", time_ms),
         };
         format!("{} {} {topic_id} {first} {end} {state} {value}\n", partition.topic, partition.partition)
@@ -71,6 +74,7 @@ pub(crate) fn decode_losses(content: &[u8]) -> Result<Vec<Loss>, String> {
         let state = match (words.next()?, words.next()?) {
             ("short", epoch) => LossState::Short(epoch.parse().ok()?),
             ("hole", _) => LossState::Hole,
+            ("start", _) => LossState::Start,
             ("lost", time_ms) => LossState::Lost(time_ms.parse().ok()?),
             _ => return None,
         };
@@ -112,7 +116,7 @@ mod tests {
 
         let loss =
             |state| Loss { partition: partition.clone(), topic_id: Uuid::METADATA_TOPIC, first: 5, end: 9, state };
-        let losses = [LossState::Short(-1), LossState::Hole, LossState::Lost(1234)].map(loss);
+        let losses = [LossState::Short(-1), LossState::Hole, LossState::Start, LossState::Lost(1234)].map(loss);
         assert_eq!(decode_losses(&encode_losses(&losses)).unwrap(), losses);
         assert!(decode_losses(b"0\n1\nt 3 AAAAAAAAAAAAAAAAAAAAAA 9 5 lost 1\n").is_err());
     }

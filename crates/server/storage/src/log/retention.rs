@@ -219,7 +219,7 @@ fn deletable(
         _ => 0,
     };
     let mut keep_from = None;
-    for (index, segment) in state.segments.iter().enumerate() {
+    for index in 0..state.segments.len() {
         let size = state.size_of(index);
         let next = state.segments.get(index + 1).map(|next| next.base_offset);
         let end = next.unwrap_or(state.end.offset);
@@ -234,13 +234,20 @@ fn deletable(
         }
         let before_start = next.is_some_and(|next| next <= state.log_start);
         let too_much = options.delete && excess >= size && excess > 0;
-        if !before_start && !too_much && !is_too_old(segment, size, options, now)? {
+        if !before_start && !too_much && !has_expired(state, index, options, now)? {
             break;
         }
         excess = excess.saturating_sub(size);
         keep_from = Some(end);
     }
     Ok(keep_from)
+}
+
+/// A segment whose files were removed has no age, so it expires with the next one that has records.
+fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
+    let candidates = (index..state.segments.len()).filter(|it| *it == index || state.size_of(*it) > 0);
+    let mut results = candidates.map(|it| is_too_old(&state.segments[it], state.size_of(it), options, now));
+    results.find(|result| !matches!(result, Err(StorageError::Damaged { .. }))).unwrap_or(Ok(false))
 }
 
 /// Records without timestamps are as old as their file.

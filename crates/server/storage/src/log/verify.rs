@@ -91,6 +91,14 @@ impl Log {
         })
     }
 
+    /// The offset after the closed segments at the start of the log whose files were removed, if there are any.
+    pub fn missing_start_end(&self) -> Option<Offset> {
+        let state = self.state.load();
+        let is_missing = |pair: &&[Arc<Segment>]| matches!(pair[0].file(), Err(StorageError::Damaged { .. }));
+        let closed = state.segments.windows(2).filter(|pair| pair[1].base_offset > state.log_start);
+        closed.take_while(is_missing).last().map(|pair| pair[1].base_offset)
+    }
+
     /// Reads about `max_bytes` of one segment from the start of a range that is not empty. A read error counts as
     /// corruption, so that one bad sector does not take the log directory offline.
     pub fn read_verified(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Verified, StorageError> {
@@ -133,11 +141,21 @@ impl Log {
         };
         let (segment, size) = (&state.segments[index], state.size_of(index));
         let limit = state.segments.get(index + 1).map_or(log_end, |next| next.base_offset);
+        let until = range.end.min(limit);
+        let file = match segment.file_to_send() {
+            Ok(file) => file,
+            Err(error @ StorageError::Damaged { .. }) => {
+                let verified =
+                    Checked { corruption: Some(error.to_string()), next_offset: until, ..Checked::default() };
+                return Ok(Located { verified, state, index, position: 0, end_position: 0 });
+            }
+            Err(error) => return Err(error),
+        };
         let limits = self.gap_limits()?;
         let mut walk = Walk {
             state: &state,
             index,
-            window: Window::new(segment.file_to_send()?, size, CHUNK),
+            window: Window::new(file, size, CHUNK),
             epochs: self.with_epochs(Epochs::clone)?,
             last_indexed: segment.largest_timestamp()?.map_or(-1, |(_, offset)| offset),
             compacted_end: limits.known,
@@ -150,7 +168,6 @@ impl Log {
             follows_other_epoch: false,
         };
         walk.seek(segment, offset)?;
-        let until = range.end.min(limit);
         let verified = walk.read(offset..until, max_bytes, records).unwrap_or_else(|error| Checked {
             corruption: Some(format!("cannot read the segment: {error}")),
             next_offset: until,

@@ -141,6 +141,10 @@ impl Segment {
             if parts.deleted || self.home.is_deleted() {
                 return Err(StorageError::Deleted { partition: self.home.partition.to_string() });
             }
+            // One removed file is no failure of the disk. A node cannot run without its metadata log, however.
+            if *self.home.partition.topic != *types::CLUSTER_METADATA && self.home.disk.exists(&self.home.path()) {
+                return Err(self.damaged(0, "the file is missing".to_owned()));
+            }
             return Err(self.home.failed("open", &self.home.file(&name), std::io::ErrorKind::NotFound.into()));
         };
         if parts.index.is_some() || self.home.disk.descriptors() == Descriptors::Plenty {
@@ -511,6 +515,10 @@ impl Segment {
 
     /// Syncs the file.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
-        self.file()?.sync_data().map_err(|error| self.failed("sync", error))
+        match self.file() {
+            // A removed file has nothing to fsync, and is no failure of the disk. Reads and the scan report it.
+            Err(StorageError::Damaged { .. }) => Ok(()),
+            file => file?.sync_data().map_err(|error| self.failed("sync", error)),
+        }
     }
 }

@@ -347,3 +347,65 @@ fn corrupt_log_that_was_set_aside_still_counts_after_a_restart() {
     world.run_for(20_000);
     assert!(!world.registration().has_leader(), "P1: only the corrupt log has records");
 }
+
+/// Stops all brokers with one record in each segment, removes the listed segments of each, and starts them.
+fn without_segments(removed: [&[i64]; 3]) -> World {
+    let mut world = cluster(&shape(2), &ALL, &[]);
+    for value in ["one", "two", "three"] {
+        world.write(A, value);
+        for broker in ALL {
+            world.replica(broker).unwrap().log().roll().unwrap();
+        }
+    }
+    [C, B, A].into_iter().for_each(|broker| world.stop(broker));
+    for (broker, base_offsets) in ALL.into_iter().zip(removed) {
+        for base_offset in base_offsets {
+            let segment = Path::new(LOG_DIR).join(format!("t-0/{base_offset:020}.log"));
+            world.machine(broker).simulated.disk().remove_file(&segment).unwrap();
+        }
+    }
+    ALL.into_iter().for_each(|broker| world.restart(broker));
+    world
+}
+
+fn reports(world: &World, condition: &str) -> bool {
+    ALL.into_iter().any(|broker| world.conditions(broker).iter().any(|name| name == condition))
+}
+
+#[test]
+fn partition_serves_the_rest_and_reports_the_loss_if_all_replicas_lack_the_first_segment() {
+    let cases: [[&[i64]; 3]; 2] = [[&[0], &[0], &[0]], [&[0, 1], &[0, 1], &[0]]];
+    for removed in cases {
+        let mut world = without_segments(removed);
+        world.wait_for("P11: the partition stays offline", WAIT_MS, |world| world.registration().isr.len() == 3);
+        assert_eq!(world.replica(world.registration().leader).unwrap().log_start(), 1);
+        world.wait_for("the loss is not reported", WAIT_MS, |world| reports(world, "records-lost"));
+    }
+}
+
+#[test]
+fn old_files_of_an_incomplete_replica_are_deleted_once_it_has_the_same_batches() {
+    let mut world = without_segments([&[0], &[0], &[]]);
+    world.settle();
+    assert_all_records(&mut world);
+    let has_no_strays = |world: &World| ALL.into_iter().all(|it| crate::integrity::strays(world, it).is_empty());
+    world.wait_for("the old files stay", 2 * WAIT_MS, has_no_strays);
+    assert!(!reports(&world, "records-lost"));
+}
+
+#[test]
+fn deleting_a_topic_removes_its_corrupt_logs() {
+    let mut world = without_segments([&[1], &[1], &[1]]);
+    world.wait_for("the holes are not reported", WAIT_MS, |world| reports(world, "corrupt-log"));
+
+    let mut client = world.client("admin");
+    let request =
+        wire::DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 5_000, ..Default::default() };
+    world.complete(async move { while client.ask(5, &request).await.is_err() {} });
+
+    let has_files =
+        |world: &World, broker| world.machine(broker).simulated.disk().exists(&Path::new(LOG_DIR).join("t-0"));
+    world.wait_for("the corrupt logs stay", WAIT_MS, |world| {
+        !reports(world, "corrupt-log") && !ALL.into_iter().any(|broker| has_files(world, broker))
+    });
+}

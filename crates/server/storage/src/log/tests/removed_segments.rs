@@ -28,3 +28,37 @@ fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
         assert_eq!(missing.get(&partition()), is_removed.then_some(&2));
     }
 }
+
+#[test]
+fn segment_that_is_removed_from_a_running_log_is_corruption_and_no_failure_of_the_directory() {
+    for is_directory_gone in [false, true] {
+        let mut bench = Bench::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
+        for _ in 0..3 {
+            let mut builder = BatchBuilder::new(0);
+            (0..2).for_each(|_| _ = builder.append(1000, None, Some(&[7; 50]), &[]));
+            bench.log().append(Append::from_client(trusted(builder), 0)).unwrap();
+        }
+        bench.log().advance_high_watermark(Offset::MAX);
+        bench.log().sync().unwrap();
+        // After a start, no closed segment is open.
+        assert!(bench.crash().is_empty());
+        bench.log().advance_high_watermark(Offset::MAX);
+        bench.log().state.load().segments[0].forget_files();
+        for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX] {
+            _ = bench.disk.remove_file(&bench.path(&names::file_name(0, kind)));
+        }
+        if is_directory_gone {
+            bench.disk.remove_dir_all(&bench.log().path()).unwrap();
+        }
+
+        let read = bench.log().read(0, 1000, true, Isolation::LogEnd);
+        assert_eq!(matches!(read, Err(StorageError::Damaged { .. })), !is_directory_gone);
+        if !is_directory_gone {
+            let checked = bench.log().check_batches(0..6, 1000, Gaps::Allowed).unwrap();
+            assert_eq!((checked.corruption.is_some(), checked.next_offset), (true, 2));
+            assert_eq!(bench.log().missing_start_end(), Some(2));
+            assert!(bench.log().retain(i64::MAX / 2).unwrap().is_some());
+        }
+        assert_eq!(bench.directory.as_ref().unwrap().failure().is_some(), is_directory_gone);
+    }
+}
