@@ -22,9 +22,9 @@ use types::{NodeId, Uuid};
     after_help = "Run it in place of `vltava format` on every node, and then start the nodes. The old cluster must have stopped.
 
 Examples:
-  vltava restore s3://bucket/prefix --dry-run     lists each partition's offsets and gaps, and changes nothing
-  vltava restore --rehearse -c server.properties  runs a temporary read-only node, while the old cluster keeps running
-  vltava restore s3://bucket/prefix               one node, with its data in ./vltava-data
+  vltava restore s3://bucket/prefix --dry-run      lists each partition's offsets and gaps, and changes nothing
+  vltava restore --rehearse -c server.properties   runs a temporary read-only node, while the old cluster keeps running
+  vltava restore s3://bucket/prefix                one node, with its data in ./vltava-data
   vltava restore s3://bucket/prefix -c server.properties -t MkU3OEVBNTcwNTJENDM2Qg"
 )]
 pub struct Restore {

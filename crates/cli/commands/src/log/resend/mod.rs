@@ -41,11 +41,11 @@ aborted and open transactions are left out. While a broker is down, the command 
 others have, deletes nothing, and fails: run it again when the broker is back.
 
 Examples:
-  vltava log resend --dry-run                        count the saved records of all topics
-  vltava log resend --only orders --delete           send those of a topic, and delete their copies
-  vltava log resend --only orders --topic recovered  send them to another topic
-  vltava log resend --only totals --discard          delete the copies of a topic without sending
-  vltava log resend /data                            read the copies in a log directory"
+  vltava log resend --dry-run                         count the saved records of all topics
+  vltava log resend --only orders --delete            send those of a topic, and delete their copies
+  vltava log resend --only orders --topic recovered   send them to another topic
+  vltava log resend --only totals --discard           delete the copies of a topic without sending
+  vltava log resend /data                             read the copies in a log directory"
 )]
 pub(super) struct Resend {
     #[command(flatten)]
