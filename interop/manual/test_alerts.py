@@ -113,6 +113,7 @@ def with_dead_third(size=3, job="vltava"):
 def without_quorum():
     cluster = Cluster().stop(2).stop(3)
     cluster.condition(1, "controller-failing", "requests of broker 1 to the controller fail")
+    cluster.condition(1, "store-catalog-unavailable", "broker 1 cannot use the list of remote segments")
     return cluster.condition(1, "leader-unreachable", "broker 1 cannot fetch from broker 2", broker=2)
 
 
@@ -137,6 +138,8 @@ LAG = "vltava_group_lag_seconds"
 BILLING = {"group": "billing", "topic": "orders", "type": "consumer"}
 STALLED = "mirror dr cannot copy from its source"
 UNREACHABLE = "broker 1 cannot fetch from broker 2"
+FULL = "a disk of broker 3 is full and rejects writes"
+STUCK = "broker 2 cannot replicate partitions"
 # The clusters of each case, and their alerts.
 CASES = {
     "healthy": ([Cluster()], []),
@@ -167,6 +170,11 @@ CASES = {
     "a dead node in another cluster": (
         [with_dead_third(job="standby"), Cluster().lag(3)],
         [alert("BrokerDown", job="standby", broker=3), alert("UnderReplicated")]),
+    "a full disk and a stuck replica on another node": (
+        [Cluster().condition(3, "full-disk", FULL).condition(3, "replica-stuck", "broker 3 cannot replicate partitions")
+         .condition(2, "replica-stuck", STUCK)],
+        [alert("FullDisk", instance="vltava-3:9644", problem=FULL),
+         alert("ReplicaStuck", instance="vltava-2:9644", problem=STUCK)]),
     "a follower with old metadata": ([Cluster().report(3, OFFLINE)], []),
     "one problem on two brokers": (
         [Cluster().condition(1, "mirror-stalled", STALLED).condition(2, "mirror-stalled", STALLED)],
@@ -216,7 +224,8 @@ def test_texts_have_the_subject_and_the_runbook(tmp_path):
             "description": "A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. "
                            "`cluster health` only warns if it holds no replica. Start it; if its machine is lost for "
                            "good, format a new one with node.id=3, the same host name and the cluster id that "
-                           f"`vltava cluster describe` shows, and start that. {health}",
+                           "`vltava cluster describe` shows, and start that; if VltavaNoQuorum fires too, format "
+                           f"nothing and follow docs/how-to/repair-the-quorum.md. {health}",
             "details": health,
             "runbook_url": f"{MANUAL}/how-to/replace-a-machine.md",
         }),

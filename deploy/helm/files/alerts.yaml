@@ -17,7 +17,7 @@ groups:
         labels: {condition: broker-down, severity: error}
         annotations:
           summary: 'Broker {{ $labels.broker }}{{ with printf "last_over_time(kafka_server_app_info{namespace=%q,job=%q,cluster=%q,id=%q}[1d])" $labels.namespace $labels.job $labels.cluster $labels.broker | query }} ({{ . | first | label "instance" }}){{ end }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is down'
-          description: 'A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only warns if it holds no replica. Start it; if its machine is lost for good, format a new one with node.id={{ $labels.broker }}, the same host name and the cluster id that `vltava cluster describe` shows, and start that. `vltava cluster health` prints the cause and the whole remedy.'
+          description: 'A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only warns if it holds no replica. Start it; if its machine is lost for good, format a new one with node.id={{ $labels.broker }}, the same host name and the cluster id that `vltava cluster describe` shows, and start that; if VltavaNoQuorum fires too, format nothing and follow docs/how-to/repair-the-quorum.md. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-machine.md'
       - alert: VltavaOffline
@@ -62,7 +62,7 @@ groups:
         labels: {condition: disk-low, severity: warning}
         annotations:
           summary: 'Log directory {{ $labels.logDirectory }} of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is low on space'
-          description: 'A log directory has less than 10% free. The alert fires at `vltava.disk.warn.bytes`. Enlarge the disk; or lower retention.bytes or retention.ms of the largest topics in `vltava logdirs describe`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
+          description: 'A log directory has less than 10% free. The alert fires at `vltava.disk.warn.bytes`. Enlarge the disk; or lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
       - alert: VltavaHungDisk
@@ -80,7 +80,7 @@ groups:
         labels: {condition: full-disk, severity: error}
         annotations:
           summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}full-disk on {{ $labels.instance }}{{ end }}'
-          description: 'A log directory rejects producers for lack of space, so the node is unfit. Writes to it have stopped, whereas `disk-low` and `disk-full` only measure the free space. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A disk is full, so the broker rejects writes to it and hands its partitions to other replicas where it can. Free disk space, enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
       - alert: VltavaStaleMetadata
@@ -134,7 +134,7 @@ groups:
         labels: {condition: limit-reached, severity: warning}
         annotations:
           summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}limit-reached on {{ $labels.instance }}{{ end }}'
-          description: 'A node has used 7/8 of a limit on its state, or has rejected work at a limit within the last minute. `vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A node has used 7/8 of a limit on its state, or has rejected work at a limit within the last minute. Delete what is not needed, make the clients use less, or raise the limit on every node, because clients, leaders and coordinators move. `vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#limit-reached'
       - alert: VltavaBatchTooLarge
@@ -291,7 +291,7 @@ groups:
           details: '`vltava cluster conditions --name leader-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#leader-unreachable'
       - alert: VltavaReplicaStuck
-        expr: '(vltava_condition_problem{job!="",name="replica-stuck"}) or (vltava_condition{job!="",name="replica-stuck"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="replica-stuck"})'
+        expr: '((vltava_condition_problem{job!="",name="replica-stuck"}) or (vltava_condition{job!="",name="replica-stuck"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="replica-stuck"})) unless on (namespace, job, cluster, instance) vltava_condition{job!="",name="full-disk"} > 0'
         for: 2m
         labels: {condition: replica-stuck, severity: error}
         annotations:
@@ -449,7 +449,7 @@ groups:
         labels: {condition: group-unassigned, severity: error}
         annotations:
           summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-unassigned on {{ $labels.instance }}{{ end }}'
-          description: 'A group''s assignment does not fit into memory or into one batch. Its members keep the partitions that they have. `vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A group''s assignment does not fit into memory or into one batch. Its members keep the partitions that they have. Delete unused groups, or raise the limit on every broker, because coordinators move. `vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-unassigned'
       - alert: VltavaStateTooLarge
@@ -552,12 +552,12 @@ groups:
           details: '`vltava cluster conditions --name store-segment-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-segment-limit'
       - alert: VltavaStoreCatalogUnavailable
-        expr: '(vltava_condition_problem{job!="",name="store-catalog-unavailable"}) or (vltava_condition{job!="",name="store-catalog-unavailable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-catalog-unavailable"})'
+        expr: '((vltava_condition_problem{job!="",name="store-catalog-unavailable"}) or (vltava_condition{job!="",name="store-catalog-unavailable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-catalog-unavailable"})) unless on (namespace, job, cluster) (sum by (namespace, job, cluster) (kafka_controller_kafkacontroller_activecontrollercount{job!=""}) == 0)'
         for: 2m
         labels: {condition: store-catalog-unavailable, severity: error}
         annotations:
           summary: 'In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-catalog-unavailable on {{ $labels.instance }}{{ end }}'
-          description: 'A broker cannot create, read or write `__remote_log_metadata`. Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; if its replicas are lost and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store. `vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A broker cannot create, read or write `__remote_log_metadata`. Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; only while the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store. `vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-catalog-unavailable'
       - alert: VltavaTieringStalled
@@ -935,7 +935,7 @@ groups:
         labels: {severity: error}
         annotations:
           summary: 'Node {{ $labels.instance }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} does not respond'
-          description: 'Prometheus cannot scrape the node. Start it, or correct the network or its vltava.metrics.listener. If its machine is lost for good, format a new one with the same node.id. `vltava cluster health` prints the cause and the whole remedy.'
+          description: 'Prometheus cannot scrape the node. Start it, or correct the network or its vltava.metrics.listener. If its machine is lost for good, format a new one with the same node.id. If VltavaNoQuorum fires too, format nothing and follow docs/how-to/repair-the-quorum.md. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-machine.md'
       - alert: VltavaGroupLagging

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::generate::{capitalized, sentence};
-use crate::table::{self, logs, nodes};
+use crate::table::{self, logs, nodes, store};
 use crate::{Kind, Severity, Source, runbooks, template};
 
 /// Where the packages install the manual. The chart replaces it with `prometheusRule.manualUrl`.
@@ -137,8 +137,14 @@ fn raised(kind: &Kind) -> String {
     }
 
     let expression = format!("({problems}) or ({others})");
-    // Without a quorum, a dead leader is not fenced.
-    if [logs::LEADER_UNREACHABLE.name, nodes::CONTROLLER_FAILING.name].contains(&name) {
+    // The replicas on a full disk cannot append.
+    if name == logs::REPLICA_STUCK.name {
+        return format!("({expression}) unless on ($TARGET) vltava_condition{{$SCOPE,name=\"full-disk\"}} > 0");
+    }
+    // Without a quorum, a dead leader is not fenced or replaced.
+    let quorum_effects =
+        [logs::LEADER_UNREACHABLE.name, nodes::CONTROLLER_FAILING.name, store::STORE_CATALOG_UNAVAILABLE.name];
+    if quorum_effects.contains(&name) {
         return format!("({expression}) unless on ($CLUSTER) $NO_QUORUM");
     }
     expression
@@ -153,7 +159,8 @@ fn node_down() -> Rule {
         summary: filled("Node {instance} of cluster {cluster} does not respond"),
         description: format!(
             "Prometheus cannot scrape the node. Start it, or correct the network or its vltava.metrics.listener. If its \
-             machine is lost for good, format a new one with the same node.id. {HEALTH}"
+             machine is lost for good, format a new one with the same node.id. If VltavaNoQuorum fires too, format \
+             nothing and follow docs/how-to/repair-the-quorum.md. {HEALTH}"
         ),
         details: HEALTH.to_owned(),
     }

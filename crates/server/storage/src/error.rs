@@ -232,7 +232,11 @@ pub enum DirectoryError {
     #[error("log directory {} is in use by another process: stop that process, or use a different directory", .0.display())]
     Locked(PathBuf),
     /// Never formatted.
-    #[error("log directory {} has no meta.properties: format it first (`vltava format`), or correct log.dirs", .0.display())]
+    #[error(
+        "log directory {} has no meta.properties: format it first (`vltava format`), or correct log.dirs. If the disk is \
+         not mounted, mount it instead. For a new disk of an existing node, see docs/how-to/replace-a-disk.md",
+        .0.display()
+    )]
     Unformatted(PathBuf),
     /// Formatted, for somebody else.
     #[error("log directory {} belongs to {what} {found}, not to {expected}: correct log.dirs or the configuration", .path.display())]

@@ -33,6 +33,8 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     };
     let all = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
     let mut all = crate::conditions::without_duplicates(all);
+    // No election is possible without a quorum.
+    all.retain(|it| snapshot.voters.is_some() || it.check != "not-preferred-leader");
     debug_assert!(all.iter().all(|it| conditions::table::kind(it.check).is_some()), "a check has no row: {all:?}");
     // An unfit node is the cause of the other findings, such as a voter that is behind.
     all.shared_sort_by_key(|it| !wire::fitness::Cause::ALL.iter().any(|cause| cause.name() == it.check));

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use types::NodeId;
 use vltava_client::Admin;
-use wire::fitness::{Cause, FITNESS_TAG, Problem};
+use wire::fitness::{Cause, FITNESS_TAG, Problem, Stage};
 use wire::{DescribeActivityRequest, DescribeActivityResponse, FitnessData};
 
 use crate::finding::{Finding, Severity};
-use crate::remedies::NODE_FILE;
+use crate::remedies::{FREE_SPACE, NODE_FILE};
 
 /// The problems of each unfit node.
 pub type Unfit = BTreeMap<NodeId, Vec<Problem>>;
@@ -48,19 +48,30 @@ pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item 
             Cause::DeniedStore => {
                 format!("run `vltava store check {NODE_FILE}` on the node, and correct its credentials or its network")
             }
+            Cause::FullDisk => FREE_SPACE.to_owned(),
             other => other.remedy().to_owned(),
         };
-        Finding::new(severity, problem.cause.name(), format!("node {id} is unfit"))
+        Finding::new(severity, problem.cause.name(), headline(id, problem))
             .cause(problem.describe())
             .remedy(format!("{remedy}; the node then returns by itself"))
             .nodes([id])
     })
 }
 
+fn headline(id: NodeId, problem: &Problem) -> String {
+    match problem.cause {
+        _ if problem.stage == Stage::Recovering => format!("node {id} is recovering and gets no work back yet"),
+        Cause::HungDisk => format!("a disk of node {id} hangs"),
+        Cause::FullDisk => format!("a disk of broker {id} is full and rejects writes"),
+        Cause::StaleMetadata => format!("broker {id} has stale metadata"),
+        Cause::DeniedStore => format!("broker {id} cannot write to the object store"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use wire::Message;
-    use wire::fitness::{Report, Stage};
+    use wire::fitness::Report;
 
     use super::*;
 

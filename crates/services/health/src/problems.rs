@@ -103,7 +103,7 @@ const RULES: &[Rule] = {
         (&["under-replicated", "compaction-waits"], &[Replicas, Logs], &[]),
         (&["coordinator-failing", "transaction-markers-failing"], &[Partitions, Quorum], &[]),
         (&["share-state-failing"], &[Topic("__share_group_state")], &[]),
-        (&["store-catalog-unavailable"], &[Topic("__remote_log_metadata")], &[]),
+        (&["store-catalog-unavailable"], &[Topic("__remote_log_metadata"), Quorum], &[]),
         (&["dead-letter-copy-failing", "registry-failing"], &[Topics], &[]),
         (&["worker-stalled", "table-writer-stalled"], &[Topics, Quorum], &[Reporters]),
         (&["table-stalled"], &[Reporters, Topics], &[]),
@@ -194,7 +194,7 @@ impl Problem {
 }
 
 fn changes_something(command: &str) -> bool {
-    !command.split(' ').any(|word| ["health", "describe", "status", "check"].contains(&word))
+    !command.split(' ').any(|word| ["health", "describe", "list", "status", "check"].contains(&word))
 }
 
 /// The page of the manual that handles a check: its runbook, or else its entry in the list of conditions.
@@ -264,6 +264,12 @@ mod tests {
         let down = |id: NodeId| Finding::error("broker-down", "").nodes([id]);
         let findings = [down(2), down(3), down(7), Finding::error("no-quorum", "").nodes([2, 3])];
         assert_eq!(outline(&findings), ["no-quorum broker-down broker-down", "broker-down"]);
+    }
+
+    #[test]
+    fn lost_quorum_explains_the_unavailable_catalog() {
+        let findings = [raised("store-catalog-unavailable", 1), Finding::error("no-quorum", "").nodes([2, 3])];
+        assert_eq!(outline(&findings), ["no-quorum store-catalog-unavailable"]);
     }
 
     #[test]

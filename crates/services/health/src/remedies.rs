@@ -7,6 +7,9 @@ use crate::snapshot::{Partition, Snapshot};
 
 /// Where the packages and the manual keep a node's configuration.
 pub const NODE_FILE: &str = "/etc/vltava/server.properties";
+/// What to do about a disk that is full or nearly full.
+pub(crate) const FREE_SPACE: &str = "enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
+     `vltava topics list --long`, which deletes their oldest records";
 /// A command names at most this many partitions.
 const MAX_NAMED_PARTITIONS: usize = 20;
 
@@ -39,7 +42,8 @@ pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
         true => ", because it may have the only copy of records in partitions without a leader",
         false => "",
     };
-    format!("start it{reason}; if it is lost for good, {}", replacement(snapshot, id))
+    let disk = "if only its disk is lost, follow docs/how-to/replace-a-disk.md";
+    format!("start it{reason}; if it is lost for good, {}; {disk}", replacement(snapshot, id))
 }
 
 pub(crate) fn failed_disk(snapshot: &Snapshot) -> String {
@@ -51,10 +55,7 @@ pub(crate) fn failed_disk(snapshot: &Snapshot) -> String {
 }
 
 pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId) -> String {
-    let remedy = format!(
-        "enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
-         `vltava logdirs describe --broker {id}`, which deletes their oldest records"
-    );
+    let remedy = FREE_SPACE.to_owned();
     let brokers = snapshot.alive().len();
     let can_move = snapshot.partitions.iter().any(|it| it.replicas.contains(&id) && it.replicas.len() < brokers);
     match can_move && can_rebalance(snapshot) {

@@ -5,7 +5,7 @@ use crate::Kind;
 use crate::Source::Cluster;
 
 /// A rebalance is no remedy where every broker has a replica of each partition.
-const FREE_SPACE: &str = "enlarge the disk; or lower retention.bytes or retention.ms of the largest topics in `vltava logdirs describe`, \
+const FREE_SPACE: &str = "enlarge the disk; or lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, \
      which deletes their oldest records";
 
 kinds! {
@@ -36,7 +36,8 @@ kinds! {
         .problem("broker {node}{address} of cluster {cluster} is down")
         .remedy(
             "start it; if its machine is lost for good, format a new one with node.id={node}, the same host name and the \
-             cluster id that `vltava cluster describe` shows, and start that",
+             cluster id that `vltava cluster describe` shows, and start that; if VltavaNoQuorum fires too, format \
+             nothing and follow docs/how-to/repair-the-quorum.md",
         );
 
     /// The command cannot connect to an unfenced broker.

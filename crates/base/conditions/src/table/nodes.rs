@@ -5,29 +5,29 @@ use crate::Kind;
 kinds! {
     /// A read, a write or an fsync does not return, so the node [is unfit](../explanation/failover.md#unfit-nodes).
     HUNG_DISK = Kind::error("hung-disk")
-        .problem("node {node} is unfit")
+        .problem("a disk of node {node} hangs")
         .remedy(
             "check the volume and the kernel log, and replace a broken disk; the node returns by itself when the disk \
              responds, which `vltava cluster health --wait 300` waits for",
         );
 
-    /// A log directory rejects producers for lack of space, so the node [is unfit](../explanation/failover.md#unfit-nodes).
-    /// Writes to it have stopped, whereas `disk-low` and `disk-full` only measure the free space.
+    /// A disk is full, so the broker rejects writes to it and
+    /// [hands its partitions to other replicas](../explanation/failover.md#unfit-nodes) where it can.
     FULL_DISK = Kind::error("full-disk")
-        .problem("node {node} is unfit")
+        .problem("a disk of broker {node} is full and rejects writes")
         .remedy(
             "free disk space, enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
-             `vltava logdirs describe --broker {node}`, which deletes their oldest records",
+             `vltava topics list --long`, which deletes their oldest records",
         );
 
     /// A broker does not apply committed metadata, so it [is unfit](../explanation/failover.md#unfit-nodes).
     STALE_METADATA = Kind::error("stale-metadata")
-        .problem("node {node} is unfit")
+        .problem("broker {node} has stale metadata")
         .remedy("check the node's log, its metadata disk and its progress in `vltava quorum describe`, or restart it");
 
     /// A broker's writes to the object store fail or hang, so it [is unfit](../explanation/failover.md#unfit-nodes).
     DENIED_STORE = Kind::error("denied-store")
-        .problem("node {node} is unfit")
+        .problem("broker {node} cannot write to the object store")
         .remedy("correct the node's credentials or its network; `vltava store check {file}` on the node tests them");
 
     /// A broker's heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced.

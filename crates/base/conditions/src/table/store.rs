@@ -89,8 +89,8 @@ kinds! {
     STORE_CATALOG_UNAVAILABLE = Kind::error("store-catalog-unavailable")
         .problem("{reporter} cannot use the list of remote segments")
         .remedy(
-            "start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; if its \
-             replicas are lost and all brokers run Vltava, \
+            "start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; only while \
+             the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, \
              `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store",
         )
         .after_seconds(8);
