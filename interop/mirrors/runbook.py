@@ -79,7 +79,8 @@ def check_runbook(folder: Path) -> Iterator[str]:
         vltava(standby, "mirrors alter primary --config sync.interval.ms=200")
         wait_for("the group", lambda: re.search(r"orders +0 +7 ", vltava(standby, "groups describe")))
         vltava(primary, "groups delete billing")
-        wait_for("the deletion", lambda: "orders" not in vltava(standby, "groups describe"))
+        # The progress of `log resend` is a lower offset of the same topic, in a group that stays.
+        wait_for("the deletion", lambda: not re.search(r"orders +0 +7 ", vltava(standby, "groups describe")))
         yield "the deletion of a group follows, although the group once had members on the standby"
 
 
