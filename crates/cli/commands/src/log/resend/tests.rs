@@ -1,3 +1,5 @@
+//! Tests of the merge of copies: each saved record arrives once, in order.
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
