@@ -30,6 +30,13 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
 /// Takes a 64-bit varint off the front; `None` where the bytes end or the number is too long.
 #[inline]
 pub(crate) fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
+    // One byte is the most frequent form: a timestamp within 63 ms of the first in its batch.
+    if let [byte, rest @ ..] = *bytes
+        && byte & 0x80 == 0
+    {
+        *bytes = rest;
+        return Some(unzigzag(u32::from(*byte)).into());
+    }
     let mut value = 0u64;
     for (index, &byte) in bytes.iter().take(10).enumerate() {
         value |= u64::from(byte & 0x7f) << (7 * index);

@@ -19,7 +19,7 @@ use crate::request::{Context, limits};
 
 const ZSTD_SINCE: i16 = 7;
 
-/// The most entries that are reserved for a topic's batches before they have proved valid.
+/// The most entries that are reserved for a request's batches before they have proved valid.
 const MAX_RESERVED_BATCHES: usize = 256;
 
 /// A request whose batches are queued or rejected.
@@ -46,8 +46,9 @@ pub(super) fn queue_batches(context: &Context, request: ProduceRequest, verified
     let allows_zstd = context.version() >= ZSTD_SINCE;
     let options = ProduceFrom { acks: request.acks, allows_zstd, now_ms: context.node.clock.now_ms() };
     let results = Results::of(&request);
-    let mut queued =
-        Queued { topics: AuthorizedTopics::new(), batches: Vec::new(), results, options, recompressed_bytes: 0 };
+    let batch_count: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
+    let batches = Vec::with_capacity(batch_count.min(MAX_RESERVED_BATCHES));
+    let mut queued = Queued { topics: AuthorizedTopics::new(), batches, results, options, recompressed_bytes: 0 };
 
     for (data, topic) in request.topic_data.into_iter().zip(&verified.topics) {
         queued.add_topic(context, topic, data, &verified.guards);
@@ -60,7 +61,6 @@ impl Queued {
     fn add_topic(&mut self, context: &Context, topic: &AuthorizedTopic, data: TopicData, guards: &Guards) {
         let partition_count = data.partition_data.len();
         self.results.add_topic(data.name, data.topic_id, partition_count);
-        self.batches.reserve(partition_count.min(MAX_RESERVED_BATCHES));
 
         let counts = counts_of(context, topic);
         counts.produce_requests.add(partition_count as u64);
