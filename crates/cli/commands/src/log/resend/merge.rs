@@ -1,16 +1,16 @@
 //! Sends the copies of one partition as one log, in the order of leader epochs and offsets.
 //!
-//! The first copy that reaches a record sends it. For the others, and for later runs, it is then in the progress.
+//! The copies' batches at one offset are compared record by record, so equal records are sent once and others are all
+//! sent. A record counts as sent earlier only if the progress has its batch's digest, or an equal record is marked.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use batch::{Header, Record};
 use terminal::exit::Failure;
-use types::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, NodeId, Offset};
 
-use super::progress::{Progress, Span};
-use super::saved::{Batch, Listed, Reader, Saved, Source};
+use super::progress::{Progress, Span, Verified};
+use super::saved::{Batch, Listed, Reader, Saved, Source, Summary};
 
 /// A round ends with the batch that reaches one of these limits.
 const ROUND_RECORDS: usize = 1_000;
@@ -45,7 +45,7 @@ struct Stream<'a, S> {
     copy: &'a Saved,
     reader: Reader<'a, S>,
     head: Option<Batch>,
-    /// What has been read of the current epoch.
+    /// The due batches that have been read of the current epoch.
     span: Span,
     /// The progress in the copy itself.
     sent_before: Offset,
@@ -54,52 +54,53 @@ struct Stream<'a, S> {
 
 impl<S> Stream<'_, S> {
     fn epoch(&self) -> Option<LeaderEpoch> {
-        self.head.as_ref().map(|(header, _)| header.leader_epoch())
+        self.head.as_ref().map(|it| it.header.leader_epoch())
     }
 
-    /// Of the copies with the same batch, those that know most come first: its outcome, and then that it was sent.
-    fn order(&self) -> Option<(Offset, bool, Reverse<Offset>)> {
-        let (header, _) = self.head.as_ref()?;
-        Some((header.base_offset(), self.copy.is_due(header) != Some(true), Reverse(self.sent_before_in(header))))
+    /// The offset of the next batch, if that has this epoch.
+    fn offset_in(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        self.head.as_ref().filter(|it| it.header.leader_epoch() == epoch).map(|it| it.header.base_offset())
     }
 
+    /// The offset before which the copy's own progress says that the records of this batch are sent.
     fn sent_before_in(&self, header: &Header) -> Offset {
-        if self.copy.is_tracked(header) { self.sent_before } else { 0 }
-    }
-
-    /// Adds a batch to the progress, and returns its records that are still to be sent.
-    fn take(&mut self, (header, mut records): Batch, progress: &mut Progress) -> Vec<Record> {
-        let is_due = self.copy.is_due(&header);
-        if let (Some(true), Some(last)) = (is_due, records.last()) {
-            self.counts.next = last.offset + 1;
-        }
-
-        records.iter().for_each(|record| self.span.extend(record));
-        records.retain(|record| !progress.has(&header, record));
-        progress.add(&self.span);
-
-        if is_due.is_none() {
-            self.counts.undecided += records.len() as u64;
-        }
-        let sent_before = self.sent_before_in(&header);
-        records.retain(|record| is_due == Some(true) && record.offset >= sent_before);
-        self.counts.sent += records.len() as u64;
-        records
+        if self.copy.is_due(header) == Some(true) && self.copy.is_tracked(header) { self.sent_before } else { 0 }
     }
 }
 
-/// Returns the counts of each copy. `topic` is the destination's name.
+/// Records of batches with the same epoch and base offset, by producer and offset.
+#[derive(Default)]
+struct RecordSet<'a>(BTreeMap<(i64, Offset), Vec<&'a Record>>);
+
+impl<'a> RecordSet<'a> {
+    fn has(&self, header: &Header, record: &Record) -> bool {
+        self.0.get(&(header.producer_id(), record.offset)).is_some_and(|found| found.contains(&record))
+    }
+
+    /// Returns true if the record is new.
+    fn insert(&mut self, header: &Header, record: &'a Record) -> bool {
+        let is_new = !self.has(header, record);
+        if is_new {
+            self.0.entry((header.producer_id(), record.offset)).or_default().push(record);
+        }
+        is_new
+    }
+}
+
+/// Returns the counts of each copy. `topic` is the destination's name. Records of which it is unknown whether they are
+/// sent are an error, unless duplicates are allowed.
 pub(super) async fn send(
     source: &impl Source,
     destination: &impl Destination,
     topic: &str,
     copies: &[Saved],
+    allows_duplicates: bool,
 ) -> Result<Vec<Counts>, Failure> {
     let mut streams = Vec::new();
     for copy in copies {
         let mut reader = Reader::new(source, &copy.listed);
         let head = reader.next_batch().await?;
-        let sent_before = copy.listed.sent_before(topic);
+        let sent_before = copy.sent_before(topic);
         streams.push(Stream {
             copy,
             reader,
@@ -117,9 +118,47 @@ pub(super) async fn send(
             Some(stored) => stored,
             None => destination.progress(epoch).await?,
         };
-        known.insert(epoch, send_epoch(&mut streams, destination, epoch, stored).await?);
+        let verified = verify(&streams, epoch, &stored);
+        if !allows_duplicates {
+            check_no_doubt(copies, epoch, &verified)?;
+        }
+        known.insert(epoch, send_epoch(&mut streams, destination, epoch, stored, &verified).await?);
     }
     Ok(streams.into_iter().map(|it| it.counts).collect())
+}
+
+/// Finds the batches that the stored progress, or a copy's own, proves to be sent.
+fn verify<S>(streams: &[Stream<'_, S>], epoch: LeaderEpoch, stored: &Progress) -> Verified {
+    let mut witnesses: Vec<Vec<&Summary>> = streams.iter().map(|it| it.copy.due(epoch)).collect();
+
+    // A broker that has truncated in steps has several copies where another broker has one.
+    let mut by_broker: BTreeMap<Option<NodeId>, Vec<&Summary>> = BTreeMap::new();
+    for (stream, batches) in streams.iter().zip(&witnesses) {
+        by_broker.entry(stream.copy.listed.broker).or_default().extend(batches.iter().copied());
+    }
+    witnesses.extend(by_broker.into_values());
+
+    let mut verified = stored.verify(&witnesses);
+    for (stream, batches) in streams.iter().zip(&witnesses) {
+        let marked = batches.iter().filter(|it| it.last < stream.sent_before_in(&it.header));
+        verified.sent.extend(marked.map(|it| it.digest));
+    }
+    verified
+}
+
+fn check_no_doubt(copies: &[Saved], epoch: LeaderEpoch, verified: &Verified) -> Result<(), Failure> {
+    for copy in copies {
+        if let Some(batch) = copy.due(epoch).into_iter().find(|it| verified.is_in_doubt(it)) {
+            return Err(Failure::new(format!(
+                "cannot tell whether the records of {} from offset {} are sent: an earlier run has sent records with \
+                 these offsets and times from a copy that this run does not have. If a broker still has that copy, run \
+                 the command without a path while that broker runs; otherwise add --allow-duplicates",
+                copy.listed,
+                batch.header.base_offset()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the new progress.
@@ -128,35 +167,89 @@ async fn send_epoch<S: Source>(
     destination: &impl Destination,
     epoch: LeaderEpoch,
     mut stored: Progress,
+    verified: &Verified,
 ) -> Result<Progress, Failure> {
     streams.iter_mut().for_each(|it| it.span = Span::new(it.copy.scope()));
-    let mut progress = stored.clone();
     let mut round = Vec::new();
     let mut bytes = 0;
 
-    while let Some(stream) = streams.iter_mut().filter(|it| it.epoch() == Some(epoch)).min_by_key(|it| it.order()) {
-        let next = stream.reader.next_batch().await?;
-        let Some(batch) = std::mem::replace(&mut stream.head, next) else { break };
-        let records = stream.take(batch, &mut progress);
+    while let Some(offset) = streams.iter().filter_map(|it| it.offset_in(epoch)).min() {
+        let mut batches = Vec::new();
+        for (index, stream) in streams.iter_mut().enumerate().filter(|it| it.1.offset_in(epoch) == Some(offset)) {
+            let next = stream.reader.next_batch().await?;
+            batches.extend(std::mem::replace(&mut stream.head, next).map(|batch| (index, batch)));
+        }
+        let records = take(streams, &batches, verified);
         bytes += records.iter().map(record_bytes).sum::<usize>();
         round.extend(records);
 
         if round.len() >= ROUND_RECORDS || bytes >= ROUND_BYTES {
-            destination.commit(epoch, &progress, &round).await?;
+            stored = progress_of(streams, verified);
+            destination.commit(epoch, &stored, &round).await?;
             for stream in streams.iter().filter(|it| it.counts.next > it.sent_before) {
                 destination.checkpoint(&stream.copy.listed, stream.counts.next).await?;
             }
-            stored = progress.clone();
             round.clear();
             bytes = 0;
         }
     }
 
     // Without records, this can still tell the cluster what only a copy knew.
+    let progress = progress_of(streams, verified);
     if progress != stored || !round.is_empty() {
         destination.commit(epoch, &progress, &round).await?;
     }
     Ok(progress)
+}
+
+fn progress_of<S>(streams: &[Stream<'_, S>], verified: &Verified) -> Progress {
+    let spans: Vec<&Span> = streams.iter().map(|it| &it.span).collect();
+    verified.progress_with(&spans)
+}
+
+/// Adds the batches of one offset to the spans and counts of their streams, and returns the records to be sent.
+/// Records are compared, not digests, because compaction can leave the replicas with different parts of a batch.
+fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: &Verified) -> Vec<Record> {
+    let mut finished = RecordSet::default();
+    for (index, Batch { header, digest, records }) in batches {
+        let is_sent = verified.sent.contains(digest);
+        let sent_before = streams[*index].sent_before_in(header);
+        for record in records.iter().filter(|it| is_sent || it.offset < sent_before) {
+            finished.insert(header, record);
+        }
+    }
+
+    let mut unsent = Vec::new();
+    for (index, Batch { header, digest, records }) in batches {
+        let stream = &mut streams[*index];
+        let (Some(true), Some(last)) = (stream.copy.is_due(header), records.last()) else { continue };
+        stream.span.extend(header, *digest);
+        stream.counts.next = last.offset + 1;
+        for record in records {
+            if finished.insert(header, record) {
+                stream.counts.sent += 1;
+                unsent.push(record.clone());
+            }
+        }
+    }
+
+    // An abort counts last, because another cluster may have committed the same batch.
+    for (index, Batch { header, records, .. }) in batches {
+        let copy = streams[*index].copy;
+        if copy.is_due(header) == Some(false) && copy.scope().has(header) {
+            for record in records {
+                finished.insert(header, record);
+            }
+        }
+    }
+
+    for (index, Batch { header, records, .. }) in batches {
+        let stream = &mut streams[*index];
+        if stream.copy.is_due(header).is_none() {
+            stream.counts.undecided += records.iter().filter(|it| !finished.has(header, it)).count() as u64;
+        }
+    }
+    unsent
 }
 
 fn record_bytes(record: &Record) -> usize {

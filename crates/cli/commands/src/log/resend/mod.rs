@@ -65,6 +65,9 @@ pub(super) struct Resend {
     /// Also send copies that are older than the cluster's memory of what was sent (offsets.retention.minutes).
     #[arg(long)]
     allow_old: bool,
+    /// Also send records of which it is unknown whether the topic already has them.
+    #[arg(long)]
+    allow_duplicates: bool,
     /// Keep the progress only in the copies, which needs no group and no transaction. Another broker's copies would
     /// be sent again, so send each partition's from one broker only.
     #[arg(long, requires = "paths")]
@@ -253,7 +256,7 @@ impl Run<'_> {
     async fn send_partition(&mut self, target: &Target<'_>, listed: &[&Listed]) {
         let (copies, are_all_read) = self.scan(listed).await;
         let result = match self.check_progress(target, &copies).await {
-            Ok(()) => merge::send(&self.places, target, target.topic, &copies).await,
+            Ok(()) => merge::send(&self.places, target, target.topic, &copies, self.options.allow_duplicates).await,
             Err(error) => Err(error),
         };
         terminal::end_progress();
@@ -267,10 +270,11 @@ impl Run<'_> {
 
         // The cluster's progress expires, and that in a copy does not. So the copies stay while an unmarked one may.
         let are_all_marked = self.mark(target.topic, &copies, &counts).await;
+        let proven = proven_sent(&copies, &counts);
         let may_delete = self.options.delete && self.is_complete && are_all_read && are_all_marked;
-        for (copy, counts) in copies.into_iter().zip(counts) {
-            warn_about(&copy.listed, &counts);
-            let is_deleted = may_delete && counts.undecided == 0 && self.delete(&copy.listed).await;
+        for ((copy, counts), is_proven) in copies.into_iter().zip(counts).zip(proven) {
+            warn_about(&copy, &counts);
+            let is_deleted = may_delete && is_proven && self.delete(&copy.listed).await;
             self.rows.push(Row { copy: copy.listed, records: counts.sent, is_deleted });
         }
     }
@@ -334,6 +338,9 @@ impl Run<'_> {
         let mut copies: Vec<Saved> = copies.into_iter().zip(wanted).filter(|it| it.1).map(|it| it.0).collect();
 
         saved::link(&mut copies);
+        if self.options.allow_duplicates {
+            copies.iter_mut().for_each(Saved::drop_guess);
+        }
         (copies, failed.is_empty())
     }
 
@@ -388,7 +395,23 @@ impl Row {
     }
 }
 
-fn warn_about(copy: &Listed, counts: &Counts) {
+/// For each copy, whether a successful run has proven that it is no longer needed. A guess keeps all copies, because
+/// the others have the markers of its transactions.
+fn proven_sent(copies: &[Saved], counts: &[Counts]) -> Vec<bool> {
+    let has_guess = copies.iter().any(Saved::skips_on_a_guess);
+    counts.iter().map(|it| !has_guess && it.undecided == 0).collect()
+}
+
+fn warn_about(saved: &Saved, counts: &Counts) {
+    let copy = &saved.listed;
+    if saved.skips_on_a_guess() {
+        terminal::warn(&format!(
+            "sent only the transactions in {copy} that the next copy commits, because the partition probably has its \
+             other records; an earlier version made the copy, so that is not certain. --delete keeps the partition's \
+             copies, --allow-duplicates sends the other records, and --discard deletes the copies"
+        ));
+    }
+
     let omitted_bytes = copy.noted("omitted.bytes");
     if omitted_bytes > 0 {
         terminal::warn(&format!("{copy} lacks its last {omitted_bytes} bytes"));

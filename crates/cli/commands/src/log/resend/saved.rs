@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use batch::{BatchView, EndTransactionMarker, Header, Record, Records};
 use bytes::Bytes;
+use siphasher::sip128::SipHasher24;
 use storage::CopyPosition;
 use terminal::exit::Failure;
 use types::{LeaderEpoch, NodeId, Offset, TopicPartition};
@@ -79,7 +80,26 @@ pub(super) trait Source {
     async fn read(&self, copy: &Listed, from: CopyPosition) -> Result<(Bytes, CopyPosition), Failure>;
 }
 
-pub(super) type Batch = (Header, Vec<Record>);
+/// A hash of all bytes of a batch. The progress stores it, so the function must not change.
+pub(super) type Digest = u128;
+
+pub(super) fn digest_of(bytes: &[u8]) -> Digest {
+    Digest::from(SipHasher24::new().hash(bytes))
+}
+
+pub(super) struct Batch {
+    pub(super) header: Header,
+    pub(super) digest: Digest,
+    pub(super) records: Vec<Record>,
+}
+
+/// What a scan keeps of a batch with data records.
+pub(super) struct Summary {
+    pub(super) header: Header,
+    pub(super) digest: Digest,
+    /// The offset of its last record.
+    pub(super) last: Offset,
+}
 
 /// The batches of a copy.
 pub(super) struct Reader<'a, S> {
@@ -114,7 +134,8 @@ fn decode(bytes: &Bytes) -> Result<Batch, batch::BatchError> {
     BatchView::parse_stored(bytes)?.check_crc()?;
     let records = Records::new(bytes)?;
     let header = *records.header();
-    Ok((header, records.collect::<Result<_, _>>()?))
+    let digest = digest_of(bytes);
+    Ok(Batch { header, digest, records: records.collect::<Result<_, _>>()? })
 }
 
 pub(super) fn corrupt(reason: impl fmt::Display) -> Failure {
@@ -128,6 +149,7 @@ pub(super) struct Saved {
     pub(super) listed: Listed,
     /// The leader epochs of its first and last batch.
     pub(super) epochs: Option<(LeaderEpoch, LeaderEpoch)>,
+    batches: Vec<Summary>,
     /// By producer: the offsets of its markers, and whether each commits.
     markers: BTreeMap<i64, Vec<(Offset, bool)>>,
     /// By producer: the first offset of its transaction without a marker in this copy.
@@ -142,10 +164,15 @@ impl Saved {
     pub(super) async fn scan(source: &impl Source, listed: &Listed) -> Result<Saved, Failure> {
         let mut markers: BTreeMap<i64, Vec<(Offset, bool)>> = BTreeMap::new();
         let mut open = BTreeMap::new();
+        let mut batches = Vec::new();
         let mut epochs: Option<(LeaderEpoch, LeaderEpoch)> = None;
         let mut reader = Reader::new(source, listed);
-        while let Some((header, records)) = reader.next_batch().await? {
+        while let Some(Batch { header, digest, records }) = reader.next_batch().await? {
             epochs = Some((epochs.map_or(header.leader_epoch(), |it| it.0), header.leader_epoch()));
+            if let Some(last) = records.last().filter(|_| !header.is_control()) {
+                batches.push(Summary { header, digest, last: last.offset });
+            }
+
             let producer = header.producer_id();
             if header.is_transactional() && !header.is_control() {
                 open.entry(producer).or_insert(header.base_offset());
@@ -161,6 +188,7 @@ impl Saved {
         Ok(Saved {
             listed: listed.clone(),
             epochs,
+            batches,
             markers,
             open,
             later_outcomes: BTreeMap::new(),
@@ -193,6 +221,44 @@ impl Saved {
         match self.outcome(header.producer_id(), header.base_offset()) {
             Some(is_committed) => Some(is_committed && !self.is_split),
             None => self.later_outcomes.get(&header.producer_id()).copied(),
+        }
+    }
+
+    /// The lost and committed batches of a leader epoch.
+    pub(super) fn due(&self, epoch: LeaderEpoch) -> Vec<&Summary> {
+        let of_epoch = self.batches.iter().filter(|it| it.header.leader_epoch() == epoch);
+        of_epoch.filter(|it| self.is_due(&it.header) == Some(true)).collect()
+    }
+
+    /// The offset before which the copy's own progress proves that its due records were sent to the topic.
+    pub(super) fn sent_before(&self, topic: &str) -> Offset {
+        let next = self.listed.sent_before(topic);
+
+        let ends_there = |batch: &Summary| batch.header.base_offset() < next && next <= batch.header.next_offset();
+        let outcome = self.batches.iter().find(|&it| ends_there(it)).map(|it| self.is_due(&it.header));
+
+        let is_valid = if self.is_split {
+            // A run without the next copy may have taken a split copy for a whole one, and passed its transactions.
+            outcome == Some(Some(true))
+        } else {
+            // A run with the next copy may have taken a whole copy for a split one, and passed its other records.
+            !self.listed.may_be_split() || outcome != Some(None)
+        };
+        if is_valid { next } else { 0 }
+    }
+
+    /// Whether committed records are left out on a guess: the copy is taken for a split one, and does not say so.
+    pub(super) fn skips_on_a_guess(&self) -> bool {
+        let is_committed =
+            |it: &Header| !it.is_transactional() || self.outcome(it.producer_id(), it.base_offset()) == Some(true);
+        self.is_split && !self.listed.is_split && self.batches.iter().any(|it| is_committed(&it.header))
+    }
+
+    /// Makes those records due. The copy's own progress may have passed them, so it no longer counts.
+    pub(super) fn drop_guess(&mut self) {
+        if self.skips_on_a_guess() {
+            self.is_split = false;
+            self.listed.progress.clear();
         }
     }
 
