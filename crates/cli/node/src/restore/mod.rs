@@ -151,7 +151,7 @@ impl Restore {
             }
             result => result?,
         };
-        let (mut report, cluster_id) = (describe(&restored), restore.format.cluster_id);
+        let (mut report, cluster_id) = (describe(&restored, false), restore.format.cluster_id);
         if restored.is_formatted {
             report.line(format!(
                 "formatted for cluster {cluster_id}; start the node with vltava.store.url={}",
@@ -186,7 +186,7 @@ fn refuse_loss(report: &mut Report, store: &Store) {
     report.refuse("bucket", store.url(), remedy);
 }
 
-fn describe(restored: &Restored) -> Report {
+fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     let (mut report, mut partitions) = (Report::new(), Vec::new());
     let mut table = Table::new(&["TOPIC", "PARTITION", "KIND", "START", "END", "GAPS"]);
     for it in &restored.partitions {
@@ -219,6 +219,10 @@ fn describe(restored: &Restored) -> Report {
     });
     report.set("joins", restored.joins);
     describe_replicas(restored, &mut report);
+    // A rehearsal has one temporary node, so there is no broker for further replicas.
+    if !is_rehearsal {
+        advise_on_replicas(restored, &mut report);
+    }
     let mut verified = Vec::new();
     for (broker, until) in &restored.verified_until_ms {
         report.line(match until.map(time::format) {
@@ -264,7 +268,6 @@ fn describe(restored: &Restored) -> Report {
 
 /// A restore adds no replicas. So a topic can have fewer than the brokers allow, as after a restore on one node.
 fn describe_replicas(restored: &Restored, report: &mut Report) {
-    const USUAL_FACTOR: usize = 3;
     const MAX_NAMES: usize = 10;
 
     let mut by_factor: BTreeMap<usize, Vec<&str>> = BTreeMap::new();
@@ -284,12 +287,17 @@ fn describe_replicas(restored: &Restored, report: &mut Report) {
         report.line(format!("topic {topic}: the replication factor drops from {before} to {after}"));
         fewer.push(json!({ "topic": topic, "before": before, "after": after }));
     }
+    report.set("fewer_replicas", fewer);
+}
+
+fn advise_on_replicas(restored: &Restored, report: &mut Report) {
+    const USUAL_FACTOR: usize = 3;
+
     let possible = restored.brokers.len().min(USUAL_FACTOR);
-    if !fewer.is_empty() {
+    if !restored.fewer_replicas.is_empty() {
         report.line("name more --brokers, or add replicas later with `vltava partitions reassign`");
-    } else if by_factor.keys().any(|factor| *factor < possible) {
+    } else if restored.replication_factors.values().any(|factor| *factor < possible) {
         report
             .line("a topic keeps the replication factor of the backup; add replicas with `vltava partitions reassign`");
     }
-    report.set("fewer_replicas", fewer);
 }

@@ -117,7 +117,7 @@ impl Rehearsal<'_> {
             restored = self.restore(&options.settings) => restored?,
             () = signals.any() => return Err(interrupted()),
         };
-        let mut report = describe(&restored);
+        let mut report = describe(&restored, true);
         if !restored.is_formatted {
             refuse_loss(&mut report, &self.store);
             return Ok(report.print(self.command.json)?);
