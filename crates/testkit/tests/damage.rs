@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use runtime::{Disk, Fault, Open, SimulatedDisk};
 use testkit::{Client, TestBroker, eventually, produce_request, values_of};
-use types::ErrorCode;
+use types::{ErrorCode, Uuid};
 use wire::create_topics_request::Topic as NewTopic;
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
 use wire::{
@@ -202,23 +202,44 @@ async fn power_cut_does_not_cut_off_what_was_synced_and_has_rotted() {
     assert_eq!(disk.read(&path).expect("it is there"), damaged);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_log_makes_way_for_another_topic_of_its_name() {
+/// Deletes and creates the topic of a corrupt log. Returns the number of strays that have that log's segment.
+async fn strays_after_recreation(id_on_disk: Option<Uuid>) -> usize {
     let broker = broker_with_records(Disk::memory()).await;
     let (disk, data) = (broker.disk().clone(), broker.data().to_owned());
     broker.stop().await;
     ruin(&disk, &data);
+    if let Some(id) = id_on_disk {
+        let content = format!("version: 0\ntopic_id: {id}");
+        disk.write_durably(&data.join("t-0/partition.metadata"), content.as_bytes()).expect("it can be written");
+    }
+    let corrupt = disk.read(&data.join(FIRST_SEGMENT)).expect("the segment is there");
     let broker = TestBroker::on(disk.clone(), &CHECKPOINTS).await;
     let mut client = Client::connect(broker.address()).await;
     assert_eq!(read(&mut client, 0, 0).await, (ErrorCode::CorruptMessage, vec![]));
+
     let request = DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000, ..Default::default() };
     assert_eq!(client.ask(5, &request).await.responses[0].error_code, 0);
     create_topic(&mut client).await;
     let written = client.ask(9, &produce_request("t", 0, &["new"])).await;
     assert_eq!(written.responses[0].partition_responses[0].error_code, 0);
     assert_eq!(read(&mut client, 0, 0).await, (ErrorCode::None, vec!["new".to_owned()]));
-    let is_kept = |name: &str| name.starts_with("t-0.") && name.ends_with("-stray");
-    assert!(disk.list(&data).expect("it can be listed").iter().any(|entry| is_kept(&entry.name)));
+
+    // The new log has the directory's name, so the old one has been renamed.
+    let entries = disk.list(&data).expect("it can be listed");
+    let strays = entries.iter().filter(|entry| entry.name.starts_with("t-0.") && entry.name.ends_with("-stray"));
+    let segments = strays.map(|entry| disk.read(&data.join(&entry.name).join("00000000000000000000.log")));
+    segments.flatten().filter(|segment| *segment == corrupt).count()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_log_is_deleted_with_its_topic() {
+    assert_eq!(strays_after_recreation(None).await, 0);
+}
+
+/// The log belongs to a topic whose deletion the broker has not seen, so it is kept.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_log_makes_way_for_another_topic_of_its_name() {
+    assert_eq!(strays_after_recreation(Some(Uuid::from_bytes([7; 16]))).await, 1);
 }
 
 /// Somebody has restored the metadata log from a copy that is older than a topic, or named that of another cluster.
