@@ -77,6 +77,8 @@ pub const CONDITIONS_REPORT_TAG: u32 = 10_055;
 pub const TRAFFIC_TAG: u32 = 10_056;
 /// DefaultPrincipalData, and beside [`PRINCIPAL_TAG`] in a response: the principal's groups, as a JSON array of names.
 pub const PRINCIPAL_GROUPS_TAG: u32 = 10_057;
+/// A log in LogReportData: a byte that is 0 if the log lacks its first records, and 1 if it lacks records in the middle.
+pub const MISSING_RECORDS_TAG: u32 = 10_058;
 
 /// RemoteLogSegmentMetadataRecord and its update: the writer's leader epoch, as an int64.
 pub const SEGMENT_LEADER_EPOCH_TAG: u32 = 10_100;

@@ -1,9 +1,12 @@
 //! The node's log directories and the logs in them.
 
+mod corrupt;
+mod incomplete;
 pub mod leaderless;
+mod removals;
 mod replaced;
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +14,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use metadata::image::Partition as Registration;
 use parking_lot::Mutex;
 use runtime::Space;
-use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
-use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
+use storage::{Log, LogDirectories, LogDirectory, LogOptions, StorageError};
+use types::{CLUSTER_METADATA, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
 
+use self::incomplete::UsableLog;
+pub use self::incomplete::{IncompleteEnd, Remains};
 use self::leaderless::LogReports;
+use self::removals::Removals;
 use self::replaced::ReplacedLogs;
 use crate::partition::Partition;
 
@@ -30,10 +36,8 @@ pub struct Directories {
     incomplete: BTreeMap<TopicPartition, Offset>,
     /// The ends of those that were taken out of use.
     incomplete_ends: Mutex<HashMap<TopicPartition, IncompleteEnd>>,
-    /// Those of them that lack only their first segments. They are used if no replica has a whole log.
-    late_starts: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
-    /// One of these was opened since the last report of the replicas' directories.
-    has_opened_late_start: AtomicBool,
+    /// Those of them that can be served as they are, if no replica has a whole log.
+    usable: Mutex<HashMap<TopicPartition, UsableLog>>,
     /// Logs that were found at the start and that nobody has asked for yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
     /// Topics of which the metadata log says that they were deleted, as far as the start has read it.
@@ -44,14 +48,6 @@ pub struct Directories {
     are_claimed: AtomicBool,
     pub log_reports: LogReports,
     pub replaced: ReplacedLogs,
-}
-
-/// The end of a log that lacks a closed segment.
-#[derive(Clone, Copy, Debug)]
-pub struct IncompleteEnd {
-    pub last_epoch: LeaderEpoch,
-    pub offset: Offset,
-    pub high_watermark: Offset,
 }
 
 /// Where the log of a replica should be.
@@ -66,6 +62,8 @@ pub struct Place {
     pub has_other_replicas: bool,
     /// There is no leader, and every replica has reported that its log is corrupt or incomplete.
     pub is_lost_everywhere: bool,
+    /// The controller has just elected this replica, although it had reported its log as incomplete.
+    pub is_elected: bool,
 }
 
 impl Place {
@@ -74,6 +72,7 @@ impl Place {
         Place {
             assigned: registration.directory_of(node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED),
             is_new: false,
+            is_elected: false,
             can_be_fetched: registration.has_leader() && !is_electable(registration, node),
             has_other_replicas: registration.replicas.len() > 1,
             is_lost_everywhere: !registration.has_leader()
@@ -85,16 +84,6 @@ impl Place {
 /// Does the controller trust this broker to have all committed records of a partition?
 pub fn is_electable(registration: &Registration, node: NodeId) -> bool {
     registration.isr.contains(&node) || registration.eligible_leader_replicas.contains(&node)
-}
-
-/// Removals that wait for their time, by number, and those whose time has come.
-#[derive(Debug, Default)]
-struct Removals {
-    next: u64,
-    waiting: BTreeMap<u64, Removal>,
-    due: VecDeque<Removal>,
-    /// A thread is at work on those that are due.
-    under_way: bool,
 }
 
 /// One directory, as answers describe it.
@@ -160,8 +149,7 @@ impl Directories {
             damaged,
             incomplete,
             incomplete_ends: Mutex::default(),
-            late_starts: Mutex::default(),
-            has_opened_late_start: AtomicBool::new(false),
+            usable: Mutex::default(),
             loaded,
             deleted_topics,
             removals,
@@ -192,49 +180,6 @@ impl Directories {
         all.iter().chain(Some(metadata).filter(|it| !all.iter().any(|other| Arc::ptr_eq(other, it))))
     }
 
-    /// Number of logs that a start found damaged.
-    pub fn damaged_count(&self) -> usize {
-        self.damaged.lock().len()
-    }
-
-    /// Did the start find the log of this partition damaged? It is there, and nobody may read or write it.
-    pub fn is_damaged(&self, topic: &str, partition: i32) -> bool {
-        let damaged = self.damaged.lock();
-        !damaged.is_empty() && damaged.contains_key(&TopicPartition::new(topic, partition))
-    }
-
-    /// The logs that are corrupt and out of use, each with its directory, in order.
-    pub fn damaged_paths(&self) -> Vec<(TopicPartition, std::path::PathBuf)> {
-        let path = |name: &TopicPartition, index| Some(self.at(index)?.path().join(name.to_string()));
-        let damaged = self.damaged.lock();
-        let mut all: Vec<_> = damaged.iter().filter_map(|(name, &at)| Some((name.clone(), path(name, at)?))).collect();
-        all.sort_unstable();
-        all
-    }
-
-    /// The partitions whose logs are corrupt and out of use, in order.
-    pub fn damaged(&self) -> Vec<TopicPartition> {
-        let mut names: Vec<_> = self.damaged.lock().keys().cloned().collect();
-        names.sort_unstable();
-        names
-    }
-
-    /// Takes a corrupt log out of use and keeps its files under another name.
-    pub fn set_aside(&self, partition: &Partition) {
-        let (name, index) = (partition.log().partition(), partition.directory());
-        let listed = self.replaced.add(&self.all.all()[index], name, Some(partition.log_end()));
-        match listed.and_then(|()| partition.log().set_aside()) {
-            Ok(kept) => {
-                log_replaced(name, &kept);
-                self.forget(index, std::slice::from_ref(name));
-            }
-            Err(error) => {
-                tracing::error!(%partition, %error, "cannot rename the directory of a corrupt log");
-                self.damaged.lock().insert(name.clone(), index);
-            }
-        }
-    }
-
     /// The directory with this index.
     pub fn at(&self, index: usize) -> Option<&Arc<LogDirectory>> {
         self.all.all().get(index)
@@ -255,9 +200,7 @@ impl Directories {
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
         self.check_segments(name, place)?;
-        if place.is_lost_everywhere {
-            self.accept_late_start(name, topic_id)?;
-        }
+        self.accept_incomplete(name, topic_id, place)?;
         if place.is_new {
             self.incomplete_ends.lock().remove(name);
             self.replaced.remove(name);
@@ -282,148 +225,6 @@ impl Directories {
         let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
         let index = self.all.all().iter().position(|other| Arc::ptr_eq(other, directory)).unwrap_or(0);
         Ok((directory.create_log(name.clone(), topic_id, options), index))
-    }
-
-    /// The partitions whose logs lacked a closed segment at the start.
-    pub fn incomplete(&self) -> impl Iterator<Item = &TopicPartition> {
-        self.incomplete.keys()
-    }
-
-    /// The end of such a log, also after it was set aside.
-    pub fn incomplete_end(&self, topic: &str, partition: i32) -> Option<IncompleteEnd> {
-        self.incomplete_ends.lock().get(&TopicPartition::new(topic, partition)).copied()
-    }
-
-    /// A loaded log that lacks a closed segment counts as corrupt if other replicas may have the records.
-    fn check_segments(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
-        let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
-        let Some((log, index)) = self.loaded.lock().get(name).cloned() else { return Ok(()) };
-        let directory = &self.all.all()[index];
-        if !place.has_other_replicas {
-            directory.record_missing_start(&log, *segment)?;
-            return directory.accept_missing_segments(name);
-        }
-        tracing::error!(
-            partition = %name, segment, directory = %directory.path().display(),
-            "the log lacks records that it had: a segment is missing or shorter, or the log start offset was changed; \
-             the replica is fetched again when another one leads"
-        );
-        directory.keep_offline(&log);
-        if *segment < log.local_start_offset() {
-            self.late_starts.lock().insert(name.clone(), (log.clone(), index));
-        }
-        let end = IncompleteEnd {
-            last_epoch: log.latest_epoch().unwrap_or(NO_EPOCH),
-            offset: log.log_end_offset(),
-            high_watermark: log.high_watermark(),
-        };
-        self.incomplete_ends.lock().insert(name.clone(), end);
-        self.loaded.lock().remove(name);
-        self.damaged.lock().insert(name.clone(), index);
-        Ok(())
-    }
-
-    /// Puts a log that lacks only its first segments back into use, because no replica can supply a whole one.
-    fn accept_late_start(&self, name: &TopicPartition, topic_id: Uuid) -> Result<(), StorageError> {
-        let held = self.late_starts.lock().get(name).cloned();
-        let (Some((log, index)), Some(first)) = (held, self.incomplete.get(name)) else { return Ok(()) };
-        let is_other_topic = log.topic_id() != topic_id && !log.topic_id().is_zero();
-        if is_other_topic || self.loaded.lock().contains_key(name) {
-            return Ok(());
-        }
-
-        // The loss is durable before the log counts as whole.
-        let directory = &self.all.all()[index];
-        directory.record_missing_start(&log, *first)?;
-        directory.accept_missing_segments(name)?;
-        directory.end_offline(name);
-        tracing::warn!(
-            partition = %name, log_start = log.local_start_offset(),
-            "no replica has a whole log; using this one without its first segments"
-        );
-
-        self.forget_damaged(name);
-        self.loaded.lock().insert(name.clone(), (log, index));
-        self.has_opened_late_start.store(true, Ordering::Release);
-        Ok(())
-    }
-
-    /// Was a log without its first segments opened since the last call?
-    pub fn take_opened_late_start(&self) -> bool {
-        self.has_opened_late_start.swap(false, Ordering::AcqRel)
-    }
-
-    /// Does this log lack only its first segments, and wait for another replica?
-    pub fn has_late_start(&self, name: &TopicPartition) -> bool {
-        self.late_starts.lock().contains_key(name)
-    }
-
-    fn forget_damaged(&self, name: &TopicPartition) {
-        self.damaged.lock().remove(name);
-        self.incomplete_ends.lock().remove(name);
-        self.late_starts.lock().remove(name);
-    }
-
-    /// Deletes a corrupt log if `is_gone` holds for its topic id, or the start has read the deletion of its topic.
-    /// Otherwise it is set aside if the metadata lacks its topic.
-    pub fn release_damaged(&self, name: &TopicPartition, has_topic: bool, is_gone: impl Fn(Uuid) -> bool) {
-        let index = self.damaged.lock().get(name).copied();
-        let Some(directory) = index.and_then(|index| self.at(index)) else { return };
-        let topic_id = directory.topic_id_of(name);
-
-        let released = if is_gone(topic_id) || self.deleted_topics.lock().contains(&topic_id) {
-            tracing::info!(partition = %name, "deleting a corrupt log that was deleted or reassigned");
-            directory.delete_offline(name).map(|removal| self.later(removal))
-        } else if !has_topic && !self.loaded.lock().contains_key(name) {
-            directory.set_aside(name).map(|kept| {
-                tracing::warn!(
-                    partition = %name, %topic_id, kept = %kept.display(),
-                    "set aside a corrupt log: its topic is not in the cluster metadata"
-                );
-            })
-        } else {
-            return;
-        };
-
-        match released {
-            Ok(()) => {
-                self.forget_damaged(name);
-                self.replaced.remove(name);
-            }
-            Err(error) => tracing::error!(partition = %name, %error, "cannot remove a corrupt log"),
-        }
-    }
-
-    /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
-    fn make_way_for(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
-        let index = self.damaged.lock().get(name).copied();
-        if let Some(directory) = index.and_then(|index| self.at(index)) {
-            if !place.is_new {
-                self.replaced.add(
-                    directory,
-                    name,
-                    self.incomplete_end(&name.topic, name.partition).map(|it| it.offset),
-                )?;
-            }
-            let kept = directory.set_aside(name)?;
-            if place.is_new {
-                tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
-            } else if let Some(end) = self.incomplete_end(&name.topic, name.partition) {
-                tracing::warn!(
-                    partition = %name, kept = %kept.display(),
-                    "replacing an incomplete replica with a copy from its leader; the old files are deleted once the \
-                     replica has the same batches"
-                );
-                if let Err(error) = directory.mark_replaced(&kept, end.offset) {
-                    tracing::warn!(partition = %name, %error, "the old files stay until an operator deletes them");
-                }
-            } else {
-                log_replaced(name, &kept);
-            }
-        }
-        self.late_starts.lock().remove(name);
-        self.damaged.lock().remove(name);
-        Ok(())
     }
 
     /// Where the log of a replica begins that was not found, or why it must not: where it should have been found and its directory is not
@@ -541,51 +342,6 @@ impl Directories {
         }
     }
 
-    /// Removes files after the delay that readers are granted.
-    pub fn later(&self, removal: Removal) {
-        let delay = removal.delay();
-        let (number, may_wait) = self.removals.lock().add(removal);
-        let removals = self.removals.clone();
-        tasks::spawn(async move {
-            if may_wait {
-                tasks::sleep(delay).await;
-            }
-            if removals.lock().fall_due(number) {
-                tasks::spawn_blocking(move || remove_due(&removals));
-            }
-        });
-    }
-
-    /// Removes now what waits for it: nobody reads any more.
-    pub fn remove_waiting(&self) {
-        let (waiting, due) = {
-            let mut removals = self.removals.lock();
-            (std::mem::take(&mut removals.waiting), std::mem::take(&mut removals.due))
-        };
-        due.into_iter().chain(waiting.into_values()).for_each(run);
-    }
-
-    /// Lets go of something that holds files open, on a thread that may wait.
-    pub fn drop_later(&self, held: impl Send + 'static) {
-        tasks::spawn_blocking(move || drop(held));
-    }
-
-    /// Removes what an earlier process did not get to remove; gives back the partitions that were moving, and to which directory.
-    pub fn remove_leftovers(&self) -> Vec<(usize, Vec<TopicPartition>)> {
-        let mut moving = Vec::new();
-        let all = self.all.all().iter().enumerate();
-        for (index, directory) in all.filter(|(_, directory)| directory.failure().is_none()) {
-            match directory.leftovers() {
-                Ok(left) => {
-                    left.removal.into_iter().for_each(|removal| self.later(removal));
-                    moving.push((index, left.moving));
-                }
-                Err(error) => tracing::warn!(%error, "cannot scan for deleted partitions"),
-            }
-        }
-        moving
-    }
-
     /// Groups all logs by their directory, that of the metadata among them: what is written about a directory must speak of
     /// every log in it.
     pub fn grouped(&self, partitions: &[Arc<Partition>]) -> Vec<(Arc<LogDirectory>, Vec<Arc<Log>>)> {
@@ -606,89 +362,5 @@ impl Directories {
         // Of one that could not be read at the start there is nothing to write down.
         grouped.retain(|(directory, logs)| !logs.is_empty() || directory.failure().is_none());
         grouped
-    }
-}
-
-fn log_replaced(partition: &TopicPartition, kept: &Path) {
-    tracing::warn!(
-        %partition, kept = %kept.display(),
-        "replacing a corrupt replica with a copy from its leader; delete the old files when the replica is in the ISR"
-    );
-}
-
-impl Removals {
-    /// Each takes most of a kilobyte, for as long as its topic has said.
-    const MOST_WAITING: usize = 4_096;
-
-    /// Its number, and whether it may wait for its time.
-    fn add(&mut self, removal: Removal) -> (u64, bool) {
-        self.next += 1;
-        self.waiting.insert(self.next, removal);
-        (self.next, self.waiting.len() <= Self::MOST_WAITING)
-    }
-
-    /// The time of this one has come. True: somebody must begin with those that are due.
-    fn fall_due(&mut self, number: u64) -> bool {
-        let Some(removal) = self.waiting.remove(&number) else { return false };
-        self.due.push_back(removal);
-        !std::mem::replace(&mut self.under_way, true)
-    }
-
-    fn next_due(&mut self) -> Option<Removal> {
-        let next = self.due.pop_front();
-        self.under_way = next.is_some();
-        next
-    }
-}
-
-/// One after the other: thousands of partitions that were deleted together would else take all threads that wait for the disk, and every
-/// acknowledgement would wait behind them.
-fn remove_due(removals: &Mutex<Removals>) {
-    loop {
-        let next = removals.lock().next_due();
-        let Some(removal) = next else { return };
-        run(removal);
-    }
-}
-
-fn run(removal: Removal) {
-    if let Err(error) = removal.run() {
-        tracing::warn!(%error, "cannot remove deleted files; retrying at the next start");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use runtime::{Clock, Disk};
-
-    use super::*;
-
-    /// Removals of ever more deleted logs.
-    fn deleted_logs() -> impl Iterator<Item = Removal> {
-        (0..).map(|number| {
-            // A disk in memory becomes slow with thousands of files, so each log has its own.
-            let (disk, path) = (Disk::memory(), Path::new("/d"));
-            LogDirectory::format(&disk, path, "c", 1).unwrap();
-            let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
-            let log = directory.create_log(TopicPartition::new("t", number), Uuid::ZERO, Arc::default());
-            log.roll().unwrap();
-            log.delete().unwrap().unwrap()
-        })
-    }
-
-    #[test]
-    fn only_so_many_removals_wait() {
-        let mut removals = Removals::default();
-        let may_wait = deleted_logs().take(5_000).map(|removal| removals.add(removal).1);
-        assert_eq!(may_wait.take_while(|&may_wait| may_wait).count(), Removals::MOST_WAITING);
-    }
-
-    #[test]
-    fn one_thread_removes_all_that_is_due() {
-        let mut removals = Removals { waiting: (0..3).zip(deleted_logs()).collect(), ..Removals::default() };
-        assert!(removals.fall_due(0), "somebody must begin");
-        assert!(!removals.fall_due(1) && !removals.fall_due(7), "somebody has begun");
-        assert!(removals.next_due().is_some() && removals.next_due().is_some() && removals.next_due().is_none());
-        assert!(removals.fall_due(2), "he has gone");
     }
 }

@@ -216,9 +216,10 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[T
         [] => (
             "a replica that is corrupt, lacks segments, is on a failed or replaced disk, or diverges from the others"
                 .to_owned(),
-            "read the brokers' logs, repair the replica or mount its old disk, and restart its broker; to accept \
-             a log as it is, stop its broker and delete vltava-missing-segments and vltava-replaced-logs, which lie \
-             beside meta.properties in the log directory; if \
+            "read the brokers' logs, repair the replica or mount its old disk, and restart its broker; `corrupt-log` \
+             lists the offsets that a replica without some segments has; to accept any other log as it is, stop its \
+             broker and delete vltava-missing-segments and vltava-replaced-logs, which lie beside meta.properties in \
+             the log directory; if \
              `vltava log dump` shows diverging logs, stop the brokers with the wrong one before an election"
                 .to_owned(),
         ),

@@ -5,8 +5,8 @@ use broker_state::node::Node;
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, LogReport, ReportedLog};
 use replicas::directories::leaderless::Key;
-use replicas::directories::{IncompleteEnd, is_electable};
-use types::{LeaderEpoch, NO_EPOCH, NO_NODE};
+use replicas::directories::{IncompleteEnd, Remains, is_electable};
+use types::{LeaderEpoch, NO_EPOCH, NO_NODE, Uuid};
 
 /// The report for a heartbeat; `None` if every replica has a leader.
 pub(crate) fn report(node: &Node) -> Option<LogReport> {
@@ -27,9 +27,24 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
         let is_confirmed = !is_unconfirmed && registration.is_some_and(|it| is_electable(it, node.id));
         let completeness = if is_confirmed { Completeness::Complete } else { unconfirmed };
         report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
+        report.incomplete.extend(remains(node, &image, key).map(|it| (key, it.missing())));
         report.deletions.extend(deleted_epoch(node, key).map(|epoch| (key, epoch)));
     }
     Some(report)
+}
+
+/// What is left of an incomplete log that the controller may elect as it is.
+fn remains(node: &Node, image: &ClusterImage, (topic_id, number): Key) -> Option<Remains> {
+    let topic = image.topic_by_id(topic_id)?;
+    let registration = topic.partitions.get(&number)?;
+    // The publisher recognises its election by the end of this state, so it must have seen it.
+    if registration.directory_of(node.id) != Some(Uuid::DIRECTORY_LOST) {
+        return None;
+    }
+    match node.broker().partitions.topic_by_id(topic_id).and_then(|it| it.partition(number)) {
+        Some(replica) => node.directories.remains_of_open(&replica, registration, node.id),
+        None => node.directories.remains(&topic.name, number),
+    }
 }
 
 fn deleted_epoch(node: &Node, (topic_id, number): Key) -> Option<LeaderEpoch> {
@@ -51,12 +66,15 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         end_offset: 0,
         completeness,
     };
-    let incomplete = |IncompleteEnd { last_epoch, offset, high_watermark }| ReportedLog {
-        last_epoch,
-        end_offset: offset,
-        high_watermark,
-        ..without_log(Completeness::Unreadable)
-    };
+    let incomplete =
+        |IncompleteEnd { start_offset, last_epoch, last_epoch_start, offset, high_watermark }| ReportedLog {
+            last_epoch,
+            last_epoch_start,
+            start_offset,
+            end_offset: offset,
+            high_watermark,
+            ..without_log(Completeness::Unreadable)
+        };
     let directories = &node.directories;
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(number)) else {
         if let Some(end) = directories.incomplete_end(&topic.name, number) {
@@ -69,6 +87,9 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     };
     if directories.at(replica.directory())?.failure().is_some() {
         return Some(without_log(Completeness::Unreadable));
+    }
+    if let Some(remains) = directories.remains_of_open(&replica, registration, node.id) {
+        return (replica.current_leader() == (NO_NODE, leader_epoch)).then(|| incomplete(remains.end));
     }
     let position = replica.position(leader_epoch);
     // The leader was lost before this replica had fetched any of its old log's records.

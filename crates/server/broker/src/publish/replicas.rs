@@ -191,6 +191,7 @@ impl ReplicaPublisher {
             earlier.is_some_and(|earlier| earlier.replicas.contains(&self.node))
         };
         let known = self.partitions.topic_by_id(topic.id);
+        let mut is_report_due = false;
         let (mut opened, mut removed, mut changed) = (Vec::new(), Vec::new(), Vec::new());
         for (number, registration) in numbers.iter().filter_map(|number| Some((*number, topic.partitions.get(number)?)))
         {
@@ -210,11 +211,29 @@ impl ReplicaPublisher {
             // An unclean election can also assign it to a new disk, where it is rebuilt from the bucket.
             let earlier = before.and_then(|topic| topic.partitions.get(&number)?.directory_of(self.node));
             let is_moved = !place.assigned.is_reserved() && earlier != Some(place.assigned);
-            if here.is_none() && (!was_here || place.can_be_fetched || place.is_lost_everywhere || is_moved) {
+            // Only the election of an incomplete log ends LOST for a replica that is not open.
+            let was_lost = earlier == Some(Uuid::DIRECTORY_LOST);
+            let is_found = was_lost && place.assigned == Uuid::DIRECTORY_UNASSIGNED;
+            let is_elected = is_found && registration.leader == self.node;
+            is_report_due |= is_found;
+            let is_needed = place.can_be_fetched || place.is_lost_everywhere || is_elected;
+            if here.is_none() && (!was_here || is_needed || is_moved) {
                 let is_retry = was_here && place.can_be_fetched;
-                let place = Place { is_new: self.is_started() && !was_here, ..place };
+                let place = Place { is_new: self.is_started() && !was_here, is_elected, ..place };
                 here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, is_retry);
                 opened.extend(here.clone());
+            }
+            // The leader may lack this replica's first records, which its first response shows. A follower that
+            // continues with its leader may get no response.
+            if let Some(replica) = here.as_ref().filter(|it| is_given_up && it.log().size() > 0) {
+                let (leader, epoch) = replica.current_leader();
+                if leader != registration.leader || !was_lost && epoch != registration.leader_epoch {
+                    replica.await_first_fetch();
+                }
+            }
+            // Without a leader, the replica reports its directory so that it can be elected. That ends LOST.
+            if place.assigned == Uuid::DIRECTORY_LOST && !registration.has_leader() {
+                here.iter().filter(|it| it.log().size() > 0).for_each(|it| it.await_first_fetch());
             }
             changed.extend(here.map(|here| (here, &**registration)));
         }
@@ -232,9 +251,10 @@ impl ReplicaPublisher {
             self.delete(removed);
         }
         changed.iter().for_each(|(partition, registration)| self.change_role(partition, registration, image));
-        changed
-            .iter()
-            .any(|(it, registration)| moves::assignment_due(&self.directories, self.node, it, registration).is_some())
+        is_report_due
+            || changed.iter().any(|(it, registration)| {
+                moves::assignment_due(&self.directories, self.node, it, registration).is_some()
+            })
     }
 
     fn open(

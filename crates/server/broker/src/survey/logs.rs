@@ -7,6 +7,8 @@ use broker_state::node::Node;
 use conditions::table::logs::*;
 use conditions::table::store::STORE_FAILING;
 use conditions::{Condition, Kind};
+use metadata::ClusterImage;
+use replicas::directories::Remains;
 use replicas::partition::LaterStart;
 use storage::{Log, LogDirectory, StorageError, Stray, Truncation};
 use types::TopicPartition;
@@ -14,21 +16,68 @@ use types::TopicPartition;
 const FAILBACK: &str = "a failback removed them, because the other cluster had not copied them before its failover; \
                         they can be sent again once the failback's mirror is promoted";
 
-const LATE_START: &str = "its first segments were removed; it is fetched again when another replica leads, or used \
-                          without them when all brokers have started and none has a whole log";
+const REPLACED: &str = "it lacked segments, and is deleted once the replica has the same batches again; if it stays, it \
+                        may have the only copy of some records";
 
-/// `vltava log verify` cannot see that the first segments are missing, so the cause names the way on.
+const RESTART_ALL: &str = "stop the brokers of all replicas, and then start them";
+
+/// Which offsets an incomplete log has, and the way on if no replica has a whole one.
+fn incomplete_cause(node: &Node, name: &TopicPartition, remains: &Remains) -> String {
+    const MAX_HOLES: usize = 4;
+    let Remains { end, holes } = remains;
+    let TopicPartition { topic, partition } = name;
+    let mut offsets = match end.start_offset < end.offset {
+        true => format!("offsets {} to {}", end.start_offset, end.offset - 1),
+        false => "no records".to_owned(),
+    };
+    if !holes.is_empty() {
+        let listed: Vec<_> = holes.iter().take(MAX_HOLES).map(|it| format!("{} to {}", it.start, it.end - 1)).collect();
+        let more = if holes.len() > MAX_HOLES { " and more" } else { "" };
+        offsets = format!("{offsets} except {}{more}", listed.join(", "));
+    }
+    format!(
+        "segments of {name} were removed, and broker {} has {offsets}; if it has no leader although all its brokers \
+         run, `vltava partitions elect --unclean {topic}:{partition}` elects the log that ends last, or a whole \
+         one before one with a hole, and the other replicas save what that lacks if they have the space",
+        node.id
+    )
+}
+
+/// `vltava log verify` cannot see that segments are missing, so the cause names the way on.
 fn corruption_cause(log: &Log) -> String {
-    let Some(end) = log.missing_start_end() else { return CORRUPT_LOG.usual_cause.to_owned() };
     let TopicPartition { topic, partition } = log.partition();
-    let remedy = match log.options().delete {
-        true => format!("run `vltava topics delete-records {topic}:{partition}={end}`"),
-        false => "stop the brokers of all replicas, and then start them".to_owned(),
+    let Some(end) = log.missing_start_end() else {
+        if !log.has_removed_segment() {
+            return CORRUPT_LOG.usual_cause.to_owned();
+        }
+        return format!(
+            "segment files in the middle of {topic}-{partition} were removed, and no other replica has supplied the \
+             records yet; to compare what the replicas have, {RESTART_ALL}"
+        );
+    };
+    let deletion = match log.options().delete {
+        true => {
+            format!("; to give them up on all replicas, run `vltava topics delete-records {topic}:{partition}={end}`")
+        }
+        false => String::new(),
     };
     format!(
         "the segment files of {topic}-{partition} before offset {end} were removed, and no other replica has supplied \
-         the records yet; to give them up, {remedy}"
+         the records yet; to keep those that any replica has, {RESTART_ALL}{deletion}"
     )
+}
+
+/// The replicas that were opened without their first segments, and wait for an election.
+fn waiting_replicas(node: &Node, image: &ClusterImage) -> Vec<Condition> {
+    let leaderless = node.directories.log_reports.leaderless().map(|(_, keys)| keys).unwrap_or_default();
+    let waiting = leaderless.into_iter().filter_map(|((topic_id, number), _)| {
+        let registration = image.topic_by_id(topic_id)?.partitions.get(&number)?;
+        let replica = node.broker().partitions.topic_by_id(topic_id)?.partition(number)?;
+        let remains = node.directories.remains_of_open(&replica, registration, node.id)?;
+        let (name, path) = (replica.log().partition(), replica.log().path());
+        Some(about(&CORRUPT_LOG, name, &incomplete_cause(node, name, &remains)).path(path.display()))
+    });
+    waiting.collect()
 }
 
 fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
@@ -49,7 +98,8 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
             Some(Truncation::Unplaced) => &JOURNAL_UNPLACED,
             Some(Truncation::Refetched) | None => &STRAY_LOG,
         };
-        let cause = if stray.is_from_failback { FAILBACK } else { kind.usual_cause };
+        let cause = if stray.is_replaced { REPLACED } else { kind.usual_cause };
+        let cause = if stray.is_from_failback { FAILBACK } else { cause };
         about(kind, &stray.partition, cause).path(stray.path.display())
     });
     let corrupt = |path: PathBuf| CORRUPT_JOURNAL.because(CORRUPT_JOURNAL.usual_cause).path(path.display());
@@ -80,9 +130,13 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     let (mut found, mut has_tiered, image) = (Vec::new(), false, node.cluster.image());
     let usual = |kind: &'static Kind, name: &TopicPartition| about(kind, name, kind.usual_cause);
     for (name, path) in node.directories.damaged_paths() {
-        let cause = if node.directories.has_late_start(&name) { LATE_START } else { CORRUPT_LOG.usual_cause };
-        found.push(about(&CORRUPT_LOG, &name, cause).path(path.display()));
+        let cause = match node.directories.remains(&name.topic, name.partition) {
+            Some(remains) => incomplete_cause(node, &name, &remains),
+            None => CORRUPT_LOG.usual_cause.to_owned(),
+        };
+        found.push(about(&CORRUPT_LOG, &name, &cause).path(path.display()));
     }
+    found.extend(waiting_replicas(node, &image));
     let partitions = &node.broker().partitions;
     for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
         let kind = if topic.is_rejecting { &PRODUCERS_REJECTED } else { &PRODUCERS_EVICTED };

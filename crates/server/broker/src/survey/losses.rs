@@ -61,12 +61,12 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(*partition)) else {
         return true;
     };
-    // A mirror copies the records from its source again.
+    // A mirror copies the records from its source again. Until there is a leader, the election needs the entry.
+    let (leader, epoch) = replica.current_leader();
     if replica.has_foreign_source() {
-        return false;
+        return leader == NO_NODE;
     }
     // Only in the ISR of a live leader does the replica have all that the partition has.
-    let (leader, epoch) = replica.current_leader();
     if leader == NO_NODE || !replica.is_in_isr() {
         return true;
     }

@@ -20,17 +20,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a report that failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A report ends the state in which every replica is LOST. The other brokers get this long to see it and open their logs
-/// too. One that misses it fetches its replica again.
-const LATE_START_DELAY: Duration = Duration::from_secs(2);
-
 /// Reports as long as the broker runs: at its start, and then whenever a replica needs it.
 pub async fn keep_reported(moves: Arc<Moves>) {
     let mut retry = moves.logs.conditions.retry(Backoff::constant(RETRY_INTERVAL));
     loop {
-        if moves.logs.directories.take_opened_late_start() {
-            tasks::sleep(LATE_START_DELAY).await;
-        }
         match report(&moves).await {
             Ok(()) => {
                 retry.succeeded();
@@ -55,6 +48,10 @@ pub fn assignment_due(
     registration: &Registration,
 ) -> Option<Uuid> {
     let known = registration.directory_of(node)?;
+    // An ordinary election would not notice that this log lacks its first records.
+    if directories.remains_of_open(replica, registration, node).is_some() {
+        return None;
+    }
     let is_given_up = replica.is_replaceable()
         && match known {
             Uuid::DIRECTORY_LOST => registration.has_leader() && !registration.eligible_leader_replicas.contains(&node),
@@ -62,7 +59,11 @@ pub fn assignment_due(
         };
     let is_given_up = is_given_up || replica.lacks_first_records();
     let due = if is_given_up { Uuid::DIRECTORY_LOST } else { directories.at(replica.directory())?.id() };
-    (due != known && !replica.awaits_first_fetch()).then_some(due)
+
+    // A log with records must stay electable if its leader is lost before the first fetch.
+    let is_follower = registration.has_leader() && registration.leader != node;
+    let must_wait = replica.awaits_first_fetch() && (is_follower || replica.log().size() == 0);
+    (due != known && !must_wait).then_some(due)
 }
 
 /// Tells it now: a node that has stopped cleanly leaves no replica of which nobody knows the directory.

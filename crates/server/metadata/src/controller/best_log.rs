@@ -13,6 +13,8 @@
 //! Without a complete or intact replica, an operator must decide in two cases: the disks that could commit by themselves
 //! were replaced, or two logs diverge and either may be the committed one.
 //!
+//! A log that lacks segments leads by itself only if it lacks just its first ones, and has all that any other replica has.
+//!
 //! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
 
 use std::cmp::Reverse;
@@ -47,6 +49,15 @@ pub enum Completeness {
     Partial,
 }
 
+/// Which segments an incomplete log lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missing {
+    /// Only those before its start offset.
+    Start,
+    /// Some between two others.
+    Middle,
+}
+
 /// The log of one replica of a partition without a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReportedLog {
@@ -74,6 +85,8 @@ pub struct LogReport {
     pub logs: BTreeMap<(Uuid, i32), ReportedLog>,
     /// The logs that start where DeleteRecords moved their start, with the highest leader epoch that it deleted.
     pub deletions: BTreeMap<(Uuid, i32), LeaderEpoch>,
+    /// The unreadable logs that lack segments, and that the broker serves as they are if they are elected.
+    pub incomplete: BTreeMap<(Uuid, i32), Missing>,
     /// Fenced brokers, with their epochs, whose committed records this broker has fsynced.
     pub covered: Vec<(NodeId, i64)>,
     /// The machine has restarted since the intact logs were written, so they may be a restored block snapshot.
@@ -106,6 +119,7 @@ pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, ep
         partition.is_some_and(|it| !it.has_leader() && it.replicas.contains(&broker))
     });
     report.deletions.retain(|key, _| report.logs.contains_key(key));
+    report.incomplete.retain(|key, _| report.logs.contains_key(key));
     let concerned: Vec<_> = report.logs.keys().copied().collect();
     soft.reports.insert(broker, (epoch, Arc::new(report)));
     draft.reports = soft.reports.clone();
@@ -124,8 +138,6 @@ struct Known<'c> {
     is_last_leader: bool,
     /// The broker no longer has the directory of this replica. Its disk may only be unmounted.
     lacks_directory: bool,
-    /// The broker has opened a log that it had reported as lost, and is about to report its directory.
-    is_returning: bool,
 }
 
 impl Known<'_> {
@@ -164,6 +176,17 @@ impl Known<'_> {
             && other.deleted_epoch.is_some_and(|epoch| is_prefix || is_deleted(epoch))
     }
 
+    /// Does this log have every record of `other`? It must have no hole.
+    fn includes(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        let is_empty = theirs.start_offset >= theirs.end_offset;
+        (is_empty || own.start_offset <= theirs.start_offset)
+            && own.end_offset >= theirs.end_offset
+            && (is_empty || own.last_epoch >= theirs.last_epoch)
+            && !self.is_disputed_by(other)
+            && !self.is_superseded_by(other)
+    }
+
     fn has_committed_records(&self) -> bool {
         self.is_eligible && matches!(self.log.completeness, Completeness::Intact | Completeness::Complete)
     }
@@ -173,6 +196,8 @@ impl Known<'_> {
 pub(super) struct Comparison<'c> {
     candidates: &'c Candidates<'c>,
     known: Vec<Known<'c>>,
+    /// The unreadable logs that can be elected without the segments that they lack.
+    incomplete: Vec<(Known<'c>, Missing)>,
     /// Brokers that have not reported, or cannot read their logs.
     unknown: Vec<&'c Broker>,
     /// An unfenced broker has not reported yet.
@@ -193,6 +218,7 @@ impl<'c> Comparison<'c> {
         let mut comparison = Comparison {
             candidates,
             known: Vec::new(),
+            incomplete: Vec::new(),
             unknown: Vec::new(),
             is_report_due: false,
             unreadable_committed: 0,
@@ -226,12 +252,23 @@ impl<'c> Comparison<'c> {
                         is_eligible,
                         is_last_leader,
                         lacks_directory,
-                        is_returning: log.end_offset > 0
-                            && broker.is_active()
-                            && partition.directory_of(broker.id) == Some(Uuid::DIRECTORY_LOST),
                     });
                 }
-                Some((log, _)) if log.end_offset > 0 => {
+                Some((log, report)) if log.end_offset > 0 => {
+                    let is_lost = partition.directory_of(broker.id) == Some(Uuid::DIRECTORY_LOST);
+                    if let Some(missing) = report.incomplete.get(&key).filter(|_| is_lost) {
+                        let replica = Known {
+                            id: broker.id,
+                            log,
+                            covered: &[],
+                            has_rebooted: false,
+                            is_eligible: false,
+                            deleted_epoch: None,
+                            is_last_leader: partition.last_known_elr == [broker.id] || partition.isr == [broker.id],
+                            lacks_directory: false,
+                        };
+                        comparison.incomplete.push((replica, *missing));
+                    }
                     comparison.unreadable_committed = comparison.unreadable_committed.max(log.high_watermark);
                     unreadable.push((broker, (log.last_epoch, log.end_offset)));
                 }
@@ -255,23 +292,61 @@ impl<'c> Comparison<'c> {
         let can_lead = |it: &Known<'_>| self.candidates.can(it.id);
         let is_complete = |it: &Known<'_>| it.is_eligible && it.log.completeness == Completeness::Complete;
         let accepts_loss = election == Election::Forced || election == Election::Unclean && !self.is_report_due;
-        let winner = self
-            .best(&|it| can_lead(it) && is_complete(it))
-            .or_else(|| {
-                let best = self.best(&|_| true).filter(|best| !self.awaits_earlier_start(best));
-                best.filter(|best| can_lead(best) && !self.must_wait() && !self.needs_operator(best))
-            })
-            .or_else(|| self.best(&can_lead).filter(|_| accepts_loss));
+        let winner = self.best(&|it| can_lead(it) && is_complete(it)).or_else(|| {
+            self.best(&|_| true).filter(|best| can_lead(best) && !self.must_wait() && !self.needs_operator(best))
+        });
+        let last_resort = || self.best(&can_lead).filter(|_| accepts_loss);
+        let winner = winner
+            .or_else(|| self.incomplete_with_all_records())
+            .or_else(|| self.best_incomplete().filter(|_| election == Election::Forced))
+            .or_else(last_resort);
         winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
             leader: it.id,
             unclean: !it.is_eligible,
         })
     }
 
-    /// Is a replica about to become electable that has the records of `best`, and earlier ones too?
-    fn awaits_earlier_start(&self, best: &Known<'_>) -> bool {
-        let has_more = |it: &Known<'_>| it.position() == best.position() && it.log.start_offset < best.log.start_offset;
-        self.known.iter().any(|it| it.is_returning && has_more(it))
+    /// Does this replica lack segments?
+    pub fn is_incomplete(&self, id: NodeId) -> bool {
+        self.incomplete.iter().any(|(it, _)| it.id == id)
+    }
+
+    /// The known logs and the incomplete ones.
+    fn all(&self) -> impl Iterator<Item = &Known<'c>> {
+        self.known.iter().chain(self.incomplete.iter().map(|(it, _)| it))
+    }
+
+    /// A log without its first segments that has all records that any replica has left.
+    fn incomplete_with_all_records(&self) -> Option<&Known<'c>> {
+        let registered = self.candidates.replicas.iter().filter(|id| self.candidates.image.broker(**id).is_some());
+        if self.all().count() < registered.count() || self.known.iter().any(|it| it.lacks_directory) {
+            return None;
+        }
+        let candidates = self.incomplete.iter().filter(|(_, missing)| *missing == Missing::Start);
+        candidates.map(|(it, _)| it).find(|it| {
+            // A whole log that is as long starts later only because of retention or a deletion.
+            let is_needed = self.known.iter().all(|whole| whole.position() < it.position());
+            is_needed && self.candidates.image.is_active(it.id) && self.all().all(|other| it.includes(other))
+        })
+    }
+
+    /// The incomplete log for an operator's election, if it ends after the whole ones that can lead.
+    fn best_incomplete(&self) -> Option<&Known<'c>> {
+        let whole = self.best(&|it| self.candidates.can(it.id)).filter(|it| it.log.end_offset > 0);
+        // A hole would hide records that the whole log has.
+        let is_better = |it: &Known<'_>, missing: Missing| {
+            whole.is_none_or(|whole| missing == Missing::Start && it.position() > whole.position())
+        };
+        let candidates = self
+            .incomplete
+            .iter()
+            .rev()
+            .filter(|(it, missing)| self.candidates.image.is_active(it.id) && is_better(it, *missing));
+        let best = candidates.max_by_key(|(it, missing)| {
+            let is_superseded = self.all().any(|other| it.is_superseded_by(other));
+            (!is_superseded, it.position(), *missing == Missing::Start, Reverse(it.log.start_offset))
+        });
+        best.map(|(it, _)| it)
     }
 
     /// Could a replica whose log is unknown hold committed records that the known ones lack?

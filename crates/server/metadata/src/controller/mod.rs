@@ -75,7 +75,7 @@ pub use alter_partition_reassignments::{
 pub use assign_replicas_to_dirs::{
     AssignReplicasToDirs, AssignedDirectory, AssignedTopic, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment,
 };
-pub use best_log::{Completeness, LogReport, ReportedLog};
+pub use best_log::{Completeness, LogReport, Missing, ReportedLog};
 pub use bootstrap::{Activate, Activated, Bootstrap};
 pub use broker_heartbeat::{BrokerHeartbeat, HeartbeatReply};
 pub use client_quotas::{AlterClientQuotas, AlteredQuotas, MAX_QUOTA_CHANGES_PER_REQUEST, QuotaChanges};

@@ -42,6 +42,8 @@ pub(super) struct PartitionChange<'d> {
     /// A replica that moved to another directory.
     pub directory: Option<(NodeId, Uuid)>,
     eligible: Vec<NodeId>,
+    /// The new leader, if its log lacks segments.
+    incomplete_leader: Option<NodeId>,
 }
 
 impl<'d> PartitionChange<'d> {
@@ -69,6 +71,7 @@ impl<'d> PartitionChange<'d> {
             adding_replicas: partition.adding_replicas.clone(),
             leader_recovery_state: partition.leader_recovery_state,
             directory: None,
+            incomplete_leader: None,
             eligible: partition.eligible_leader_replicas.clone(),
         }
     }
@@ -151,6 +154,7 @@ impl<'d> PartitionChange<'d> {
             if comparison.is_complete(elected.leader) {
                 crate::image::clean_elections::mark_complete(record);
             }
+            self.incomplete_leader = Some(elected.leader).filter(|id| comparison.is_incomplete(*id));
             let behind = comparison.behind(elected.leader);
             self.eligible.retain(|id| !behind.contains(id));
             elected
@@ -228,7 +232,14 @@ impl<'d> PartitionChange<'d> {
 
     fn write_assignment(&self, record: &mut PartitionChangeRecord) {
         if self.image.metadata_version().has_directories() {
-            let directories: Vec<Uuid> = self.replicas.iter().map(|id| self.directory_of(*id)).collect();
+            let directory_of = |id: NodeId| match self.incomplete_leader {
+                // Its broker opens the log, and reports the directory.
+                Some(leader) if id == leader => Uuid::DIRECTORY_UNASSIGNED,
+                // LOST makes a replica save the records before the leader's start, also if it is down now.
+                Some(_) => Uuid::DIRECTORY_LOST,
+                None => self.directory_of(id),
+            };
+            let directories: Vec<Uuid> = self.replicas.iter().copied().map(directory_of).collect();
             if directories != self.partition.directories {
                 record.directories = Some(directories);
             }

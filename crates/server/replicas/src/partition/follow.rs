@@ -60,6 +60,7 @@ impl Partition {
 
         let appended = self.as_follower(epoch, || {
             self.checkpoint_truncation()?;
+            self.keep_lost_start(directory, leader.start)?;
             if !records.is_empty() && space.is_ok() {
                 if !self.follow_purged_offset(directory, leader.start.offset, leader.purged)? {
                     return Ok(());
@@ -137,6 +138,7 @@ impl Partition {
             end if end < leader_start => {
                 tracing::info!(target: "replication", partition = %self, end, leader_start, "the leader has deleted the records after this replica's log end offset; restarting at the \
                      leader's log start offset");
+                self.keep_lost_start(directory, LogStart { offset: leader_start, deletion: None })?;
                 self.restart_log(directory, leader_start)
             }
             // No leader has written an epoch above the current one. A corrupt last batch can give it to the log.

@@ -108,6 +108,32 @@ impl Partition {
         Ok(())
     }
 
+    /// Copies the records before the leader's log start offset if the leader may have lost them. The controller marks
+    /// the other replicas as LOST when it elects an incomplete log, and they then await their first fetch.
+    pub(super) fn keep_lost_start(&self, directory: &LogDirectory, leader: LogStart) -> Result<(), StorageError> {
+        if !self.awaits_first_fetch() {
+            return Ok(());
+        }
+        let end = leader.offset.min(self.log_end());
+        let is_deleted = leader.deletion.is_some_and(|it| it.offset >= end);
+        if end <= self.local_start() || is_deleted {
+            return Ok(());
+        }
+
+        tasks::block_in_place(|| {
+            let has_expired = self.log.has_expired_before(end, self.context.clock.now_ms()).unwrap_or(false);
+            if has_expired || self.log.missing_start_end().is_some_and(|first| first >= end) {
+                return Ok(());
+            }
+            let (copy, omitted_bytes) = directory.keep_start(&self.log, end)?;
+            tracing::error!(
+                target: "replication", partition = %self, from = self.local_start(), end, copy = %copy.display(), omitted_bytes,
+                "removing the first records, which the leader does not have; read the copy with `vltava log dump`, then delete it"
+            );
+            Ok(())
+        })
+    }
+
     /// The log start offset that a fetch may confirm.
     pub(super) fn stored_log_start(&self) -> Offset {
         self.log_start().min(self.followed_start.stored.load(Ordering::Relaxed))

@@ -91,8 +91,8 @@ impl Partition {
         self.placement.is_throttled_as_follower.load(Ordering::Relaxed)
     }
 
-    /// This empty log replaces one of the same process. The leader may still count the old log's end, so the replica
-    /// stays offline for the controller until the leader has responded to a fetch.
+    /// Keeps a follower offline for the controller until its leader has responded to a fetch. An empty log may replace
+    /// one whose end the leader still counts. Any other log may have first records that the leader has lost.
     pub fn await_first_fetch(&self) {
         self.placement.awaits_first_fetch.store(true, Ordering::SeqCst);
     }

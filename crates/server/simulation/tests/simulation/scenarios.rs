@@ -11,6 +11,7 @@ mod fitness;
 mod journal;
 mod log_start;
 mod rejected_batches;
+mod removed_segments;
 mod share_consumers;
 mod share_elections;
 mod share_state;

@@ -81,6 +81,8 @@ pub struct Stray {
     pub bytes: u64,
     /// A failback has made it. Earlier versions marked only the copy of a split transaction.
     pub is_from_failback: bool,
+    /// It is a whole log that lacked segments, and goes once its replica has the same batches.
+    pub is_replaced: bool,
 }
 
 /// The size limit of the copies in one log directory.
@@ -112,7 +114,8 @@ impl LogDirectory {
             let truncation = Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.note()));
             let bytes = files.iter().filter(|file| file.name.ends_with(".log")).map(|file| file.length).sum();
             let is_from_failback = files.iter().any(|it| it.name == SavedCopy::FAILBACK || it.name == SavedCopy::SPLIT);
-            Some(Stray { path, partition, truncation, bytes, is_from_failback })
+            let is_replaced = files.iter().any(|it| it.name == REPLACED_NOTE);
+            Some(Stray { path, partition, truncation, bytes, is_from_failback, is_replaced })
         });
         Ok(strays.collect())
     }
@@ -134,6 +137,30 @@ impl LogDirectory {
             each_slice: &|visit| log.each_slice_from(from, visit),
         };
         self.write_copy(source, reason)
+    }
+
+    /// Copies the batches before `end` durably, because the leader has lost them. The log frees as much space right
+    /// afterwards, so only the free disk space limits the copy. Returns the same as [`LogDirectory::keep_copy`].
+    pub fn keep_start(&self, log: &Log, end: Offset) -> Result<(PathBuf, u64), StorageError> {
+        let from = log.missing_start_end().unwrap_or(log.local_start_offset());
+        let source = CopySource {
+            partition: log.partition(),
+            topic_id: log.topic_id(),
+            epoch: log.latest_epoch().unwrap_or(NO_EPOCH),
+            offsets: from..end,
+            high_watermark: log.high_watermark().min(end),
+            each_slice: &|visit| {
+                log.each_slice_from(from, |base_offset, slice| {
+                    if base_offset >= end {
+                        return Ok(());
+                    }
+                    let length =
+                        length_before(&slice, end).map_err(|error| StorageError::io("read", &log.path(), error))?;
+                    visit(base_offset, FileSlice { length, ..slice })
+                })
+            },
+        };
+        self.write_copy_within(source, Truncation::Committed, Some(self.max_copy_bytes()))
     }
 
     /// Copies the intact batches that recovery is about to truncate, because they follow a corrupt one.
@@ -229,11 +256,21 @@ impl LogDirectory {
         source: CopySource<'_>,
         reason: Truncation,
     ) -> Result<(PathBuf, u64), StorageError> {
+        self.write_copy_within(source, reason, None)
+    }
+
+    /// `max_bytes` replaces the size limit of all copies.
+    fn write_copy_within(
+        &self,
+        source: CopySource<'_>,
+        reason: Truncation,
+        max_bytes: Option<u64>,
+    ) -> Result<(PathBuf, u64), StorageError> {
         let CopySource { partition, topic_id, epoch, offsets: Range { start: from, end }, high_watermark, each_slice } =
             source;
         self.health.check()?;
         let mut budget = self.copies.lock();
-        let mut left = self.copy_allowance(&mut budget, reason)?;
+        let mut left = max_bytes.map_or_else(|| self.copy_allowance(&mut budget, reason), Ok)?;
         // A retry gets the same name. At the limit, all notes of a partition share one directory.
         let identity = format!("{topic_id} {from} {epoch}");
         let id = u128::from(crc_fast::crc32_iscsi(identity.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
@@ -273,7 +310,11 @@ impl LogDirectory {
             (budget.used, budget.measure_at) = (copies.map(|it| it.bytes + OVERHEAD).sum(), now + MEASURE_INTERVAL);
         }
         let limit = if reason == Truncation::Committed { budget.limit } else { budget.limit / 2 };
-        Ok(limit.saturating_sub(budget.used).min(self.free_space().map_or(u64::MAX, |space| space.available / 2)))
+        Ok(limit.saturating_sub(budget.used).min(self.max_copy_bytes()))
+    }
+
+    fn max_copy_bytes(&self) -> u64 {
+        self.free_space().map_or(u64::MAX, |space| space.available / 2)
     }
 
     /// Copies the whole batches that fit into `max_bytes`, unless an earlier attempt has. Returns the size of the file.
@@ -305,6 +346,19 @@ impl LogDirectory {
         }
         self.disk.rename(&temporary, path).map(|()| length)
     }
+}
+
+/// The size of the batches of a slice that start before this offset. Corrupt bytes count as such batches.
+fn length_before(slice: &FileSlice, end: Offset) -> io::Result<u32> {
+    let mut headers = Headers::new(slice.file.clone(), slice.position, slice.position + u64::from(slice.length));
+    let mut length = 0;
+    while let Step::Batch(_, header) = headers.next()? {
+        if header.base_offset() >= end {
+            return Ok(length);
+        }
+        length += header.size() as u32;
+    }
+    Ok(slice.length)
 }
 
 /// Has the log committed this batch? The leader epoch may differ, because a producer may have sent the batch again.

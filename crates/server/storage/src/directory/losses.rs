@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::mem::discriminant;
+use std::ops::Range;
 use std::sync::Arc;
 
 use batch::Header;
@@ -78,14 +79,24 @@ impl LogDirectory {
 
     /// Lists the offsets from `first` up to the start of a log whose first segments were removed.
     pub fn record_missing_start(&self, log: &Log, first: Offset) -> Result<(), StorageError> {
-        let loss = Loss {
-            partition: log.partition().clone(),
-            topic_id: log.topic_id(),
-            first,
-            end: log.local_start_offset(),
-            state: LossState::Start,
-        };
-        if !(0..loss.end).contains(&first) {
+        self.record_loss(log, first..log.local_start_offset(), LossState::Start)
+    }
+
+    /// Lists offsets that are missing between two segments.
+    pub fn record_hole(&self, log: &Log, offsets: Range<Offset>) -> Result<(), StorageError> {
+        self.record_loss(log, offsets, LossState::Hole)
+    }
+
+    /// Does this log lack its first segments, while it is still unknown whether the partition has lost them?
+    pub fn has_missing_start(&self, log: &Log) -> bool {
+        let is_own = |it: &Loss| it.partition == *log.partition() && it.topic_id == log.topic_id();
+        self.losses.lock().iter().any(|it| it.state == LossState::Start && is_own(it))
+    }
+
+    fn record_loss(&self, log: &Log, offsets: Range<Offset>, state: LossState) -> Result<(), StorageError> {
+        let Range { start: first, end } = offsets;
+        let loss = Loss { partition: log.partition().clone(), topic_id: log.topic_id(), first, end, state };
+        if !(0..end).contains(&first) {
             return Ok(());
         }
 

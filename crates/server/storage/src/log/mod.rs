@@ -23,6 +23,7 @@ mod gaps;
 mod group;
 mod header_check;
 mod headroom;
+mod holes;
 mod index_check;
 mod journaled;
 mod leader_epochs;

@@ -1,0 +1,129 @@
+//! Logs that are corrupt and out of use, until they are replaced or deleted.
+
+use std::path::Path;
+
+use storage::StorageError;
+use types::{TopicPartition, Uuid};
+
+use super::{Directories, Place};
+use crate::partition::Partition;
+
+impl Directories {
+    /// Number of logs that a start found damaged.
+    pub fn damaged_count(&self) -> usize {
+        self.damaged.lock().len()
+    }
+
+    /// Did the start find the log of this partition damaged? It is there, and nobody may read or write it.
+    pub fn is_damaged(&self, topic: &str, partition: i32) -> bool {
+        let damaged = self.damaged.lock();
+        !damaged.is_empty() && damaged.contains_key(&TopicPartition::new(topic, partition))
+    }
+
+    /// The logs that are corrupt and out of use, each with its directory, in order.
+    pub fn damaged_paths(&self) -> Vec<(TopicPartition, std::path::PathBuf)> {
+        let path = |name: &TopicPartition, index| Some(self.at(index)?.path().join(name.to_string()));
+        let damaged = self.damaged.lock();
+        let mut all: Vec<_> = damaged.iter().filter_map(|(name, &at)| Some((name.clone(), path(name, at)?))).collect();
+        all.sort_unstable();
+        all
+    }
+
+    /// The partitions whose logs are corrupt and out of use, in order.
+    pub fn damaged(&self) -> Vec<TopicPartition> {
+        let mut names: Vec<_> = self.damaged.lock().keys().cloned().collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// Takes a corrupt log out of use and keeps its files under another name.
+    pub fn set_aside(&self, partition: &Partition) {
+        let (name, index) = (partition.log().partition(), partition.directory());
+        let listed = self.replaced.add(&self.all.all()[index], name, Some(partition.log_end()));
+        match listed.and_then(|()| partition.log().set_aside()) {
+            Ok(kept) => {
+                log_replaced(name, &kept);
+                self.forget(index, std::slice::from_ref(name));
+            }
+            Err(error) => {
+                tracing::error!(%partition, %error, "cannot rename the directory of a corrupt log");
+                self.damaged.lock().insert(name.clone(), index);
+            }
+        }
+    }
+
+    pub(super) fn forget_damaged(&self, name: &TopicPartition) {
+        self.damaged.lock().remove(name);
+        self.incomplete_ends.lock().remove(name);
+        self.usable.lock().remove(name);
+    }
+
+    /// Deletes a corrupt log if `is_gone` holds for its topic id, or the start has read the deletion of its topic.
+    /// Otherwise it is set aside if the metadata lacks its topic.
+    pub fn release_damaged(&self, name: &TopicPartition, has_topic: bool, is_gone: impl Fn(Uuid) -> bool) {
+        let index = self.damaged.lock().get(name).copied();
+        let Some(directory) = index.and_then(|index| self.at(index)) else { return };
+        let topic_id = directory.topic_id_of(name);
+
+        let released = if is_gone(topic_id) || self.deleted_topics.lock().contains(&topic_id) {
+            tracing::info!(partition = %name, "deleting a corrupt log that was deleted or reassigned");
+            directory.delete_offline(name).map(|removal| self.later(removal))
+        } else if !has_topic && !self.loaded.lock().contains_key(name) {
+            directory.set_aside(name).map(|kept| {
+                tracing::warn!(
+                    partition = %name, %topic_id, kept = %kept.display(),
+                    "set aside a corrupt log: its topic is not in the cluster metadata"
+                );
+            })
+        } else {
+            return;
+        };
+
+        match released {
+            Ok(()) => {
+                self.forget_damaged(name);
+                self.replaced.remove(name);
+            }
+            Err(error) => tracing::error!(partition = %name, %error, "cannot remove a corrupt log"),
+        }
+    }
+
+    /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
+    pub(super) fn make_way_for(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
+        let index = self.damaged.lock().get(name).copied();
+        if let Some(directory) = index.and_then(|index| self.at(index)) {
+            if !place.is_new {
+                self.replaced.add(
+                    directory,
+                    name,
+                    self.incomplete_end(&name.topic, name.partition).map(|it| it.offset),
+                )?;
+            }
+            let kept = directory.set_aside(name)?;
+            if place.is_new {
+                tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
+            } else if let Some(end) = self.incomplete_end(&name.topic, name.partition) {
+                tracing::warn!(
+                    partition = %name, kept = %kept.display(),
+                    "replacing an incomplete replica with a copy from its leader; the old files are deleted once the \
+                     replica has the same batches"
+                );
+                if let Err(error) = directory.mark_replaced(&kept, end.offset) {
+                    tracing::warn!(partition = %name, %error, "the old files stay until an operator deletes them");
+                }
+            } else {
+                log_replaced(name, &kept);
+            }
+        }
+        self.usable.lock().remove(name);
+        self.damaged.lock().remove(name);
+        Ok(())
+    }
+}
+
+fn log_replaced(partition: &TopicPartition, kept: &Path) {
+    tracing::warn!(
+        %partition, kept = %kept.display(),
+        "replacing a corrupt replica with a copy from its leader; delete the old files when the replica is in the ISR"
+    );
+}

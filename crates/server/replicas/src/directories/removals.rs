@@ -1,0 +1,148 @@
+//! Removes the files of deleted logs and segments, after the delay that readers are granted.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
+use storage::Removal;
+use types::TopicPartition;
+
+use super::Directories;
+
+/// Removals that wait for their time, by number, and those whose time has come.
+#[derive(Debug, Default)]
+pub(super) struct Removals {
+    next: u64,
+    waiting: BTreeMap<u64, Removal>,
+    due: VecDeque<Removal>,
+    /// A thread is at work on those that are due.
+    under_way: bool,
+}
+
+impl Directories {
+    /// Removes files after the delay that readers are granted.
+    pub fn later(&self, removal: Removal) {
+        let delay = removal.delay();
+        let (number, may_wait) = self.removals.lock().add(removal);
+        let removals = self.removals.clone();
+        tasks::spawn(async move {
+            if may_wait {
+                tasks::sleep(delay).await;
+            }
+            if removals.lock().fall_due(number) {
+                tasks::spawn_blocking(move || remove_due(&removals));
+            }
+        });
+    }
+
+    /// Removes now what waits for it: nobody reads any more.
+    pub fn remove_waiting(&self) {
+        let (waiting, due) = {
+            let mut removals = self.removals.lock();
+            (std::mem::take(&mut removals.waiting), std::mem::take(&mut removals.due))
+        };
+        due.into_iter().chain(waiting.into_values()).for_each(run);
+    }
+
+    /// Lets go of something that holds files open, on a thread that may wait.
+    pub fn drop_later(&self, held: impl Send + 'static) {
+        tasks::spawn_blocking(move || drop(held));
+    }
+
+    /// Removes what an earlier process did not get to remove; gives back the partitions that were moving, and to which directory.
+    pub fn remove_leftovers(&self) -> Vec<(usize, Vec<TopicPartition>)> {
+        let mut moving = Vec::new();
+        let all = self.all.all().iter().enumerate();
+        for (index, directory) in all.filter(|(_, directory)| directory.failure().is_none()) {
+            match directory.leftovers() {
+                Ok(left) => {
+                    left.removal.into_iter().for_each(|removal| self.later(removal));
+                    moving.push((index, left.moving));
+                }
+                Err(error) => tracing::warn!(%error, "cannot scan for deleted partitions"),
+            }
+        }
+        moving
+    }
+}
+
+impl Removals {
+    /// Each takes most of a kilobyte, for as long as its topic has said.
+    const MOST_WAITING: usize = 4_096;
+
+    /// Its number, and whether it may wait for its time.
+    fn add(&mut self, removal: Removal) -> (u64, bool) {
+        self.next += 1;
+        self.waiting.insert(self.next, removal);
+        (self.next, self.waiting.len() <= Self::MOST_WAITING)
+    }
+
+    /// The time of this one has come. True: somebody must begin with those that are due.
+    fn fall_due(&mut self, number: u64) -> bool {
+        let Some(removal) = self.waiting.remove(&number) else { return false };
+        self.due.push_back(removal);
+        !std::mem::replace(&mut self.under_way, true)
+    }
+
+    fn next_due(&mut self) -> Option<Removal> {
+        let next = self.due.pop_front();
+        self.under_way = next.is_some();
+        next
+    }
+}
+
+/// One after the other: thousands of partitions that were deleted together would else take all threads that wait for the disk, and every
+/// acknowledgement would wait behind them.
+fn remove_due(removals: &Mutex<Removals>) {
+    loop {
+        let next = removals.lock().next_due();
+        let Some(removal) = next else { return };
+        run(removal);
+    }
+}
+
+fn run(removal: Removal) {
+    if let Err(error) = removal.run() {
+        tracing::warn!(%error, "cannot remove deleted files; retrying at the next start");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use runtime::{Clock, Disk};
+    use storage::LogDirectory;
+    use types::Uuid;
+
+    use super::*;
+
+    /// Removals of ever more deleted logs.
+    fn deleted_logs() -> impl Iterator<Item = Removal> {
+        (0..).map(|number| {
+            // A disk in memory becomes slow with thousands of files, so each log has its own.
+            let (disk, path) = (Disk::memory(), Path::new("/d"));
+            LogDirectory::format(&disk, path, "c", 1).unwrap();
+            let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
+            let log = directory.create_log(TopicPartition::new("t", number), Uuid::ZERO, Arc::default());
+            log.roll().unwrap();
+            log.delete().unwrap().unwrap()
+        })
+    }
+
+    #[test]
+    fn only_so_many_removals_wait() {
+        let mut removals = Removals::default();
+        let may_wait = deleted_logs().take(5_000).map(|removal| removals.add(removal).1);
+        assert_eq!(may_wait.take_while(|&may_wait| may_wait).count(), Removals::MOST_WAITING);
+    }
+
+    #[test]
+    fn one_thread_removes_all_that_is_due() {
+        let mut removals = Removals { waiting: (0..3).zip(deleted_logs()).collect(), ..Removals::default() };
+        assert!(removals.fall_due(0), "somebody must begin");
+        assert!(!removals.fall_due(1) && !removals.fall_due(7), "somebody has begun");
+        assert!(removals.next_due().is_some() && removals.next_due().is_some() && removals.next_due().is_none());
+        assert!(removals.fall_due(2), "he has gone");
+    }
+}

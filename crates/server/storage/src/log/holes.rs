@@ -1,0 +1,50 @@
+//! The offsets that a log lacks between its segments, because segment files were removed or shortened.
+
+use std::ops::Range;
+
+use types::Offset;
+
+use super::Log;
+use crate::error::StorageError;
+use crate::segment::{Headers, Segment, Step};
+
+impl Log {
+    /// The holes in their order. `missing` is the base offset of a segment that is known to lack records; the gap there
+    /// counts even if compaction could explain it. Fails if a segment ends inside a batch.
+    pub fn holes(&self, missing: Offset) -> Result<Vec<Range<Offset>>, StorageError> {
+        let explained_end = self.gap_limits()?.known;
+        let state = self.state.load();
+        let mut holes = Vec::new();
+        for (index, pair) in state.segments.windows(2).enumerate() {
+            let offsets = pair[0].base_offset..pair[1].base_offset;
+            if offsets.end > explained_end || offsets.contains(&missing) {
+                let end = end_of(&pair[0], state.size_of(index), offsets.end)?;
+                holes.push(end.max(state.log_start)..offsets.end);
+            }
+        }
+        holes.retain(|hole| !hole.is_empty());
+        Ok(holes)
+    }
+
+    /// Was the file of a closed segment removed while the log was in use?
+    pub fn has_removed_segment(&self) -> bool {
+        let state = self.state.load();
+        let mut closed = state.segments.windows(2).filter(|pair| pair[1].base_offset > state.log_start);
+        closed.any(|pair| matches!(pair[0].file(), Err(StorageError::Damaged { .. })))
+    }
+}
+
+/// The offset after the last batch of a closed segment.
+fn end_of(segment: &Segment, size: u64, next_base: Offset) -> Result<Offset, StorageError> {
+    // The index of a shortened segment can point past its end.
+    let indexed = segment.position_before(next_base - 1)?;
+    let mut headers = Headers::new(segment.file()?, if indexed < size { indexed } else { 0 }, size);
+    let mut end = segment.base_offset;
+    loop {
+        match headers.next().map_err(|error| segment.failed("read", error))? {
+            Step::Batch(_, header) => end = header.next_offset(),
+            Step::End => return Ok(end),
+            Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+        }
+    }
+}
