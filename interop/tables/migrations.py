@@ -28,7 +28,7 @@ TYPES = {
 }
 KINDS = ("retype", "rename", "rename the large value", "replace the last column", "rename the key")
 # Each of these runs twice on the same names, so only the columns' ids tell the events apart.
-REPEATED_KINDS = ("swap", "replace by a copy", "rename, drop and add again")
+REPEATED_KINDS = ("swap", "replace by a copy", "rename, drop and add again", "reuse names within savepoints")
 IDS = 10
 SOURCE_FIELD = "Source field: "
 
@@ -100,6 +100,8 @@ class Items:
                 self.postgres.sql(f"DELETE FROM items WHERE {self.key} = ANY (ARRAY{sorted(self.erased)}::int[])")
                 self.alter(f"ADD other {self.columns[a]}", f"UPDATE items SET other = {a} WHERE {self.key} % 2 = 0",
                            f"DROP {a}", f"RENAME other TO {a}")
+            elif kind == "reuse names within savepoints":
+                self.reuse_names(a, b)
             else:
                 own = self.columns.pop(a)
                 self.alter(f"RENAME {a} TO other")
@@ -108,6 +110,22 @@ class Items:
                 self.columns[a] = own
             self.change(4)
             yield
+
+    def reuse_names(self, a: str, b: str) -> None:
+        """Drops, adds and swaps two columns in one transaction, with changes of rows in between."""
+        statements: list[str] = []
+        for _ in range(4):
+            if self.chance.random() < 0.5:
+                self.columns[a] = self.columns.pop(a)
+                steps = [f"RENAME {a} TO other", f"ADD {a} {self.columns[a]}", "DROP other"]
+            else:
+                self.columns = {{a: b, b: a}.get(name, name): own for name, own in self.columns.items()}
+                steps = [f"RENAME {a} TO other", f"RENAME {b} TO {a}", f"RENAME other TO {b}"]
+            statements += [f"ALTER TABLE items {it}" for it in steps]
+            value = self.chance.choice(TYPES[self.columns[a]][1])
+            statements.append(f"UPDATE items SET {a} = '{value}' WHERE {self.key} = {self.any_key()}")
+            statements += self.chance.choice([[], ["SAVEPOINT step"]])
+        self.postgres.sql(f"BEGIN; {'; '.join(statements)}; COMMIT;")
 
     def any_key(self) -> int:
         return self.chance.choice(sorted(set(range(IDS)) - self.erased))

@@ -113,8 +113,16 @@ def servers(request, module_folder):
         yield Lake(nodes, f"http://{address}", engines), postgres, worker, capture
 
 
-def verify_items(lake, topic, items):
+def verify_items(lake, worker, topic, items):
+    """The table equals its source, or has stopped and names the commands after which it does."""
     def differences():
+        report = lake.describe(topic.name)
+        if report.get("state") == "stopped":
+            assert "cannot prove which is which" in report["cause"]
+            empty, snapshot = report["cause"].split("`")[1::2]
+            paste(lake, empty).check_returncode()
+            paste(lake, f"{snapshot} --url {worker.url}").check_returncode()
+            items.erased.clear()
         schema = lake.engines.table(topic.name).schema()
         return (items.differences(schema, lake.engines.pyiceberg_rows(topic.name))
                 or items.differences(schema, lake.engines.duckdb_rows(topic.name)))
@@ -168,7 +176,7 @@ def test_table_equals_its_source_under_migrations_and_the_writes_of_other_engine
     items = Items(postgres, topic.chance)
     items.change(30)
     capture("stock", "public.items", {})
-    verify_items(lake, topic, items)
+    verify_items(lake, worker, topic, items)
 
     for _ in range(6 if IS_LONG else 1):
         for step, kind in enumerate(topic.chance.sample(KINDS, len(KINDS))):
@@ -176,27 +184,27 @@ def test_table_equals_its_source_under_migrations_and_the_writes_of_other_engine
                 write_with_another_engine(lake, topic, items, step)
                 items.migrate(kind)
                 items.change()
-                verify_items(lake, topic, items)
+                verify_items(lake, worker, topic, items)
         for kind in topic.chance.sample(REPEATED_KINDS, len(REPEATED_KINDS)):
             with checks.step(f"twice, while the connector runs: {kind}"):
                 for _ in items.migrate_twice(kind):
-                    verify_items(lake, topic, items)
+                    verify_items(lake, worker, topic, items)
             with checks.step(f"twice, while the connector is stopped: {kind}"):
                 worker.call("PUT", "/connectors/stock/stop")
                 worker.wait_for_states("stock", "STOPPED")
                 list(items.migrate_twice(kind))
                 worker.call("PUT", "/connectors/stock/resume")
-                verify_items(lake, topic, items)
+                verify_items(lake, worker, topic, items)
         with checks.step("a rebuild brings erased rows back only after its printed command"):
             write_with_another_engine(lake, topic, items, 0)
             rebuild(lake, topic, items)
-            verify_items(lake, topic, items)
+            verify_items(lake, worker, topic, items)
         with checks.step("the remedy removes the rows of a skipped TRUNCATE"):
             postgres.sql("TRUNCATE items")
             items.erased.clear()
             items.change(20)
             apply_remedy(lake, worker, items)
-            verify_items(lake, topic, items)
+            verify_items(lake, worker, topic, items)
     worker.call("DELETE", "/connectors/stock")
 
 

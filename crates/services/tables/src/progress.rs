@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::options::{ADOPTED_ROWS_PROPERTY, Mode};
 use crate::rows::{FormerTypes, KafkaColumn, Renames, Report, check_schema, kafka_field};
 use crate::topics::Topic;
-use crate::writer::{KeyNames, KeyTypes};
+use crate::writer::{KeyNames, KeyTypes, Unproven};
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 pub(crate) const KEY: &str = "vltava.progress";
@@ -84,6 +84,9 @@ pub(crate) struct Progress {
     /// Earlier releases did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) is_edited: Option<bool>,
+    /// The last change of the source's columns that its connector could not follow for certain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unproven: Option<Unproven>,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -148,6 +151,7 @@ impl Progress {
             former_types: FormerTypes::default(),
             foreign_rows: None,
             is_edited: Some(false),
+            unproven: None,
         }
     }
 
@@ -281,7 +285,8 @@ impl Progress {
                 topic.id, self.topic_id
             ));
         }
-        (0..topic.logs.len()).find_map(|partition| self.obstacle_in(topic, partition))
+        let gap = (0..topic.logs.len()).find_map(|partition| self.obstacle_in(topic, partition));
+        gap.or_else(|| self.unproven.as_ref()?.obstacle(&topic.name))
     }
 
     fn obstacle_in(&self, topic: &Topic, partition: usize) -> Option<String> {
@@ -312,6 +317,7 @@ impl Progress {
             former_types: self.former_types.clone(),
             foreign_rows: self.foreign_rows,
             is_edited: self.is_edited,
+            unproven: self.unproven.clone().map(Unproven::accepted),
             lost_below: self.lost_below.clone(),
             newest_lost_ms: self.newest_lost_ms,
             ..Progress::initial(topic, now_ms)

@@ -44,6 +44,23 @@ pub(crate) struct ColumnIds {
     /// By present name. An id has only the first of them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     former_names: BTreeMap<String, Vec<String>>,
+    /// All later events have it, so that compaction cannot remove it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<Doubt>,
+    /// If this MySQL table replaces another one, its names may mean other columns than they did there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_moved_names: bool,
+}
+
+/// The last change of a table at which the connector could not prove which column is which. It stops an Iceberg table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Doubt {
+    /// It rises with each such change.
+    time_us: i64,
+    /// The name that a snapshot takes.
+    table: String,
+    /// Another table has taken the name. The later events agree with each other, so a copy without earlier rows is right.
+    is_replacement: bool,
 }
 
 impl ColumnIds {
@@ -60,13 +77,19 @@ impl ColumnIds {
         self.by_name.get(name).is_some_and(|(first_name, number)| first_name == name && *number != 0)
     }
 
+    /// Notes a change at this time after which the ids may be wrong.
+    pub(crate) fn add_doubt(&mut self, table: String, time_us: i64, is_replacement: bool) {
+        let next_us = self.doubt.as_ref().map_or(time_us, |last| last.time_us.saturating_add(1));
+        self.doubt = Some(Doubt { time_us: time_us.max(next_us), table, is_replacement });
+    }
+
     /// Applies changes at once, so they may swap names. Each has a column's old name, and its new one unless it is dropped.
     pub(crate) fn alter(&mut self, changes: &[(String, Option<String>)]) {
         if changes.is_empty() {
             return;
         }
         if self.by_name.len() >= MAX_NAMES {
-            *self = ColumnIds::new(self.lineage.wrapping_add(1));
+            *self = ColumnIds { doubt: self.doubt.take(), ..ColumnIds::new(self.lineage.wrapping_add(1)) };
         }
 
         self.version = self.version.saturating_add(1);
@@ -119,11 +142,18 @@ impl ColumnIds {
             }
         }
         // Once events have had a header, later ones keep it. Otherwise they would look like those of a new lineage.
-        if ids.is_empty() && self.version <= 1 {
+        if ids.is_empty() && self.version <= 1 && self.doubt.is_none() {
             return None;
         }
 
-        let text = json!({"lineage": self.lineage, "version": self.version, "ids": ids}).to_string();
+        let mut content = json!({"lineage": self.lineage, "version": self.version, "ids": ids});
+        if let Some(Doubt { time_us, table, is_replacement }) = &self.doubt {
+            content["doubt"] = json!({"time_us": time_us, "connector": config.text("name"), "table": table});
+            if *is_replacement {
+                content["doubt"]["is_replacement"] = json!(true);
+            }
+        }
+        let text = content.to_string();
         Some(Header { key: Text::from_static(HEADER), data: Data::new(Schema::of(Type::String), text) })
     }
 }

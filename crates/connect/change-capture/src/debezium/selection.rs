@@ -7,7 +7,7 @@ use connector_support::hex::hex;
 const MAX_MASK_CHARS: usize = 1 << 20;
 
 /// Whether pt-online-schema-change, gh-ost, Spirit or LHM gives a table this name. Applications use a leading `_` too.
-fn is_shadow(table: &str) -> bool {
+pub(crate) fn is_shadow(table: &str) -> bool {
     let mut words = table.split('_');
     match words.next() {
         Some("") => words.skip(1).any(|word| ["new", "old", "gho", "del"].contains(&word)),

@@ -20,6 +20,7 @@ use super::table::Table;
 use super::table_map::{self, TableMap};
 use super::{history, schema_changes, signals};
 use crate::debezium::envelopes::SKIPPED_TRUNCATE;
+use crate::debezium::selection::is_shadow;
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
 const USE_ROWS: &str = "give all sessions binlog_format = ROW";
@@ -327,6 +328,9 @@ impl<'a> Changes<'a> {
         let Capture { server, history, known, columns, .. } = &mut *self.capture;
         // With this setting, MariaDB logs an ALTER twice.
         if server.variable("binlog_alter_two_phase") == "ON" {
+            if Parsed::new(sql, server.is_mariadb).moves_names() {
+                columns.add_doubt(name, self.source.time_us);
+            }
             return;
         }
 
@@ -351,6 +355,28 @@ impl<'a> Changes<'a> {
         columns.alter(name, changes, &spellings, self.source.time_us);
     }
 
+    /// Finds a table that takes a captured name after its columns were renamed, as in an online schema change.
+    fn follow_tables(&mut self, ddl: &Ddl, sql: &str) -> Result<()> {
+        let Capture { server, settings, columns, .. } = &mut *self.capture;
+        let time_us = self.source.time_us;
+        let Some(first) = ddl.names.first() else { return Ok(()) };
+        if ddl.action == "DROP" {
+            for name in &ddl.names {
+                columns.take_moved_names(name);
+            }
+        } else if settings.captures_database(first)? && Parsed::new(sql, server.is_mariadb).moves_names() {
+            columns.note_moved_names(first, time_us);
+        }
+
+        if ddl.renames {
+            for (from, to) in ddl.names.iter().zip(&ddl.names[1..]).step_by(2) {
+                let has_copies = settings.captures(to)? && !is_shadow(&to.table);
+                columns.rename_table(from, to, has_copies, time_us);
+            }
+        }
+        Ok(())
+    }
+
     async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
         let settings = self.capture.settings.clone();
         for name in ddl.names.iter().filter(|_| ddl.changes_rows) {
@@ -367,6 +393,7 @@ impl<'a> Changes<'a> {
         {
             self.follow_columns(name, sql);
         }
+        self.follow_tables(ddl, sql)?;
         let capture = &mut *self.capture;
         let has_all_tables = !settings.config.flag("schema.history.internal.store.only.captured.tables.ddl");
         for name in &ddl.names {

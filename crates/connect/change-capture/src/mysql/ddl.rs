@@ -173,6 +173,19 @@ impl<'a> Parsed<'a> {
         clauses.into_iter().flatten().filter_map(change).collect()
     }
 
+    /// Whether ALTER TABLE renames a column, or adds one with the name of one that it drops.
+    pub(super) fn moves_names(&self) -> bool {
+        let clauses = self.body().map(Words::split).unwrap_or_default();
+        let is_added = |name: &str| {
+            let mut added = clauses.iter().filter(|clause| clause.peek("ADD")).flat_map(|clause| clause.0);
+            added.any(|token| token.0.to_lowercase() == name)
+        };
+        self.column_changes(|_| true).iter().any(|(old, new)| match new {
+            Some(new) => new.to_lowercase() != old.to_lowercase(),
+            None => is_added(&old.to_lowercase()),
+        })
+    }
+
     /// The character set of CREATE DATABASE or ALTER DATABASE.
     pub(super) fn charset(&self) -> Option<String> {
         Words(&self.tokens).charset()

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::attributes::{self, Attribute, Names};
 use super::catalog::{Catalog, Definition, Listed};
+use super::config::Settings;
 use super::events::now_us;
 use super::slot;
 use crate::debezium::column_ids::{self, ColumnIds};
@@ -58,11 +59,12 @@ impl KnownColumns {
         Ok(KnownColumns { tables, has_changed: true, encoded: None })
     }
 
-    /// The ids for a definition from the stream, or else from the catalog. If the catalog is ahead of the stream, it also
-    /// returns the transaction of its next change.
+    /// The ids for a definition from the stream, or else from the catalog. If they are a guess, it also returns the
+    /// transaction after which the catalog may allow a proof.
     pub(super) async fn identify(
         &mut self,
         catalog: &Catalog,
+        settings: &Settings,
         definition: &Definition,
         streamed: Option<Streamed>,
     ) -> Result<(ColumnIds, Option<u32>)> {
@@ -73,11 +75,10 @@ impl KnownColumns {
             Some(streamed) => (streamed.position, streamed.time_us),
             None => ((slot::wal_end(catalog).await?.0, 0), now_us()),
         };
-        let distance = attributes.iter().map(|it| it.changed_after).filter(|it| *it > 0).min();
-        let next_xid = xid.zip(distance).map(|(xid, distance)| xid.wrapping_add(distance as u32));
 
+        let table = format!("{}.{}", definition.schema, definition.name);
         let fresh = || Known { oid, position, names: Names::new(), ids: ColumnIds::new(time_us) };
-        let known = self.tables.entry(format!("{}.{}", definition.schema, definition.name)).or_insert_with(fresh);
+        let known = self.tables.entry(table.clone()).or_insert_with(fresh);
         if known.oid != oid {
             *known = fresh();
         }
@@ -87,9 +88,26 @@ impl KnownColumns {
         let no_names = Names::new();
         let columns = Vec::from_iter(definition.columns.iter().map(|column| column.name.as_str()));
         let previous = if is_outdated { &no_names } else { &known.names };
-        let Some(names) = attributes::number(&columns, &attributes, previous) else {
+        let by_names = || {
+            let names = attributes::by_unique_names(&columns, &attributes, previous)?;
+            let message = "a column was dropped and another one added; copies are right unless the migration has also \
+                dropped a column and added it again under the same name";
+            settings.copy_differs(&table, "DDL", Some(&table), message);
+            Some(names)
+        };
+        let proven = streamed.and_then(|_| attributes::prove(&columns, &attributes, previous).or_else(by_names));
+        let is_guess = streamed.is_some() && proven.is_none();
+        let Some(names) = proven.or_else(|| attributes::number(&columns, &attributes, previous)) else {
             return Ok((known.ids.clone(), None));
         };
+
+        let mut next_xid = None;
+        if is_guess {
+            known.ids.add_doubt(table, time_us, false);
+            self.has_changed = true;
+            let distance = attributes.iter().map(|it| it.changed_after).filter(|it| *it >= 0).min();
+            next_xid = xid.zip(distance).map(|(xid, distance)| xid.wrapping_add(distance as u32));
+        }
         if is_outdated && known.ids.version > 0 {
             return Ok((known.ids_before(&names), next_xid));
         }
@@ -106,7 +124,8 @@ impl KnownColumns {
         if std::mem::take(&mut self.has_changed) {
             self.encoded = column_ids::encode(&self.tables).or_else(|| {
                 column_ids::warn_of_size(config);
-                column_ids::encode(&BTreeMap::from_iter(self.tables.iter().filter(|(_, it)| it.ids.version > 0)))
+                let altered = self.tables.iter().filter(|(_, it)| it.ids.version > 0 || it.ids.doubt.is_some());
+                column_ids::encode(&BTreeMap::from_iter(altered))
             });
         }
         offset.extend(self.encoded.as_deref().map(|text| (column_ids::OFFSET_KEY.to_owned(), text.into())));
@@ -140,6 +159,7 @@ impl Known {
     /// The ids for names from before `position`. Version 0 keeps consumers from taking them for the present names.
     fn ids_before(&self, names: &Names) -> ColumnIds {
         let mut ids = ColumnIds::new(self.ids.lineage);
+        ids.doubt.clone_from(&self.ids.doubt);
         for (number, name) in names {
             let dropped = || (name.clone(), -i64::from(*number));
             let id = self.names.get(number).map_or_else(dropped, |present| self.ids.id_of(present));

@@ -246,7 +246,7 @@ impl Scan {
         query: Option<&str>,
     ) -> Result<Scan> {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
-        let (ids, _) = capture.columns.identify(&capture.catalog, &definition, None).await?;
+        let (ids, _) = capture.columns.identify(&capture.catalog, &capture.settings, &definition, None).await?;
         let mut table = capture.table(definition)?;
         table.set_ids(&ids);
         if capture.catalog.value(&format!("SELECT row_security_active({}::oid)", listed.oid)).await? {

@@ -38,7 +38,7 @@ pub(super) struct Stream<'a> {
     backlog: Option<Backlog>,
     /// `None` for a table that is not captured.
     tables: HashMap<u32, Option<(Relation, Table)>>,
-    /// By table, the next transaction that has changed its columns, if the catalog was ahead of its description.
+    /// By table, the next transaction that has changed its columns, if their ids are a guess.
     next_ddl: HashMap<u32, u32>,
     /// The OID of the signal table, once the server has described it.
     signal_table: Option<u32>,
@@ -279,7 +279,8 @@ impl<'a> Stream<'a> {
             xid: current.xid,
             time_us: self.source.time_us,
         });
-        let (ids, next_xid) = self.capture.columns.identify(&self.capture.catalog, &definition, streamed).await?;
+        let (ids, next_xid) =
+            self.capture.columns.identify(&self.capture.catalog, &self.capture.settings, &definition, streamed).await?;
         self.next_ddl.remove(&relation.oid);
         self.next_ddl.extend(next_xid.map(|xid| (relation.oid, xid)));
 
@@ -293,7 +294,7 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    /// DDL can commit before a transaction with a lower id. Then no further message comes to correct the columns' ids.
+    /// If the DDL has preceded the last message, no further one comes to correct a guess of the columns' ids.
     async fn check_ids(&mut self, oid: u32) -> Result<()> {
         let Some((ddl, current)) = self.next_ddl.get(&oid).zip(self.current) else { return Ok(()) };
         match self.tables.get(&oid) {

@@ -52,7 +52,7 @@ impl Job {
 }
 
 async fn provide(shared: &Shared, writer: &mut Writer, need: Need) -> Result<()> {
-    if matches!(need, Need::Commit) && writer.has_changes() {
+    if matches!(need, Need::Commit | Need::Stop) && writer.has_changes() {
         shared.confirm(&writer.topic).await?;
     }
     if matches!(need, Need::Exclusion) && !writer.has_table() {

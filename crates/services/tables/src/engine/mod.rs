@@ -255,6 +255,10 @@ impl Engine {
             }
             // The topic is described before the table is loaded, so one look can be wrong while another writer commits.
             Error::Stopped(_) if !was_stopped => TICK,
+            // Only the cause has the remedy. After the `drop` that `table-stopped` offers, the table would stop again.
+            Error::Stopped(cause) if cause.starts_with(crate::writer::UNPROVEN) => {
+                slot.retry.lasting(TABLE_STALLED.because(cause).topic(name)).min(RECHECK_INTERVAL)
+            }
             Error::Stopped(cause) => slot.retry.lasting(TABLE_STOPPED.because(cause).topic(name)).min(RECHECK_INTERVAL),
             _ => slot.retry.passing(TABLE_STALLED.because(error).topic(name)),
         };

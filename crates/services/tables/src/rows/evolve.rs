@@ -27,6 +27,8 @@ pub(super) enum SchemaChange {
     RenameAll(Vec<(String, String)>),
     /// These top-level names now belong to their own fields, so they no longer lead to columns that have had them.
     Unlink(Vec<String>),
+    /// The top-level column with this id keeps its name, and belongs to this field.
+    Link(i32, String),
     /// Adds a field to the struct with this id.
     Add(i32, Field),
     /// Adds a further column for a field, in which the part with this id has this type.
@@ -75,6 +77,7 @@ impl Rows {
                 SchemaChange::Rename { parent, from, to } => draft.rename(parent, &from, &to),
                 SchemaChange::RenameAll(renames) => draft.rename_all(0, &renames),
                 SchemaChange::Unlink(names) => draft.unlink(&names),
+                SchemaChange::Link(id, field) => draft.link(id, &field),
                 SchemaChange::Add(parent, field) => draft.add(parent, field)?,
                 SchemaChange::Split(id, field) => draft.split(id, field)?,
                 SchemaChange::Widen(id, kind) => draft.widen(id, kind)?,
@@ -224,6 +227,12 @@ impl Draft<'_> {
             }
             sources::link(column, to, &former);
         }
+    }
+
+    fn link(&mut self, id: i32, field: &str) {
+        let Some(column) = self.root.children.iter_mut().find(|column| column.id == id) else { return };
+        let former = Vec::from_iter(sources::former_names(column));
+        sources::link(column, field, &former);
     }
 
     fn unlink(&mut self, names: &[String]) {

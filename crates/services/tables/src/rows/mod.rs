@@ -9,6 +9,7 @@ mod chosen;
 mod convert;
 mod errors;
 mod evolve;
+mod fields;
 mod further;
 mod identity;
 mod json;
@@ -329,6 +330,9 @@ impl Rows {
 
     /// Takes the rows to write them to a file.
     pub(crate) fn take(&mut self) -> Batch {
+        if self.has_valid_types {
+            self.note_fields();
+        }
         self.last_written_id = self.last_id;
         self.bytes = 0;
         self.partitions.clear();

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use vltava_client::ConsumerRecord;
 
 use super::evolve::{MAX_COLUMNS, MAX_FIELD_NAME_BYTES, SchemaChange};
+use super::fields::Fields;
 use super::identity::Lineage;
 use super::{Rows, sources};
 use crate::values::Value;
@@ -32,6 +33,8 @@ pub(crate) struct Renames {
     pub(super) lineages: Vec<Lineage>,
     /// The newest timestamp of a change event that has had columns, but no ids.
     pub(super) newest_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Fields::is_empty")]
+    pub(super) fields: Fields,
 }
 
 /// The renames that one record was the first to show. They apply at once, so they may swap names.
@@ -101,7 +104,7 @@ impl Renames {
 
     /// Those of a table that has lost its rows.
     pub(crate) fn without_rows(self) -> Renames {
-        Renames { newest_ms: None, ..self }
+        Renames { newest_ms: None, fields: Fields::new(), ..self }
     }
 
     /// The timestamp of the last event that has shown a migration or begun a lineage.

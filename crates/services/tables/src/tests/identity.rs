@@ -10,7 +10,11 @@ use vltava_client::{ConsumerRecord, Header};
 
 use super::neighbors::update;
 use super::renames::with_schema;
-use super::{BUCKET, START_MS, World, file_rows, record, seeds};
+use super::{BUCKET, START_MS, World, append, file_rows, record, seeds};
+use crate::error::Error;
+use crate::progress::Progress;
+use crate::rows::Renames;
+use crate::topics::Log;
 
 const NAMES: [&str; 5] = ["id", "a", "b", "c", "d"];
 
@@ -22,6 +26,8 @@ struct Source {
     lineage: i64,
     version: i64,
     ids: BTreeMap<&'static str, (&'static str, i64)>,
+    /// The time of the last migration that the connector has missed.
+    doubt: Option<usize>,
     log: Vec<ConsumerRecord>,
 }
 
@@ -72,9 +78,13 @@ impl Source {
         let key = json!({self.columns[0]: key.to_string()}).to_string();
         let mut record = record(partition as i32, time, Some(key), Some(value.to_string().into()));
         record.timestamp_ms = START_MS + time;
-        if self.version > 0 {
+        if self.version > 0 || self.doubt.is_some() {
             let ids = BTreeMap::from_iter(self.ids.iter().filter(|(name, _)| self.columns.contains(name)));
-            let header = json!({"lineage": self.lineage, "version": self.version, "ids": ids}).to_string();
+            let mut header = json!({"lineage": self.lineage, "version": self.version, "ids": ids});
+            if let Some(time) = self.doubt {
+                header["doubt"] = json!({"time_us": time, "connector": "shop", "table": "public.my items"});
+            }
+            let header = header.to_string();
             record.headers.push(Header { key: "__vltava.column.ids".into(), value: Some(header.into()) });
         }
         self.log.push(record);
@@ -93,6 +103,19 @@ impl Source {
             2 if first > 0 => self.alter(&[(first, None)]),
             _ if !free.is_empty() => self.add(free[below(free.len())]),
             _ => {}
+        }
+    }
+
+    /// Reverses the names of all columns but the key. The connector knows only that its ids may be wrong.
+    fn migrate_unproven(&mut self) {
+        self.columns[1..].reverse();
+        self.doubt = Some(self.log.len());
+    }
+
+    /// Writes all rows again, as a snapshot does.
+    fn snapshot(&mut self) {
+        for key in Vec::from_iter(self.rows.keys().copied()) {
+            self.write(key, false);
         }
     }
 
@@ -167,6 +190,136 @@ async fn table_equals_its_source_under_random_migrations() {
     }
 }
 
+/// Renames columns at once, as another engine.
+async fn rename_by_hand(world: &World, names: &[(&str, &str)]) {
+    let metadata = world.table().await.unwrap().metadata;
+    let mut columns = metadata.schema().unwrap().root().children.clone();
+    for column in &mut columns {
+        if let Some((_, new)) = names.iter().find(|(old, _)| *old == column.name) {
+            column.name = (*new).to_owned();
+        }
+    }
+    let schema = iceberg::Schema::new(columns).to_json(metadata.next_schema_id());
+    update(world, [Update::AddSchema { schema, last_column_id: None }, Update::SetCurrentSchema { schema_id: -1 }])
+        .await;
+}
+
+/// Appends records until the table stops, and returns the cause.
+async fn stop_within(world: &World, records: &[ConsumerRecord]) -> String {
+    let mut writer = world.open(&world.process()).await.unwrap();
+    for record in records {
+        match append(&mut writer, record).await {
+            Err(Error::Stopped(cause)) => return cause,
+            other => other.unwrap(),
+        }
+    }
+    panic!("the table has not stopped")
+}
+
+/// Does what `vltava tables empty` does at the end of this log.
+async fn empty(world: &World, log: &[ConsumerRecord]) {
+    let mut topic = world.topic.clone();
+    for record in log {
+        let end = record.offset + 1;
+        topic.logs[record.partition.partition as usize] = Some(Log { start: 0, end, leader_epoch: None });
+    }
+    let table = world.table().await.unwrap();
+    super::start_over(&world.lake, &table, &topic, Progress::emptied(&topic, START_MS), &[]).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn table_equals_its_source_or_stops_under_unproven_migrations_and_swaps_by_hand() {
+    for seed in seeds(8) {
+        let random = Random::seeded(seed);
+        let world = World::new(seed, &[], None);
+        let mut source = Source::new();
+        (0..3).for_each(|key| source.write(key, false));
+        world.commit_records(&source.log).await;
+
+        for round in 0..8 {
+            let mut read = source.log.len();
+            match (random.next_u64() % 4, &source.columns.clone()[..]) {
+                (0, _) => {
+                    source.migrate_unproven();
+                    source.write(3, false);
+                    let cause = stop_within(&world, &source.log[read..]).await;
+                    let snapshot = "`vltava connect snapshot shop 'public.my items'`";
+                    assert!(cause.contains("`vltava tables empty events`") && cause.contains(snapshot), "{cause}");
+                    assert_eq!(world.progress().await.obstacle(&world.topic), Some(cause));
+
+                    empty(&world, &source.log).await;
+                    read = source.log.len();
+                    source.snapshot();
+                }
+                (1, &[_, first, second, ..]) => {
+                    rename_by_hand(&world, &[(first, second), (second, first)]).await;
+                    // The table may still have to read an event from before the swap.
+                    if round % 2 == 0 {
+                        source.write(1, false);
+                    }
+                    source.alter(&[(1, Some(second)), (2, Some(first))]);
+                }
+                _ => source.migrate(&random),
+            }
+
+            source.write(round % 3, false);
+            for record in source.log[read..].chunks(1) {
+                world.commit_records(record).await;
+            }
+            source.check(&world, &format!("seed {seed}, round {round}")).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unproven_migration_stops_a_new_table_until_it_is_resumed() {
+    let mut source = Source::new();
+    source.migrate_unproven();
+    source.write(1, false);
+    let world = World::new(1, &[], None);
+    stop_within(&world, &source.log).await;
+    assert!(matches!(world.open(&world.process()).await, Err(Error::Stopped(_))));
+
+    let resumed = world.progress().await.resumed(&world.topic, START_MS);
+    let resumed = Progress { commit: world.lake.new_commit_id(), ..resumed };
+    world.lake.commit(&world.table().await.unwrap(), iceberg::Change::default(), Some(&resumed)).await.unwrap();
+    world.commit_records(&source.log).await;
+    source.check(&world, "").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_table_of_a_renamed_source_table_does_not_stop() {
+    let mut source = Source::new();
+    source.write(1, false);
+    let doubt = json!({"time_us": 1, "connector": "shop", "table": "shop.items", "is_replacement": true});
+    let header = json!({"lineage": 1, "version": 0, "ids": {}, "doubt": doubt}).to_string();
+    source.log[0].headers.push(Header { key: "__vltava.column.ids".into(), value: Some(header.into()) });
+
+    let world = World::new(1, &[], None);
+    world.commit_records(&source.log).await;
+    source.check(&world, "").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_that_an_engine_has_passed_on_keep_their_columns_also_after_an_upgrade() {
+    for (new, is_upgraded) in [("a", false), ("a", true), ("c", false), ("c", true)] {
+        let mut source = Source::new();
+        source.write(1, false);
+        let world = World::new(1, &[], None);
+        world.commit_records(&source.log).await;
+        if is_upgraded {
+            let earlier = Progress { renames: Renames::default(), ..world.progress().await };
+            world.lake.commit(&world.table().await.unwrap(), iceberg::Change::default(), Some(&earlier)).await.unwrap();
+        }
+
+        rename_by_hand(&world, &[("a", "b"), ("b", new)]).await;
+        source.alter(&[(1, Some("b")), (2, Some(new))]);
+        source.write(2, false);
+        world.commit_records(&source.log[1..]).await;
+        source.check(&world, &format!("{new} {is_upgraded}")).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn renamed_key_updates_and_deletes_the_earlier_rows() {
     let mut source = Source::new();
@@ -233,13 +386,7 @@ async fn rename_that_an_engine_has_repeated_keeps_the_column() {
     let world = World::new(1, &[], None);
     world.commit_records(&source.log).await;
 
-    let metadata = world.table().await.unwrap().metadata;
-    let mut columns = metadata.schema().unwrap().root().children.clone();
-    columns.iter_mut().find(|column| column.name == "a").unwrap().name = "c".to_owned();
-    let schema = iceberg::Schema::new(columns).to_json(metadata.next_schema_id());
-    update(&world, [Update::AddSchema { schema, last_column_id: None }, Update::SetCurrentSchema { schema_id: -1 }])
-        .await;
-
+    rename_by_hand(&world, &[("a", "c")]).await;
     source.alter(&[(1, Some("c"))]);
     source.write(2, false);
     world.commit_records(&source.log[1..]).await;

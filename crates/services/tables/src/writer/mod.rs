@@ -17,6 +17,7 @@ mod new_files;
 mod order;
 mod reconcile;
 mod unchanged;
+mod unproven;
 mod upserts;
 
 use std::collections::BTreeSet;
@@ -36,6 +37,8 @@ use self::key_types::KeyForm;
 pub(crate) use self::key_types::KeyTypes;
 use self::new_files::NewFiles;
 pub(crate) use self::reconcile::{LogKeys, LogScan};
+use self::unproven::Doubt;
+pub(crate) use self::unproven::{UNPROVEN, Unproven};
 use self::upserts::Upserts;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
@@ -71,6 +74,8 @@ pub(crate) enum Need {
     IdSearch,
     /// The topic belongs to a service, and must get no table or no further rows.
     Exclusion,
+    /// The connector cannot prove which columns the record's fields are.
+    Stop,
 }
 
 pub(crate) struct Writer {
@@ -117,6 +122,8 @@ struct Target {
     upserts: Upserts,
     /// The last header with column ids whose key has been checked for a rename.
     key_header: Option<Bytes>,
+    /// The last record's header with column ids, and the doubt in it.
+    doubt: (Option<Bytes>, Option<Doubt>),
     /// Those of the keys whose types have been checked, the newest first.
     key_forms: Vec<KeyForm>,
     /// It has followed no column ids yet, so an earlier release may have ignored those of its change events.
@@ -212,6 +219,7 @@ impl Writer {
         now.positions != before.positions
             || now.difference != before.difference
             || now.doubts != before.doubts
+            || now.unproven != before.unproven
             || now.topic_id != before.topic_id
             || target.has_rows()
             || target.rows.last_id != target.last_column_id
@@ -234,6 +242,7 @@ impl Writer {
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
+        self.check_proven(record)?;
         if self.target.as_ref().is_some_and(|it| it.needs_id_search) && debezium::ids_header(record).is_some() {
             return Err(Need::IdSearch);
         }
@@ -345,6 +354,7 @@ impl Writer {
             Need::Table(mode) => self.create(mode).await,
             Need::Flush => self.flush().await,
             Need::Commit => self.commit().await,
+            Need::Stop => self.stop().await,
             Need::IdSearch => self.search_ignored_ids().await,
             Need::Schema(id) => fetch_schema(&self.lake, id).await,
             Need::Exclusion if self.has_table() => Err(Error::Unavailable(format!(
@@ -396,6 +406,7 @@ impl Target {
         rows.is_blank |= committed.commit.is_empty();
         rows.has_valid_types = mode.has_change_events();
         rows.former_types = committed.former_types.clone();
+        rows.keep_fields(table);
         let needs_id_search = rows.has_valid_types && !rows.is_blank && !rows.renames.has_lineages();
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),
@@ -409,6 +420,7 @@ impl Target {
             pending_since_ms: None,
             upserts: Upserts::new(hasher.for_table(committed)),
             key_header: None,
+            doubt: (None, None),
             key_forms: Vec::new(),
             needs_id_search,
         })

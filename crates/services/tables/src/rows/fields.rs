@@ -1,0 +1,68 @@
+//! Keeps each column with its field of the change events when another engine passes names between columns.
+//!
+//! Such an engine has mostly repeated a swap of the source. If the columns were found by their new names, the swap's event
+//! would swap them again. So the table remembers the field of each column by the column's Iceberg id.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use iceberg::{Field, Schema, Table};
+
+use super::evolve::SchemaChange;
+use super::{KAFKA, Rows, sources};
+use crate::progress;
+
+/// The names of the top-level columns' fields, by the columns' ids.
+pub(super) type Fields = BTreeMap<i32, String>;
+
+fn fields_of<'a>(columns: impl Iterator<Item = &'a Field>) -> Fields {
+    columns.filter(|it| it.name != KAFKA).map(|it| (it.id, sources::source_name(it).into_owned())).collect()
+}
+
+/// The schema of the writer's last commit. Maintenance copies that commit's progress, possibly under a later schema.
+fn last_written_schema(table: &Table) -> Option<Schema> {
+    let own = || table.metadata.ancestors().filter_map(|it| Some((it.summary.get(progress::KEY)?, it.schema_id)));
+    let (last, _) = own().next()?;
+    let (_, schema_id) = own().take_while(|(text, _)| *text == last).last()?;
+    let schema_id = schema_id?;
+    Schema::from_json(table.metadata.schemas.iter().find(|schema| schema["schema-id"] == schema_id)?).ok()
+}
+
+impl Rows {
+    /// Links the columns between which an engine has passed a name to the fields that they had before.
+    pub(crate) fn keep_fields(&mut self, table: &Table) {
+        if !self.has_valid_types {
+            return;
+        }
+        let present = fields_of(self.data_fields());
+        if self.is_blank {
+            self.renames.fields = present;
+            return;
+        }
+        if self.renames.fields.is_empty() {
+            // An earlier release has written the table.
+            let written = last_written_schema(table).map(|schema| fields_of(schema.root().children.iter()));
+            self.renames.fields = written.unwrap_or_else(|| present.clone());
+        }
+
+        // A column that an engine has added is in no pair, so it can take a field over.
+        let known = &self.renames.fields;
+        let pairs = present.iter().filter_map(|(id, now)| Some((*id, known.get(id)?, now)));
+        let renamed = Vec::from_iter(pairs.filter(|(_, before, now)| before != now));
+        let old_names: BTreeSet<&String> = known.values().collect();
+        let new_names: BTreeSet<&String> = renamed.iter().map(|(.., now)| *now).collect();
+
+        let passed = renamed.iter().filter(|(_, before, now)| old_names.contains(*now) || new_names.contains(*before));
+        let changes = Vec::from_iter(passed.map(|(id, before, _)| SchemaChange::Link(*id, (*before).clone())));
+        self.evolve(changes).expect("it adds no column");
+    }
+
+    /// Remembers the fields of the columns that are the service's: those that it has added, or has written values to.
+    pub(super) fn note_fields(&mut self) {
+        let has_values =
+            |column: &Field| self.batch.columns[column.columns.clone()].iter().any(|it| !it.words().is_empty());
+        let is_own = |column: &&Field| {
+            self.renames.fields.contains_key(&column.id) || column.id > self.last_written_id || has_values(column)
+        };
+        self.renames.fields = fields_of(self.data_fields().filter(is_own));
+    }
+}

@@ -1,0 +1,108 @@
+//! Stops a table at a change of its source after which the connector cannot prove which column is which.
+//!
+//! All later events name that change in their header of column ids. A table accepts one such change: the one that was the
+//! last when it was emptied for a new snapshot, or the one at which it was resumed.
+
+use bytes::Bytes;
+use config::shell_word;
+use serde::{Deserialize, Serialize};
+use vltava_client::ConsumerRecord;
+
+use super::{Need, Writer};
+use crate::error::{Error, Result};
+use crate::values::debezium;
+
+/// The start of the cause.
+pub(crate) const UNPROVEN: &str =
+    "the source has reused or renamed columns, and its connector cannot prove which is which";
+/// Each snapshot has the names.
+const MAX_NAME_BYTES: usize = 1024;
+
+#[derive(Deserialize)]
+struct Header {
+    doubt: Doubt,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Doubt {
+    /// It rises with each such change.
+    time_us: i64,
+    connector: String,
+    table: String,
+    /// Only the events from before the change may disagree with the later ones.
+    #[serde(default)]
+    is_replacement: bool,
+}
+
+/// The last such change that a table has met.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unproven {
+    doubt: Doubt,
+    /// The table began after the change, with an event of this time. So it cannot take events from before the change.
+    began_ms: Option<i64>,
+    is_accepted: bool,
+}
+
+impl Unproven {
+    pub(crate) fn accepted(self) -> Unproven {
+        if self.is_accepted { self } else { Unproven { is_accepted: true, began_ms: None, ..self } }
+    }
+
+    /// Why the table of this topic has stopped, if it has.
+    pub(crate) fn obstacle(&self, topic: &str) -> Option<String> {
+        let (connector, table) = (shell_word(&self.doubt.connector), shell_word(&self.doubt.table));
+        (!self.is_accepted).then(|| {
+            format!(
+                "{UNPROVEN}, so further values could reach the wrong column; the topic cannot repair that, so copy the \
+                 source again with `vltava tables empty {topic}` and then \
+                 `vltava connect snapshot {connector} {table}`"
+            )
+        })
+    }
+}
+
+fn doubt_of(header: &[u8]) -> Option<Doubt> {
+    let Header { mut doubt } = debezium::parse_header(header)?;
+    for name in [&mut doubt.connector, &mut doubt.table] {
+        name.truncate(name.floor_char_boundary(MAX_NAME_BYTES));
+        name.retain(|letter| !letter.is_control());
+    }
+    Some(doubt)
+}
+
+impl Writer {
+    /// Fails at an event that is on the other side of such a change than the table's rows.
+    #[inline]
+    pub(super) fn check_proven(&mut self, record: &ConsumerRecord) -> std::result::Result<(), Need> {
+        let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
+        let header = debezium::ids_header(record);
+        if target.doubt.0.as_ref() != header {
+            target.doubt = (header.map(|it| Bytes::copy_from_slice(it)), header.and_then(|it| doubt_of(it)));
+        }
+        let doubt = target.doubt.1.as_ref();
+        let own_us = doubt.map(|doubt| doubt.time_us);
+        let known_us = self.progress.unproven.as_ref().map(|known| known.doubt.time_us);
+
+        if let Some(doubt) = doubt.filter(|_| own_us > known_us) {
+            let was_emptied = !self.progress.emptied_below.is_empty();
+            let is_accepted = target.rows.is_blank && (was_emptied || doubt.is_replacement);
+            let began_ms = is_accepted.then_some(record.timestamp_ms);
+            self.progress.unproven = Some(Unproven { doubt: doubt.clone(), began_ms, is_accepted });
+        }
+        let Some(known) = &mut self.progress.unproven else { return Ok(()) };
+
+        // An older event comes from another partition. A tombstone has no header, and no columns.
+        let is_older = own_us < known_us && known.began_ms.is_some_and(|began_ms| record.timestamp_ms < began_ms);
+        if is_older && record.value.is_some() {
+            known.is_accepted = false;
+        }
+        if known.is_accepted { Ok(()) } else { Err(Need::Stop) }
+    }
+
+    /// Commits the earlier rows with the cause, so that `describe` shows it and `resume` can accept it.
+    pub(super) async fn stop(&mut self) -> Result<()> {
+        self.commit().await?;
+        let cause = self.progress.unproven.as_ref().and_then(|it| it.obstacle(&self.topic.name));
+        cause.map_or(Ok(()), |cause| Err(Error::Stopped(cause)))
+    }
+}
