@@ -171,8 +171,13 @@ impl HttpSettings {
     /// Creates the client with which the service calls its peers. It uses the stores of the service's listeners, and
     /// follows neither proxies nor redirects. Set a timeout on each request.
     pub fn peer_client(&self) -> Result<reqwest::Client, ConfigError> {
+        self.peer_client_within(PEER_CONNECT_TIMEOUT)
+    }
+
+    /// Like [`HttpSettings::peer_client`], with another limit on the time to connect.
+    pub fn peer_client_within(&self, connect_timeout: Duration) -> Result<reqwest::Client, ConfigError> {
         let tls = self.server.tls.as_ref().map(|_| vltava_http::peer_tls(&self.tls_keys, http_client::system_roots));
-        let builder = http_client::Builder::new(tls.transpose()?).connect_timeout(PEER_CONNECT_TIMEOUT);
+        let builder = http_client::Builder::new(tls.transpose()?).connect_timeout(connect_timeout);
         builder.build().map_err(|error| ConfigError(format!("cannot create the client for peers: {error}")))
     }
 }

@@ -37,7 +37,9 @@ impl Written {
 }
 
 fn is_derived(name: &str) -> bool {
-    ["index", ".snapshot", "-checkpoint", "deleted-offsets", ".tmp"].iter().any(|ending| name.ends_with(ending))
+    // The node probes its disk after a stall.
+    let endings = ["index", ".snapshot", "-checkpoint", "deleted-offsets", ".tmp", "vltava-probe"];
+    endings.iter().any(|ending| name.ends_with(ending))
 }
 
 fn topic_of(path: &Path) -> String {

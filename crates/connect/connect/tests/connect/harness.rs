@@ -64,7 +64,7 @@ impl Api {
             "localhost:0",
             &ClientConfig::default(),
         );
-        Api { worker, user: None, client: settings.unwrap().peer_client().unwrap() }
+        Api { worker, user: None, client: settings.unwrap().peer_client_within(testkit::DEADLINE).unwrap() }
     }
 
     /// A distributed worker that has joined its group.

@@ -64,7 +64,7 @@ async fn connector_is_stopped_only_when_its_task_has_ended() {
     let worker = Worker::start(config, plugins).await.unwrap();
     let settings =
         access::HttpSettings::from_properties(access::Service::Connect, &[].into(), "localhost:0", &Default::default());
-    let api = Api { worker, user: None, client: settings.unwrap().peer_client().unwrap() };
+    let api = Api { worker, user: None, client: settings.unwrap().peer_client_within(testkit::DEADLINE).unwrap() };
     api.until("/health", |health| health["status"] == "healthy").await;
     api.expect(201, "PUT /connectors/c/config", json!({"connector.class": "Slow"})).await;
     api.until_tasks(1, "RUNNING").await;

@@ -50,8 +50,14 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     assert!(overview["missing"].to_string().contains("lack broker 3"), "{overview}");
     let events = browser.html("/operations?q=election+orders-0").await;
     assert!(events.contains("Leadership moved from broker 3") && events.contains("Broker 3 was fenced"), "{events}");
-    let (nodes, health) = tokio::join!(browser.json("/operations/safe-to-stop"), browser.html("/operations/health"));
-    assert_eq!(column(&nodes["nodes"], "is_safe"), [false, false, true]);
+    // A running voter can lag for a moment, and no node is safe to stop then.
+    let query = async || browser.json("/operations/safe-to-stop").await;
+    let is_settled = |page: &Value| {
+        column(&page["nodes"], "is_safe") == [false, false, true]
+            && column(&page["nodes"][0]["findings"], "check").len() == 2
+    };
+    let nodes = testkit::wait_until("only the dead node is safe to stop", query, is_settled).await;
+    let health = browser.html("/operations/health").await;
     assert_eq!(column(&nodes["nodes"][0]["findings"], "check"), ["under-min-isr", "quorum-majority"]);
     assert!(health.contains("is not healthy") && health.contains("<code>vltava format --cluster-id="), "{health}");
     assert!(health.contains("how-to/replace-a-machine.md") && !health.contains("cluster drain"), "{health}");

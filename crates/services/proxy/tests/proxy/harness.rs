@@ -77,7 +77,7 @@ impl Api {
         let own_url = if keys.is_empty() { "http://localhost:0" } else { url };
         let client = HttpSettings::from_properties(Service::Proxy, &keys, own_url, &"unused:1".into())
             .unwrap()
-            .peer_client()
+            .peer_client_within(testkit::DEADLINE)
             .unwrap();
         Api { client, url: url.to_owned(), headers: vec![("content-type", "application/json".to_owned())] }
     }

@@ -59,7 +59,11 @@ impl Api {
         let keys: Properties = keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let settings =
             HttpSettings::from_properties(Service::Registry, &keys, url, &"unused:1".into()).expect("valid keys");
-        Api { client: settings.peer_client().expect("a client"), url: url.to_owned(), authorization: None }
+        Api {
+            client: settings.peer_client_within(testkit::DEADLINE).expect("a client"),
+            url: url.to_owned(),
+            authorization: None,
+        }
     }
 
     /// The body, or the `error_code` and the message. The code is 0 if there is no response.
