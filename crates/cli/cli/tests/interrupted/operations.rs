@@ -361,11 +361,13 @@ async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
     stderr(servers, &format!("quorum remove {id}"), 0).await;
 
     let unknown = "AAAAAAAAAAEAAAAAAAAAAQ";
-    let error = add_voter(servers, (id, unknown, &address), " --timeout-ms 2000", 1).await;
-    assert!(error.contains("has not caught up with the leader within 2s"), "{error}");
+    // The timeout also limits each request, so it must outlast a stall of the machine.
+    let timeout = " --timeout-ms 10000";
+    let error = add_voter(servers, (id, unknown, &address), timeout, 1).await;
+    assert!(error.contains("has not caught up with the leader within 10s"), "{error}");
     add_voter(servers, (id, &directory, &address), "", 0).await;
     let closed = ClosedPort::bind();
-    let error = add_voter(servers, (104, unknown, &closed.to_string()), "", 1).await;
+    let error = add_voter(servers, (104, unknown, &closed.to_string()), timeout, 1).await;
     assert!(error.contains(&format!("controller 104 is unreachable at {closed}")), "{error}");
 }
 

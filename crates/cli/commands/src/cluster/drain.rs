@@ -1,5 +1,7 @@
 //! `vltava cluster drain ID`: move all replicas off a node, and remove it from the voters.
 
+use std::time::Duration;
+
 use clap::Args;
 use health::remedies::{NODE_FILE, replacement};
 use health::safe_to_stop::unknown_node;
@@ -7,8 +9,9 @@ use health::voters::{Voters, majority};
 use metadata::features::KRAFT_VERSION;
 use planner::plan::Goal;
 use terminal::exit::Failure;
+use tokio::time::{Instant, sleep};
 use types::NodeId;
-use vltava_client::Admin;
+use vltava_client::{Admin, AdminError};
 
 use super::findings::{Finding, Outcome, Severity, some_of};
 use super::moving::{self, MoveFlags, Run, Status};
@@ -17,6 +20,7 @@ use super::snapshot::{Liveness, Parts, STYLE, Snapshot, read_snapshot};
 
 /// The smallest quorum that tolerates a failure.
 const FAULT_TOLERANT_VOTERS: usize = 3;
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
 /// Move all replicas off a node and remove it from the voters, so that it can be shut down for good.
@@ -41,9 +45,10 @@ impl Drain {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
         let id = self.id;
         let mut snapshot = moving::read(admin).await?;
-        let voters = Voters::read(admin, STYLE).await?;
+        let leaves_quorum = !self.keep_voter && !self.flags.cancel;
+        let voters = if leaves_quorum { await_majority(admin, id).await? } else { Voters::read(admin, STYLE).await? };
         snapshot.voters = Some(voters.clone());
-        let removes_voter = voters.contains(id) && !self.keep_voter && !self.flags.cancel;
+        let removes_voter = voters.contains(id) && leaves_quorum;
         let mut run = Run::new(&self.flags, Goal::Drain(id), &snapshot)?;
         run.findings.extend(unknown_node(&snapshot, &voters, id));
         if removes_voter {
@@ -106,6 +111,20 @@ fn offer_replacement(findings: &mut [Finding], snapshot: &Snapshot, id: NodeId) 
     }
 }
 
+/// Reads the voters. A short stall leaves a voter behind, so this waits for the others until the command's timeout.
+async fn await_majority(admin: &Admin, id: NodeId) -> Result<Voters, AdminError> {
+    let began = Instant::now();
+    loop {
+        let voters = Voters::read(admin, STYLE).await?;
+        let (others, caught_up) = voters.others(id);
+        let is_removable = voters.is_dynamic() && voters.contains(id) && others > 0;
+        if !is_removable || caught_up >= majority(others) || began.elapsed() >= admin.timeout() {
+            return Ok(voters);
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
 /// An error if the quorum needs this voter, or a warning if it tolerates no failure without it.
 fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding> {
     let (others, caught_up) = voters.others(id);
@@ -160,7 +179,7 @@ async fn ensure_empty(admin: &Admin, id: NodeId, run: &Run<'_>) -> Result<(), Fa
 /// The moves may have taken hours, so this checks the other voters again.
 async fn remove_voter(admin: &Admin, id: NodeId) -> Result<(), Failure> {
     let context = format!("node {id} has no replicas, but it is still a voter");
-    let voters = Voters::read(admin, STYLE).await.map_err(|error| Failure::from(error).about(&context))?;
+    let voters = await_majority(admin, id).await.map_err(|error| Failure::from(error).about(&context))?;
     if let Some(finding) = needed_voter(&voters, id, true).filter(|it| it.severity == Severity::Error) {
         return Err(Failure::new(format!("{context}: {}; {}, then repeat the command", finding.cause, finding.remedy)));
     }

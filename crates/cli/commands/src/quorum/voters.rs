@@ -45,16 +45,19 @@ impl Add {
     pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let (id, directory, endpoints) = controller(&self.file)?;
         let began = Instant::now();
+        let mut was_lagging = false;
         let error = loop {
-            match admin.add_raft_voter(id, directory, &endpoints).await {
-                Ok(()) => return Ok(report("added", id, directory)),
-                Err(error) if mentions(&error, LAGGING) && began.elapsed() < admin.timeout() => {
-                    sleep(RETRY_INTERVAL).await
-                }
-                Err(error) => break error,
+            let Err(error) = admin.add_raft_voter(id, directory, &endpoints).await else {
+                return Ok(report("added", id, directory));
+            };
+            was_lagging |= mentions(&error, LAGGING);
+            if !is_transient(&error) || began.elapsed() >= admin.timeout() {
+                break error;
             }
+            sleep(RETRY_INTERVAL).await;
         };
-        Err(if mentions(&error, LAGGING) {
+        // The leader checks the lag only after it has reached the controller, so the address is right.
+        Err(if was_lagging && is_transient(&error) {
             Failure::new(format!(
                 "controller {id} has not caught up with the leader within {:?}: check that `vltava quorum describe` \
                  lists it as an observer with directory id {directory}, or raise --timeout-ms",
@@ -76,6 +79,11 @@ impl Add {
             explain_rejection(admin, error).await
         })
     }
+}
+
+/// A controller that is starting or stalls for a moment is unreachable or lags.
+fn is_transient(error: &AdminError) -> bool {
+    mentions(error, LAGGING) || mentions(error, UNREACHABLE)
 }
 
 fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {

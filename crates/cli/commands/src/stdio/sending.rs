@@ -18,8 +18,8 @@ use super::line_format::Outgoing;
 const UNANSWERED: usize = 10_000;
 /// How long a missing topic or partition may take to appear in the metadata before the user is told.
 const APPEARS_WITHIN: Duration = Duration::from_millis(500);
-/// How long the question whether the topic exists may delay the first record.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the lookup of the topic may delay the first record, unless `max.block.ms` is shorter.
+const MAX_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A producer and what it has under way.
 pub struct Sending {
@@ -31,16 +31,18 @@ pub struct Sending {
     partitions: usize,
     /// True if a missing topic is waited for even when the broker will not create it.
     is_patient: bool,
+    lookup_timeout: Duration,
 }
 
 impl Sending {
     /// Sends to this topic.
     pub fn new(config: ProducerConfig, topic: String, is_patient: bool) -> Result<Sending, Failure> {
+        let lookup_timeout = config.max_block.min(MAX_LOOKUP_TIMEOUT);
         let producer = Producer::new(config)?;
         if is_patient {
             warn_while_unreachable(&producer.admin());
         }
-        Ok(Sending { producer, topic, pending: VecDeque::new(), written: 0, partitions: 0, is_patient })
+        Ok(Sending { producer, topic, pending: VecDeque::new(), written: 0, partitions: 0, is_patient, lookup_timeout })
     }
 
     /// Sends a record; waits only where too many are under way, or nobody takes them. Not for long where somebody has asked to stop.
@@ -50,7 +52,7 @@ impl Sending {
 
     /// The warning to print if the first record creates the topic, because its name may be misspelt.
     pub(super) async fn creation_warning(&self) -> Option<String> {
-        let admin = self.producer.admin().within(LOOKUP_TIMEOUT);
+        let admin = self.producer.admin().within(self.lookup_timeout);
         let topic = &self.topic;
         let error = admin.describe_topics([topic.as_str()]).await.into_values().next()?.err()?;
         if error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
