@@ -112,14 +112,28 @@ async fn more_segments_than_descriptors_are_written_and_read() {
 async fn partitions_beyond_the_descriptors_are_refused_and_the_others_go_on() {
     let (process, mut client) = start(&[KEEPING]).await;
     let mut written = 0;
-    while write(&mut client, written, 0).await == ErrorCode::None {
+    // A file that the broker has open for a moment can cause a single rejection.
+    let repeated = loop {
+        if write(&mut client, written, 0).await != ErrorCode::None {
+            let repeated = write(&mut client, written, 0).await;
+            if repeated != ErrorCode::None {
+                break repeated;
+            }
+        }
         written += 1;
-    }
+    };
     assert!((LIMIT / 2..LIMIT).contains(&written), "{written}");
-    assert_eq!(write(&mut client, written, 0).await, ErrorCode::KafkaStorageError);
+    assert_eq!(repeated, ErrorCode::KafkaStorageError);
     let mut newcomer = Client::connect(process.address()).await;
     assert_eq!(write(&mut newcomer, 0, 1).await, ErrorCode::None);
-    eventually("the log says why", async || process.log().contains("ulimit -n")).await;
+    // Only a lasting shortage is logged, so further partitions take each descriptor that becomes free.
+    eventually("the log says why", async || {
+        while write(&mut client, written % (2 * LIMIT), 0).await == ErrorCode::None {
+            written += 1;
+        }
+        process.log().contains("ulimit -n")
+    })
+    .await;
     stop(process);
 }
 

@@ -61,9 +61,10 @@ async fn a_node_of_another_cluster_is_rejected() {
     assert_eq!(admin(&cluster).describe_cluster(true).await.expect("described").nodes.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_duplicate_node_id_is_rejected_and_the_first_broker_continues() {
-    let mut cluster = brokers(1).set("broker.session.timeout.ms", "2000").start().await;
+    testkit::simulate();
+    let mut cluster = brokers(1).start().await;
     create(&cluster, "t", &[1], &[]).await;
     cluster.add_node(2, Role::Broker).await;
     cluster.set(2, "node.id", "1");

@@ -113,8 +113,7 @@ async fn records_arrive_once_and_in_order_through_a_kill_and_a_rolling_restart()
 
 #[tokio::test]
 async fn a_deposed_leader_does_not_rewind_a_group() {
-    let mut cluster =
-        brokers(2).set("broker.session.timeout.ms", "2000").set("offsets.topic.num.partitions", "1").format().await;
+    let mut cluster = brokers(2).set("offsets.topic.num.partitions", "1").format().await;
     // Broker 1 knows the controller only through the proxy.
     let (proxy, direct) = (Proxy::start().await, cluster.controller_address(FIRST_CONTROLLER));
     proxy.pass_to(direct);

@@ -174,6 +174,7 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, is_broker: bool)
             ApiKey::Fetch => respond!(State::fetch),
             ApiKey::FetchSnapshot => respond!(State::fetch_snapshot),
             ApiKey::BrokerRegistration => respond!(State::register),
+            ApiKey::AssignReplicasToDirs => respond!(|_: &mut State, request| assign_directories(&request)),
             ApiKey::BrokerHeartbeat => respond!(|_: &mut State, request| heartbeat(&request)),
             _ => return None,
         };
@@ -182,10 +183,12 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, is_broker: bool)
 }
 
 fn api_versions(is_broker: bool) -> wire::ApiVersionsResponse {
-    use ApiKey::{ApiVersions, BrokerHeartbeat, BrokerRegistration, Fetch, FetchSnapshot, Metadata};
+    use ApiKey::{
+        ApiVersions, AssignReplicasToDirs, BrokerHeartbeat, BrokerRegistration, Fetch, FetchSnapshot, Metadata,
+    };
     let apis: &[ApiKey] = match is_broker {
         true => &[ApiVersions, Fetch, Metadata],
-        false => &[ApiVersions, Fetch, FetchSnapshot, BrokerRegistration, BrokerHeartbeat],
+        false => &[ApiVersions, Fetch, FetchSnapshot, BrokerRegistration, BrokerHeartbeat, AssignReplicasToDirs],
     };
     let api_keys = apis.iter().map(|api| wire::api_versions_response::ApiKey {
         api_key: api.code(),
@@ -199,6 +202,20 @@ fn api_versions(is_broker: bool) -> wire::ApiVersionsResponse {
 fn heartbeat(request: &wire::BrokerHeartbeatRequest) -> wire::BrokerHeartbeatResponse {
     let should_shut_down = request.want_shut_down;
     wire::BrokerHeartbeatResponse { is_caught_up: true, is_fenced: false, should_shut_down, ..Default::default() }
+}
+
+/// Accepts every assignment. A broker whose requests keep failing logs an error after some seconds.
+fn assign_directories(request: &wire::AssignReplicasToDirsRequest) -> wire::AssignReplicasToDirsResponse {
+    use wire::assign_replicas_to_dirs_response::{Directory, Partition, Topic};
+    let directories = request.directories.iter().map(|directory| {
+        let topics = directory.topics.iter().map(|topic| {
+            let indexes = topic.partitions.iter().map(|it| it.partition_index);
+            let partitions = indexes.map(|partition_index| Partition { partition_index, ..Default::default() });
+            Topic { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
+        });
+        Directory { id: directory.id, topics: topics.collect(), ..Default::default() }
+    });
+    wire::AssignReplicasToDirsResponse { directories: directories.collect(), ..Default::default() }
 }
 
 impl State {
