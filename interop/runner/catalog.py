@@ -1,5 +1,6 @@
 """Reads suites.toml, and selects suites from it. That file describes the keys."""
 
+import os
 import shutil
 import tomllib
 from collections.abc import Sequence
@@ -12,6 +13,8 @@ from harness.environment import CACHE, INTEROP, ROOT, installed, postgres_progra
 AREAS = ("server", "client", "connect", "streams", "services", "cli")
 PLACEHOLDERS = {"{root}": str(ROOT), "{cache}": str(CACHE)}
 INSTALL = "run `./test --only tools`"
+# Under .ci/delays/run with long delays, a suite takes several times as long.
+DELAYED_LIMIT_FACTOR = 5
 
 
 class UsageError(Exception):
@@ -100,6 +103,8 @@ def load() -> Catalog:
     suites = []
     for name, table in document["suites"].items():
         names = ([table["python"]] if "python" in table else []) + table.pop("setups", [])
+        if "MAX_DELAY_MS" in os.environ:
+            table["limit"] = table.get("limit", Suite.limit) * DELAYED_LIMIT_FACTOR
         suites.append(Suite(name, setups=[setups[it] for it in dict.fromkeys(with_dependencies(names))], **table))
     return Catalog(setups, suites)
 
