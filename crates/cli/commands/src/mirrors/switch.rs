@@ -10,7 +10,7 @@ use runtime::Random;
 use terminal::exit::Failure;
 use terminal::output::{Report, counted, explain};
 use tokio::time::Instant;
-use types::Backoff;
+use types::{Backoff, Str};
 use vltava_client::{Admin, AdminError, ErrorCode};
 use wire::mirror_response::{Mirror, Topic};
 use wire::{MirrorRequest, MirrorResponse};
@@ -132,8 +132,12 @@ impl Switch {
         let deadline = Instant::now() + Duration::from_secs(self.wait.into());
         let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         let mut next_line = Instant::now();
+        let mut printed: Vec<Str> = Vec::new();
         loop {
-            let result = health::mirrors::request(admin, request).await;
+            let mut result = health::mirrors::request(admin, request).await;
+            if let Ok(response) = &mut result {
+                print_notes_of_switch(response, &mut printed);
+            }
             let reason = match &result {
                 _ if self.dry_run || Instant::now() >= deadline => return result,
                 Ok(response) if !response.blockers.is_empty() => progress(response),
@@ -152,6 +156,24 @@ impl Switch {
             tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
         }
     }
+}
+
+/// Only the request that starts the switch returns the notes on what is lost, so they cannot wait for the last response.
+/// Each note that is printed here is removed from this response and from later ones.
+fn print_notes_of_switch(response: &mut MirrorResponse, printed: &mut Vec<Str>) {
+    let is_switched = |topic: &Topic| topic.state == "stopping" || topic.state == "stopped";
+    let has_started = response.mirrors.first().is_some_and(|it| it.topics.iter().all(is_switched));
+    if has_started && !response.blockers.is_empty() {
+        // A later request can end the suspension of retention, and repeats that note otherwise.
+        for note in response.notes.iter().filter(|note| !note.contains("--accept-retention")) {
+            if !printed.contains(note) {
+                terminal::end_progress();
+                terminal::warn(&terminal::visible(note));
+                printed.push(note.clone());
+            }
+        }
+    }
+    response.notes.retain(|note| !printed.contains(note));
 }
 
 fn may_pass(error: &AdminError) -> bool {

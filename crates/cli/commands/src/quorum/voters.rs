@@ -46,16 +46,33 @@ impl Add {
         let (id, directory, endpoints) = controller(&self.file)?;
         let began = Instant::now();
         let mut was_lagging = false;
+        let mut has_leader_changed = false;
+        let mut last_rejection = None;
         let error = loop {
             let Err(error) = admin.add_raft_voter(id, directory, &endpoints).await else {
                 return Ok(report("added", id, directory));
             };
             was_lagging |= mentions(&error, LAGGING);
-            if !is_transient(&error) || began.elapsed() >= admin.timeout() {
+            let is_late = began.elapsed() >= admin.timeout();
+            if is_leader_change(&error) {
+                has_leader_changed = true;
+                if is_late {
+                    break last_rejection.unwrap_or(error);
+                }
+            } else if is_transient(&error) && !is_late {
+                last_rejection = Some(error);
+            } else {
                 break error;
             }
             sleep(RETRY_INTERVAL).await;
         };
+        // A leader that resigns may have appended the change already.
+        if has_leader_changed
+            && error.code() == Some(ErrorCode::DuplicateVoter)
+            && directory_of(admin, id).await.is_ok_and(|it| it == directory)
+        {
+            return Ok(report("added", id, directory));
+        }
         // The leader checks the lag only after it has reached the controller, so the address is right.
         Err(if was_lagging && is_transient(&error) {
             Failure::new(format!(
@@ -84,6 +101,11 @@ impl Add {
 /// A controller that is starting or stalls for a moment is unreachable or lags.
 fn is_transient(error: &AdminError) -> bool {
     mentions(error, LAGGING) || mentions(error, UNREACHABLE)
+}
+
+/// A leader that resigns fails its pending change of the voters with this code.
+fn is_leader_change(error: &AdminError) -> bool {
+    error.code() == Some(ErrorCode::NotLeaderOrFollower)
 }
 
 fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {
@@ -122,9 +144,13 @@ impl Remove {
 pub(crate) async fn remove_voter(admin: &Admin, id: NodeId, directory: Uuid) -> Result<(), AdminError> {
     let voters = admin.describe_quorum().await.map(|quorum| quorum.voters).unwrap_or_default();
     let was_voter = voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory));
-    match admin.remove_raft_voter(id, directory).await {
-        Err(error) if was_voter && error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
-        outcome => outcome,
+    let began = Instant::now();
+    loop {
+        match admin.remove_raft_voter(id, directory).await {
+            Err(error) if was_voter && error.code() == Some(ErrorCode::VoterNotFound) => return Ok(()),
+            Err(error) if is_leader_change(&error) && began.elapsed() < admin.timeout() => sleep(RETRY_INTERVAL).await,
+            outcome => return outcome,
+        }
     }
 }
 
