@@ -16,6 +16,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 PRODUCERS = 4
 CALL_TIMEOUT_SECONDS = 30
+LIST_TIMEOUT_SECONDS = 15
 HANG_TIMEOUT_SECONDS = int(os.environ.get("DEADLINE_SECONDS", "120"))
 
 
@@ -32,8 +33,14 @@ class Worker:
         self.producer: Producer | None = None
 
     def list_all(self) -> None:
-        if self.producer is not None:
-            self.producer.list_topics(None, HANG_TIMEOUT_SECONDS)
+        # librdkafka can queue the request for the stopped broker, and does not move it to another one.
+        while self.producer is not None:
+            try:
+                self.producer.list_topics(None, LIST_TIMEOUT_SECONDS)
+            except KafkaException as error:
+                print(error, file=sys.stderr)
+            else:
+                return
 
     def commit(self) -> None:
         while True:

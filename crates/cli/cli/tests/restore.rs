@@ -60,12 +60,15 @@ async fn start([a, b, c]: &mut [BrokerProcess; 3]) {
 fn prepare(urls: [&str; 3]) -> [BrokerProcess; 3] {
     let ports = [(); 3].map(|()| free_port());
     let voters = [0, 1, 2].map(|index| format!("{}@127.0.0.1:{}", index + 1, ports[index])).join(",");
+    // The default, unless threads are stalled on purpose.
+    let detection_timeout = (800 + crate::stall_allowance_ms()).to_string();
     [0, 1, 2].map(|index| {
         let id = (index + 1).to_string();
         let set = [
             ("node.id", id.as_str()),
             ("controller.quorum.voters", &voters),
             ("min.insync.replicas", "2"),
+            ("vltava.failure.detection.timeout.ms", &detection_timeout),
             ("vltava.store.url", urls[index]),
             ("vltava.diskless.interval.ms", "20"),
             ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
@@ -115,12 +118,15 @@ async fn every_acknowledged_record_survives_the_loss_of_all_disks() {
     let acknowledged = Acknowledged::default();
     let producers: Vec<_> =
         (0..PARTITIONS).map(|it| tokio::spawn(produce(addresses, it, acknowledged.clone()))).collect();
-    let enough = async {
-        while acknowledged.lock().unwrap().len() < 200 {
-            tokio::time::sleep(Duration::from_millis(3)).await;
-        }
-    };
-    testkit::in_time("records are acknowledged", enough).await;
+    // The deadline applies to each record, so the test needs no minimum throughput.
+    for count in 1..=200 {
+        let enough = async {
+            while acknowledged.lock().unwrap().len() < count {
+                tokio::time::sleep(Duration::from_millis(3)).await;
+            }
+        };
+        testkit::in_time(&format!("{count} records are acknowledged"), enough).await;
+    }
     nodes.iter_mut().for_each(BrokerProcess::kill);
     producers.iter().for_each(|it| it.abort());
     nodes.iter().for_each(|node| std::fs::remove_dir_all(node.data()).unwrap());

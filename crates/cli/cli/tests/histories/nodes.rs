@@ -11,14 +11,17 @@ use wire::{DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, Reque
 use crate::histories::clients::COPIERS;
 use crate::histories::disks::TABLE;
 use crate::histories::{PATIENCE, TOPIC};
+use crate::stall_allowance_ms;
 
 pub const NODES: usize = 3;
 /// Short enough that a fault of a few seconds causes fencing, an election and a smaller ISR.
+const SHORT_TIMEOUTS: [(&str, u64); 3] =
+    [("broker.session.timeout.ms", 2_500), ("replica.lag.time.max.ms", 2_000), ("replica.socket.timeout.ms", 3_000)];
+/// These keep their defaults unless threads are stalled on purpose.
+const DEFAULT_TIMEOUTS: [(&str, u64); 2] =
+    [("vltava.failure.detection.timeout.ms", 800), ("controller.quorum.fetch.timeout.ms", 2_000)];
 const SETTINGS: &[(&str, &str)] = &[
-    ("broker.session.timeout.ms", "2500"),
     ("broker.heartbeat.interval.ms", "400"),
-    ("replica.lag.time.max.ms", "2000"),
-    ("replica.socket.timeout.ms", "3000"),
     ("min.insync.replicas", "2"),
     ("offsets.topic.replication.factor", "3"),
     ("transaction.state.log.replication.factor", "3"),
@@ -66,10 +69,13 @@ impl Nodes {
         let hosts = || (1..).zip(network.hosts());
         let voters: Vec<String> = hosts().map(|(id, host)| format!("{id}@{}:9093", host.address())).collect();
         let voters = voters.join(",");
+        let timeouts = timeouts();
+        let timeouts: Vec<(&str, &str)> = timeouts.iter().map(|(key, ms)| (*key, ms.as_str())).collect();
         let processes = hosts().map(|(id, host): (i32, _)| {
             let id = id.to_string();
             let own = [("node.id", &*id), ("controller.quorum.voters", &voters), ("vltava.durability", durability)];
-            BrokerProcess::prepare_on(Path::new(env!("CARGO_BIN_EXE_vltava")), host, &[&own, SETTINGS].concat())
+            let settings = [own.as_slice(), timeouts.as_slice(), SETTINGS].concat();
+            BrokerProcess::prepare_on(Path::new(env!("CARGO_BIN_EXE_vltava")), host, &settings)
         });
         let mut nodes = Nodes { processes: processes.collect(), disks, logs, starts: 0 };
         for node in 0..NODES {
@@ -196,6 +202,13 @@ fn difference(partition: &str, nodes: &[BTreeMap<String, Replica>]) -> Option<St
     let index = (0..longest).find(|&index| (1..NODES).any(|node| batch(node, index) != batch(0, index)))?;
     let offsets: Vec<Option<i64>> = (0..NODES).map(|node| batch(node, index).map(|(offset, _)| *offset)).collect();
     Some(format!("the replicas of {partition} differ in batch {index}, whose base offsets are {offsets:?}"))
+}
+
+/// Stalls that exceed the timeouts fence brokers all the time, so the ISRs would never be complete.
+fn timeouts() -> Vec<(&'static str, String)> {
+    let allowance = stall_allowance_ms();
+    let defaults = DEFAULT_TIMEOUTS.into_iter().filter(|_| allowance > 0);
+    SHORT_TIMEOUTS.into_iter().chain(defaults).map(|(key, ms)| (key, (ms + allowance).to_string())).collect()
 }
 
 fn replicas_in(data: &Path) -> BTreeMap<String, Replica> {

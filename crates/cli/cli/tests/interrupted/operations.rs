@@ -362,9 +362,10 @@ async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
 
     let unknown = "AAAAAAAAAAEAAAAAAAAAAQ";
     // The timeout also limits each request, so it must outlast a stall of the machine.
-    let timeout = " --timeout-ms 10000";
+    let seconds = 10 + crate::stall_allowance_ms() / 1_000;
+    let timeout = &format!(" --timeout-ms {seconds}000");
     let error = add_voter(servers, (id, unknown, &address), timeout, 1).await;
-    assert!(error.contains("has not caught up with the leader within 10s"), "{error}");
+    assert!(error.contains(&format!("has not caught up with the leader within {seconds}s")), "{error}");
     add_voter(servers, (id, &directory, &address), "", 0).await;
     let closed = ClosedPort::bind();
     let error = add_voter(servers, (104, unknown, &closed.to_string()), timeout, 1).await;
@@ -398,7 +399,8 @@ async fn a_wrong_security_protocol_is_reported_before_the_timeout() {
     for (address, flags, causes) in cases {
         let servers = address.to_string();
         // With a timeout of its own, a command keeps trying and reports the cause as a warning.
-        let patient = stderr(&servers, &format!("topics list {flags} --timeout-ms 1500"), 1).await;
+        let timeout_ms = 1_500 + crate::stall_allowance_ms();
+        let patient = stderr(&servers, &format!("topics list {flags} --timeout-ms {timeout_ms}"), 1).await;
         assert!(patient.contains("(still trying)"), "{patient}");
         let error = stderr(&servers, &format!("produce orders {} {flags}", roots.display()), 1).await;
         assert!(causes.iter().all(|cause| error.contains(cause)), "{error}");

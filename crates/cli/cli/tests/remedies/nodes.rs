@@ -234,7 +234,7 @@ async fn broker_that_ignores_group_denials_is_reported_until_it_has_the_claim() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_reports_its_absent_controller_and_its_unregistration() {
     let mut cluster = TestCluster::separate(1, 1).set("broker.heartbeat.interval.ms", "200");
-    cluster = cluster.set("broker.session.timeout.ms", "3000");
+    cluster = cluster.set("broker.session.timeout.ms", &(3_000 + crate::stall_allowance_ms()).to_string());
     let mut cluster = cluster.start().await;
     let (controller, operator) = (cluster.controllers()[0], Operator::of(cluster.bootstrap_servers()));
     cluster.stop(controller).await;
