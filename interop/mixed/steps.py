@@ -81,13 +81,18 @@ class Steps:
 
     def key_on(self, coordinator: MixedNode, key_type: int) -> str:
         """Returns a new group id or transactional id that this broker coordinates."""
+        port, topic = self.other(coordinator).port, INTERNAL_TOPICS[key_type]
         tried = []
 
         def next_coordinator() -> int:
+            # A broker that stalls is fenced and loses its partitions. Automatic leader rebalancing is off.
+            leaders = {partition.leader for partition in protocol.partitions(port, topic) or []}
+            if leaders and coordinator.id not in leaders:
+                protocol.elect_preferred_leaders(self.vltava.port)
             tried.append(f"id-{next(self.serial)}")
-            return protocol.find_coordinator(self.other(coordinator).port, key_type, tried[-1])
+            return protocol.find_coordinator(port, key_type, tried[-1])
 
-        eventually(f"{coordinator} leads a partition of {INTERNAL_TOPICS[key_type]}", next_coordinator, coordinator.id)
+        eventually(f"{coordinator} leads a partition of {topic}", next_coordinator, coordinator.id)
         if key_type == protocol.GROUP:
             eventually(f"{coordinator} has loaded", partial(protocol.coordinates, coordinator.port, tried[-1]), True)
         return tried[-1]
