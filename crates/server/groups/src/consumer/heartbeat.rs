@@ -214,6 +214,12 @@ impl Turn<'_> {
         if has_changed || !is_quiet {
             living.pace.changed(self.now);
         }
+        // librdkafka drops a response that comes later than the heartbeat interval, and does not ask for it again.
+        living.is_unconfirmed = match &owned {
+            Some(owned) => *owned != partitions_of(&after.assigned),
+            None => living.is_unconfirmed || has_changed,
+        };
+        let has_news = has_news || living.is_unconfirmed;
         let may_hold = command.may_hold
             && is_quiet
             && !has_news

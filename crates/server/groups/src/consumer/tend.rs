@@ -125,6 +125,7 @@ impl Turn<'_> {
         let timer = Timer::HeldHeartbeat { group: group_id.clone(), member: news.member_id.clone() };
         self.soft.timers.cancel(timer);
         let (before, after) = (partitions_of(&news.before.assigned), partitions_of(&news.after.assigned));
+        member.is_unconfirmed |= before != after;
         let assignment = (before != after).then_some(after);
         let interval_ms = self.next_interval_ms(group_id, &news.member_id);
         let answer = ConsumerHeartbeatAnswer::told(&news.member_id, news.after.epoch, interval_ms, assignment);

@@ -286,3 +286,27 @@ fn a_release_answers_the_heartbeat_that_is_held_and_no_newer_one() {
     on.told(release(held));
     assert!(matches!(on.take(held), Some(Answer::ConsumerHeartbeat(told)) if told.member_epoch == 2));
 }
+
+#[test]
+fn an_assignment_whose_response_was_lost_is_repeated() {
+    let mut on = Coordinated::with_topics(&[("t", 4)]);
+    let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
+    (0..3).for_each(|_| a.beat(&mut on));
+    b.beat(&mut on);
+    on.pass(0);
+
+    on.take(a.ticket.take().unwrap()).expect("the revocation, which a never gets");
+    a.beat(&mut on);
+    assert_eq!(a.count(), 2);
+
+    b.beat(&mut on);
+    a.beat(&mut on);
+    on.pass(0);
+    on.take(b.ticket.take().unwrap()).expect("the new partitions, which b never gets");
+    b.beat(&mut on);
+    assert_eq!(b.count(), 2);
+
+    b.beat(&mut on);
+    b.beat(&mut on);
+    assert!(b.ticket.is_some(), "b has confirmed them, so its heartbeat is held again");
+}
