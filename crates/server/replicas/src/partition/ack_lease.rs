@@ -2,7 +2,7 @@
 //!
 //! It may while both hold:
 //!
-//! - The active controller has vouched for this broker within the last 240 ms (`detector/grants.rs`).
+//! - The active controller has confirmed that this broker leads within the last 240 ms (`detector/grants.rs`).
 //! - Enough followers fetch the partition that the controller would not move it (`controller/reachability.rs`).
 //!
 //! Otherwise the response waits until they hold again, or until every possible successor has the records. So a late

@@ -1,5 +1,7 @@
 //! When appended records may be acknowledged: they are committed in the term of their append, and on disk where
-//! `vltava.durability` or the topic requires that.
+//! `vltava.durability` or the topic requires that. A term is one unbroken period in which this broker leads the partition.
+//!
+//! [`Partition::acknowledged`] is the whole rule. [`Partition::decided`] is its first wait without a timer.
 
 use std::sync::Arc;
 

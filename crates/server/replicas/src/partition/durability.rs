@@ -20,7 +20,7 @@ pub enum Durability {
     ReplicatedOrSynced,
     /// On disk, always.
     Synced,
-    /// As in Kafka: the acknowledgement never waits for the disk.
+    /// As in Kafka: only `flush.messages` and `flush.ms` make the acknowledgement wait for the disk.
     Kafka,
 }
 

@@ -1,17 +1,20 @@
-//! Step 5 of Produce: waits until the appended batches may be acknowledged, and responds.
+//! A step of Produce: waits until the appended batches may be acknowledged, and responds.
 //!
 //! A batch waits for up to three things, in this order:
 //!
 //! 1. With `acks=all`, for the high watermark to pass it. The followers' Fetch requests move the high watermark
 //!    (`replicas/partition/replica_fetches.rs`).
 //! 2. For an fsync, if `vltava.durability` or the topic requires one.
-//! 3. For the leader's lease, if a replica that lacks the batch could become leader (`lease.rs`).
+//! 3. For the acknowledgement lease, if a replica that lacks the batch could become leader (`lease.rs`).
 //!
 //! `Partition::acknowledged` in `replicas/partition/acknowledge.rs` is the rule for the first two.
 //!
-//! A wait can end with REQUEST_TIMED_OUT, with NOT_LEADER_OR_FOLLOWER, with the error of a failed fsync, or with
-//! NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR has shrunk below `min.insync.replicas`. That replaces the partition's
-//! result. The batch may still be in the log.
+//! An error replaces the partition's result, although the batch may stay in the log:
+//!
+//! - REQUEST_TIMED_OUT. The first two waits share the request's timeout. The third gets it anew, and at least 10 s.
+//!   The high watermark stands still while the ISR is below `min.insync.replicas`, so that ends here too.
+//! - NOT_ENOUGH_REPLICAS_AFTER_APPEND, if the high watermark has passed the batch and the ISR is too small by then.
+//! - NOT_LEADER_OR_FOLLOWER, or the error of a failed fsync.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Step 1 of Produce: finds each topic, and checks that the client may write to it.
+//! A step of Produce: finds each topic, and checks that the client may write to it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

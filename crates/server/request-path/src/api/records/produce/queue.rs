@@ -1,4 +1,4 @@
-//! Step 3 of Produce: validates each batch, and adds it to its partition's write queue, which assigns the offsets.
+//! A step of Produce: validates each batch, and adds it to its partition's write queue, which assigns the offsets.
 
 use std::sync::Arc;
 

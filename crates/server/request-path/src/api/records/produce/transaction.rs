@@ -1,4 +1,4 @@
-//! Step 2 of Produce: verifies that the producer's transaction includes each partition (KIP-98, KIP-890).
+//! A step of Produce: verifies that the producer's transaction includes each partition (KIP-98, KIP-890).
 //!
 //! The batches say whether a request is transactional. If it has no transactional id that the client may write under, or has
 //! batches of several producers, nothing of it is written.
