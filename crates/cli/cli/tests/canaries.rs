@@ -56,6 +56,7 @@ const CANARIES: &[Canary] = &[
     ("leads-without-rebuild", "simulation", "simulation", "diskless::restore"),
     // The log.
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
+    ("recovery-keeps-torn-batch", "storage", "lib", "log::crash_tests"),
     ("sync-skips-old-segments", "storage", "lib", "log::crash_tests"),
     ("padding-outlives-roll", "storage", "lib", "log::tests::padding"),
     ("journal-not-replayed", "storage", "lib", "log::tests::journal"),
@@ -101,7 +102,6 @@ const CANARIES: &[Canary] = &[
     ("fence-skipped", "simulation", "simulation", SIMULATION),
     ("last-stable-offset-one-ahead", "simulation", "simulation", SIMULATION),
     ("aborted-entry-skipped", "simulation", "simulation", SIMULATION),
-    ("recovery-keeps-torn-batch", "simulation", "simulation", SIMULATION),
     ("compaction-drops-last-value", "simulation", "simulation", SIMULATION),
     ("tombstone-gone-early", "simulation", "simulation", SIMULATION),
     ("assignment-before-revocation", "simulation", "simulation", SIMULATION),
