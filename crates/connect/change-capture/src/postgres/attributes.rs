@@ -126,6 +126,12 @@ pub(super) fn prove(columns: &[&str], attributes: &[Attribute], previous: &Names
 /// Dropping the last column and adding another one can lack a proof. But each other explanation drops a name, adds it again
 /// and hides that by a rename, which is too rare to stop tables at such a common migration.
 pub(super) fn by_unique_names(columns: &[&str], attributes: &[Attribute], previous: &Names) -> Option<Names> {
+    // A column that the stream has not shown yet, and that is dropped by now, can have had any of the names.
+    let is_unseen = |it: &Attribute| !previous.contains_key(&it.number) && !it.is_gone(previous);
+    if attributes.iter().any(|it| it.name.is_none() && it.changed_after >= 0 && is_unseen(it)) {
+        return None;
+    }
+
     let mut numbers: HashMap<&str, i16> = previous.iter().map(|(number, name)| (name.as_str(), *number)).collect();
     for attribute in attributes {
         let Some(name) = &attribute.name else { continue };
@@ -315,6 +321,13 @@ mod tests {
             assert_eq!(found(&catalog, xid, &["id", "b", "a"]), None);
             assert_eq!(found(&[("id", 0), ("-", 5), ("a", 5)], xid, &["id", "a"]), None);
         }
+    }
+
+    #[test]
+    fn name_is_no_proof_beside_a_dropped_column_that_the_stream_has_not_shown() {
+        // The column `a` was added, dropped and added again after the message's transaction began.
+        let catalog = attributes_at(&[("id", 0), ("-", 3), ("-", 6), ("a", 6)], 4);
+        assert_eq!(by_unique_names(&["id", "a"], &catalog, &names_of(&["id", "other"])), None);
     }
 
     #[test]
