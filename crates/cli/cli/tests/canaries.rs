@@ -33,8 +33,8 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
     match (package, target, tests) {
         ("storage", "lib", "log::crash_tests" | "log::tests::padding" | "log::tests::repairs")
         | ("storage", "lib", "log::tests::journal")
-        | ("coordinators", "lib", COORDINATORS)
-        | ("testkit", "testkit", "power_cuts::") => Some("power cuts"),
+        | ("coordinators", "lib", COORDINATORS) => Some("power cuts"),
+        ("testkit", "testkit", _) if tests.starts_with("power_cuts::") => Some("power cuts"),
         ("tables", "lib", _) if tests.starts_with("tests::histories::") => Some("simulation"),
         ("quorum", "quorum", "simulation::") => Some("simulation"),
         ("simulation", "simulation", _) => Some("simulation"),
@@ -135,7 +135,8 @@ const CANARIES: &[Canary] = &[
     ("table-forgets-earlier-deletes", "tables", "lib", "tests::histories::upsert_table"),
     ("table-copies-deleted-value", "tables", "lib", "tests::histories::table_of_change_events"),
     // The node: power cuts in the test's process, and what clients see of a real one.
-    ("acknowledged-before-sync", "testkit", "testkit", "power_cuts::"),
+    // With this bug, another test of the module does not end.
+    ("acknowledged-before-sync", "testkit", "testkit", "power_cuts::request_to_many_partitions"),
     ("commit-answered-before-its-record", "testkit", "testkit", "power_cuts::"),
     ("metadata-not-synced", "testkit", "testkit", "power_cuts::"),
     ("marker-lost", "testkit", "testkit", "transactions::versions"),
