@@ -76,7 +76,7 @@ impl Removals {
         (self.next, self.waiting.len() <= Self::MOST_WAITING)
     }
 
-    /// The time of this one has come. True: somebody must begin with those that are due.
+    /// Marks a removal as due. Returns true if the caller must start a thread for the due removals.
     fn fall_due(&mut self, number: u64) -> bool {
         let Some(removal) = self.waiting.remove(&number) else { return false };
         self.due.push_back(removal);
@@ -140,9 +140,9 @@ mod tests {
     #[test]
     fn one_thread_removes_all_that_is_due() {
         let mut removals = Removals { waiting: (0..3).zip(deleted_logs()).collect(), ..Removals::default() };
-        assert!(removals.fall_due(0), "somebody must begin");
-        assert!(!removals.fall_due(1) && !removals.fall_due(7), "somebody has begun");
+        assert!(removals.fall_due(0), "no thread runs yet");
+        assert!(!removals.fall_due(1) && !removals.fall_due(7), "a thread runs");
         assert!(removals.next_due().is_some() && removals.next_due().is_some() && removals.next_due().is_none());
-        assert!(removals.fall_due(2), "he has gone");
+        assert!(removals.fall_due(2), "that thread has ended");
     }
 }

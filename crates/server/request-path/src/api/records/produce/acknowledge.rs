@@ -11,7 +11,7 @@
 //!
 //! An error replaces the partition's result, although the batch may stay in the log:
 //!
-//! - REQUEST_TIMED_OUT. The first two waits share the request's timeout. The third gets it anew, and at least 10 s.
+//! - REQUEST_TIMED_OUT. The first two waits share the request's timeout. The third has its own, of at least 10 s.
 //!   The high watermark stands still while the ISR is below `min.insync.replicas`, so that ends here too.
 //! - NOT_ENOUGH_REPLICAS_AFTER_APPEND, if the high watermark has passed the batch and the ISR is too small by then.
 //! - NOT_LEADER_OR_FOLLOWER, or the error of a failed fsync.
