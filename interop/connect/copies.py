@@ -211,6 +211,7 @@ def gaps_are_reported(pipeline: Pipeline) -> None:
         INSERT INTO t (n, x) VALUES (1, 9007199254740993);
         CREATE TABLE d (n int PRIMARY KEY DEFERRABLE); ALTER TABLE d REPLICA IDENTITY FULL;
         CREATE TABLE i (n int PRIMARY KEY, u int NOT NULL UNIQUE); ALTER TABLE i REPLICA IDENTITY USING INDEX i_u_key;
+        CREATE TABLE l (n int PRIMARY KEY, a int);
         CREATE TABLE r (n int PRIMARY KEY) PARTITION BY LIST (n); CREATE TABLE p PARTITION OF r DEFAULT""")
     pipeline.capture({"connector.class": "io.debezium.connector.postgresql.PostgresConnector",
                       "decimal.handling.mode": "double", "message.key.columns": "public.t:n,misspelt"})
@@ -220,9 +221,10 @@ def gaps_are_reported(pipeline: Pipeline) -> None:
         CREATE TABLE q (LIKE r); ALTER TABLE r ATTACH PARTITION q FOR VALUES IN (1);
         BEGIN; CREATE TABLE s (LIKE r); INSERT INTO s VALUES (2);
         ALTER TABLE r ATTACH PARTITION s FOR VALUES IN (2); COMMIT;
-        CREATE TABLE bare (n int); CREATE UNLOGGED TABLE u (n int)""")
+        CREATE TABLE bare (n int); CREATE UNLOGGED TABLE u (n int); ALTER TABLE l DROP a, ADD b int""")
+    pipeline.sql("INSERT INTO l VALUES (1, 1)")
     for subject in ["t.q (left out)", "t.x (changed)", "t (key)", "d (key)", "i (identity)", "t (truncate)", "p (DDL)",
-                    "q (DDL)", "s (DDL)", "bare (blocked)", "u (unpublished)",
+                    "q (DDL)", "s (DDL)", "l (DDL)", "bare (blocked)", "u (unpublished)",
                     *(f"t.{column} (DDL)" for column in "acef")]:
         pipeline.wait_for_status(f"public.{subject}")
 

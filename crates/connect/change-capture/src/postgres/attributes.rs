@@ -145,6 +145,23 @@ pub(super) fn by_unique_names(columns: &[&str], attributes: &[Attribute], previo
     is_ordered.then(|| found.into_iter().zip(columns.iter().map(|name| (*name).to_owned())).collect())
 }
 
+/// Whether a new column has taken the place of a dropped last one, with no message in between.
+///
+/// The message may then still have the dropped column, under the new one's name. The catalog cannot exclude that, because a
+/// transaction with a lower id than the message's can have committed later.
+pub(super) fn replaces_last_column(names: &Names, attributes: &[Attribute], previous: &Names) -> bool {
+    let Some(last_kept) = names.keys().rfind(|number| previous.contains_key(number)) else { return false };
+    let later = Vec::from_iter(attributes.iter().filter(|it| it.number > *last_kept));
+
+    let replaces = |new: &Attribute, dropped: &Attribute| {
+        // A column that the last message lacks was dropped before it, unless the new column's transaction dropped it.
+        let is_recent = previous.contains_key(&dropped.number) || dropped.changed_after == new.changed_after;
+        dropped.name.is_none() && dropped.number < new.number && is_recent
+    };
+    let mut added = later.iter().filter(|it| names.contains_key(&it.number));
+    added.any(|new| later.iter().any(|dropped| !names.contains_key(&dropped.number) && replaces(new, dropped)))
+}
+
 /// Counts only what is impossible. A settled attribute has not changed since the message.
 fn possible(
     columns: &[&str],
@@ -321,6 +338,26 @@ mod tests {
             assert_eq!(found(&catalog, xid, &["id", "b", "a"]), None);
             assert_eq!(found(&[("id", 0), ("-", 5), ("a", 5)], xid, &["id", "a"]), None);
         }
+    }
+
+    #[test]
+    fn last_column_that_a_concurrent_transaction_may_have_replaced_is_reported() {
+        let is_reported = |catalog: &[(&str, i64)], previous: &[&str], columns: &[&str]| {
+            let attributes = attributes_at(catalog, 6);
+            let previous = names_of(previous);
+            replaces_last_column(&prove(columns, &attributes, &previous).unwrap(), &attributes, &previous)
+        };
+        // Column 2 may have been renamed to `b`, or added as `b`, before transaction 5 dropped it and added `b` again.
+        let catalog = [("id", 0), ("-", 5), ("b", 5)];
+        assert!(is_reported(&catalog, &["id", "a"], &["id", "b"]));
+        assert!(is_reported(&catalog, &["id"], &["id", "b"]));
+
+        // The stream has shown the table between the two statements, or after both.
+        assert!(!is_reported(&[("id", 0), ("-", 3), ("b", 5)], &["id"], &["id", "b"]));
+        assert!(!is_reported(&catalog, &["id", "-", "b"], &["id", "b"]));
+        // The dropped column is not the last one, or nothing follows it.
+        assert!(!is_reported(&[("id", 0), ("-", 5), ("c", 0), ("b", 5)], &["id", "a", "c"], &["id", "c", "b"]));
+        assert!(!is_reported(&[("id", 0), ("-", 5)], &["id", "a"], &["id"]));
     }
 
     #[test]

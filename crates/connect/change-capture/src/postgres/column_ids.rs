@@ -12,6 +12,9 @@ use super::events::now_us;
 use super::slot;
 use crate::debezium::column_ids::{self, ColumnIds};
 
+const REPLACED_COLUMN: &str = "a column was dropped and another one added; copies are right unless the migration has also \
+    dropped a column and added it again under the same name";
+
 /// The position of a transaction's commit, and that of the last change within it.
 type Position = (u64, u64);
 
@@ -88,14 +91,16 @@ impl KnownColumns {
         let no_names = Names::new();
         let columns = Vec::from_iter(definition.columns.iter().map(|column| column.name.as_str()));
         let previous = if is_outdated { &no_names } else { &known.names };
-        let by_names = || {
-            let names = attributes::by_unique_names(&columns, &attributes, previous)?;
-            let message = "a column was dropped and another one added; copies are right unless the migration has also \
-                dropped a column and added it again under the same name";
-            settings.copy_differs(&table, "DDL", Some(&table), message);
+        let proven = streamed.and_then(|_| {
+            let by_order = attributes::prove(&columns, &attributes, previous);
+            let is_certain =
+                by_order.as_ref().is_some_and(|it| !attributes::replaces_last_column(it, &attributes, previous));
+            let names = by_order.or_else(|| attributes::by_unique_names(&columns, &attributes, previous))?;
+            if !is_certain {
+                settings.copy_differs(&table, "DDL", Some(&table), REPLACED_COLUMN);
+            }
             Some(names)
-        };
-        let proven = streamed.and_then(|_| attributes::prove(&columns, &attributes, previous).or_else(by_names));
+        });
         let is_guess = streamed.is_some() && proven.is_none();
         let Some(names) = proven.or_else(|| attributes::number(&columns, &attributes, previous)) else {
             return Ok((known.ids.clone(), None));
