@@ -82,6 +82,7 @@ fn join(pattern: &str) -> ConsumerHeartbeat {
         new_member_id: Str::EMPTY,
         requires_member_id: true,
         may_hold: false,
+        interval_is_timeout: false,
         viewer: Viewer::of_everything(),
     }
 }

@@ -59,6 +59,8 @@ pub struct ConsumerHeartbeat {
     pub requires_member_id: bool,
     /// Nothing waits behind it on its connection, so its answer may be held.
     pub may_hold: bool,
+    /// The client uses the heartbeat interval as the timeout of this request.
+    pub interval_is_timeout: bool,
     /// Which topics it may describe.
     pub viewer: Viewer,
 }
@@ -208,6 +210,7 @@ impl Turn<'_> {
         let living = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
         living.viewer = after.pattern().is_some().then_some(command.viewer);
         living.may_be_held = command.may_hold;
+        living.interval_is_timeout = command.interval_is_timeout;
         // A full heartbeat alone is no change: everybody sends one to a new coordinator.
         let has_changed =
             command.member_epoch == JOINS || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
@@ -306,7 +309,7 @@ impl Turn<'_> {
         let member =
             self.soft.consumers.get_mut(group_id.as_str()).and_then(|members| members.get_mut(member_id.as_str()));
         let Some(member) = member else { return false };
-        let hold_ms = member.pace.hold_ms().min(options.session_timeout_ms / 3);
+        let hold_ms = member.pace.hold_ms(member.interval_is_timeout).min(options.session_timeout_ms / 3);
         let hold_ms = hold_ms.min(self.soft.options.consumer_heartbeat_hold_ms);
         if hold_ms <= 0 {
             return false;

@@ -18,6 +18,8 @@ pub(crate) struct LivingMember {
     pub(crate) held: Option<Ticket>,
     /// Its client can be answered later than at once.
     pub(crate) may_be_held: bool,
+    /// Its client uses the heartbeat interval as the request's timeout.
+    pub(crate) interval_is_timeout: bool,
     /// It has not yet reported its last assignment as owned, so the response with it may have been lost.
     pub(crate) is_unconfirmed: bool,
     /// How often it is heard of.

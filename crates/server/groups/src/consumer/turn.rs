@@ -212,7 +212,7 @@ impl<'a> Turn<'a> {
         let Some(members) = self.soft.consumers.get_mut(group_id) else { return configured_ms };
         let count = members.len();
         match members.get_mut(member_id).filter(|member| member.may_be_held) {
-            Some(member) => member.pace.tell(self.now, configured_ms, count),
+            Some(member) => member.pace.tell(self.now, configured_ms, count, member.interval_is_timeout),
             None => configured_ms,
         }
     }

@@ -59,7 +59,7 @@ impl Turn<'_> {
         let is_unknown = is_new || request.topics.is_some() || request.member_epoch != assignment.epoch;
         Ok(ShareAnswer::Heartbeat {
             member_epoch: assignment.epoch,
-            interval_ms: living.pace.tell(self.now, options.heartbeat_interval_ms, members),
+            interval_ms: living.pace.tell(self.now, options.heartbeat_interval_ms, members, false),
             assignment: is_unknown.then(|| Arc::unwrap_or_clone(assignment.partitions)),
         })
     }

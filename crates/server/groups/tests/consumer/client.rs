@@ -61,6 +61,7 @@ impl Client {
             new_member_id: Str::EMPTY,
             requires_member_id: true,
             may_hold: true,
+            interval_is_timeout: false,
             viewer: Viewer::of_everything(),
         }
     }

@@ -61,6 +61,29 @@ fn a_held_heartbeat_is_answered_within_the_interval() {
 }
 
 #[test]
+fn librdkafka_gets_each_response_a_second_before_its_timeout() {
+    let mut on = Coordinated::with_topics(&[("t", 1)]);
+    let mut a = Client::new("a", &["t"]);
+    let heartbeat = |client: &Client| ConsumerHeartbeat { interval_is_timeout: true, ..client.heartbeat() };
+    (0..2).for_each(|_| a.beat(&mut on));
+    a.says_all = true;
+    let full = heartbeat(&a);
+    assert_eq!(a.ask(&mut on, full).heartbeat_interval_ms, 1_000, "shortly after a change");
+
+    a.says_all = false;
+    let quiet = heartbeat(&a);
+    assert_eq!(a.ask(&mut on, quiet.clone()).heartbeat_interval_ms, 1_000, "it is not held");
+    on.pass(10_000);
+    assert_eq!(a.ask(&mut on, quiet.clone()).heartbeat_interval_ms, 5_000);
+
+    let ticket = on.ask(Command::ConsumerHeartbeat(quiet));
+    on.pass(3_999);
+    assert!(on.take(ticket).is_none());
+    on.pass(1);
+    assert!(on.take(ticket).is_some());
+}
+
+#[test]
 fn a_client_that_cannot_be_held_is_answered_at_once() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t"]);

@@ -56,6 +56,7 @@ fn command(context: &Context, request: ConsumerGroupHeartbeatRequest) -> Consume
         new_member_id: Str::from(Uuid::from_random(context.node.random.next_16()).to_string()),
         requires_member_id: context.version() >= 1,
         may_hold: heartbeat::may_hold_consumer(context.session.software()),
+        interval_is_timeout: heartbeat::interval_is_timeout(context.session.software()),
         viewer: viewer(context),
     }
 }

@@ -35,6 +35,11 @@ pub(super) fn may_hold_consumer(software: Option<&str>) -> bool {
     may_hold(software) && software != Some(FRANZ_GO)
 }
 
+/// librdkafka times out a ConsumerGroupHeartbeat after the heartbeat interval of the last response.
+pub(super) fn interval_is_timeout(software: Option<&str>) -> bool {
+    software.is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka-"))
+}
+
 async fn beat(context: &Context, request: HeartbeatRequest) -> ErrorCode {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
         return ErrorCode::GroupAuthorizationFailed;
@@ -90,5 +95,13 @@ mod tests {
         assert!(may_hold(Some("kgo")) && !may_hold_consumer(Some("kgo")));
         assert!(may_hold_consumer(Some("librdkafka")));
         assert!(!may_hold(None) && !may_hold(Some("sarama")) && !may_hold(Some("aiokafka")));
+    }
+
+    #[test]
+    fn clients_built_on_librdkafka_time_out_after_the_interval() {
+        for name in ["librdkafka", "rust-rdkafka", "confluent-kafka-go"] {
+            assert!(interval_is_timeout(Some(name)), "{name}");
+        }
+        assert!(!interval_is_timeout(Some("apache-kafka-java")) && !interval_is_timeout(None));
     }
 }
