@@ -6,6 +6,9 @@
 
 use vltava_client::ErrorCode;
 
+/// Only the start of an error is searched. The search blocks a thread that also sends the worker's heartbeats.
+const MAX_SEARCHED_BYTES: usize = 32 << 10;
+
 /// What operating systems, TLS, HTTP servers and databases say, in lower case.
 #[rustfmt::skip]
 const PHRASES: &[&str] = &[
@@ -62,13 +65,15 @@ fn mentions(text: &str, phrase: &str) -> bool {
 
 /// `what` has happened, followed by what is safe to show of `error`.
 pub(crate) fn summary(what: &str, error: &str) -> String {
+    let error = &error[..error.floor_char_boundary(MAX_SEARCHED_BYTES)];
     let symptoms = symptoms(error);
     let reasons = REASONS.iter().filter(|(phrase, _)| mentions(&symptoms, phrase));
     let mut found: Vec<&str> = reasons.map(|(_, reason)| *reason).collect();
     found.dedup();
     found.extend(PHRASES.iter().copied().filter(|phrase| mentions(&symptoms, phrase)));
 
-    let words: Vec<&str> = error.split(|it: char| !it.is_ascii_uppercase() && it != '_').collect();
+    let words: Vec<&str> =
+        error.split(|it: char| !it.is_ascii_uppercase() && it != '_').filter(|word| !word.is_empty()).collect();
     let codes = ErrorCode::ALL.iter().filter(|code| !code.is_none()).map(|code| code.name());
     found.extend(codes.filter(|code| words.contains(code)));
     if found.is_empty() { what.to_owned() } else { format!("{what} ({})", found.join(", ")) }
@@ -96,5 +101,11 @@ mod tests {
         assert_eq!(summary("it fails", "`ssl.certificate` of duplicate_rows is empty"), "it fails");
         let error = "cannot write to the dead letter queue: timed out";
         assert_eq!(summary("it fails", error), "it fails (the dead letter queue cannot be written, timed out)");
+    }
+
+    #[test]
+    fn only_the_start_of_a_huge_error_is_searched() {
+        let error = format!("timed out: {} deadlock CORRUPT_MESSAGE", "ü".repeat(MAX_SEARCHED_BYTES));
+        assert_eq!(summary("it fails", &error), "it fails (timed out)");
     }
 }

@@ -148,9 +148,8 @@ async fn other_workers_see_a_failure_whose_message_exceeds_a_record() {
     let workers = [Api::joined(broker.address(), &[]).await, Api::joined(broker.address(), &[]).await];
     workers[0].expect(201, "PUT /connectors/c/config", counter(json!({"pin": "wordy-pin"}))).await;
     for worker in &workers {
-        let is_failed =
-            async || worker.call("GET /connectors/c/status", Value::Null).await.1["tasks"][0]["state"] == "FAILED";
-        eventually("the worker shows the failure", is_failed).await;
+        let state = async || worker.call("GET /connectors/c/status", Value::Null).await.1["tasks"][0]["state"].clone();
+        testkit::wait_until("the worker shows the failure", state, |state| *state == "FAILED").await;
     }
 }
 
