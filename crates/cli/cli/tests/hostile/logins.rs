@@ -117,13 +117,20 @@ pub const ROWS: &[Row] = &[
         scram(it, b"n,,n=sa=6D,r=abc").await
     }),
     row!("ten thousand logins that nobody ends", "others are served", async |it: &Stage| {
+        // One round trip for each connection in turn takes minutes on a busy machine, so the handshakes overlap.
         let mut crowd = Vec::new();
         for _ in 0..crowd_size() {
-            let mut client = shaken(it, "SCRAM-SHA-256").await;
-            let first =
-                SaslAuthenticateRequest { auth_bytes: Bytes::from_static(b"n,,n=nobody,r=abc"), ..Default::default() };
+            let mut client = it.connect_sasl().await;
+            let correlation = client.send(1, &SaslHandshakeRequest { mechanism: "SCRAM-SHA-256".into() }).await;
+            crowd.push((client, correlation));
+        }
+        let first =
+            SaslAuthenticateRequest { auth_bytes: Bytes::from_static(b"n,,n=nobody,r=abc"), ..Default::default() };
+        for (client, correlation) in &mut crowd {
+            let response =
+                testkit::in_time("a handshake", client.receive::<SaslHandshakeRequest>(1, *correlation)).await;
+            assert_eq!(code(response.expect("the connection is open").error_code), "NONE");
             client.send(2, &first).await;
-            crowd.push(client);
         }
         it.others().await
     }),

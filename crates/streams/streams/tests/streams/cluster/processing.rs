@@ -75,7 +75,9 @@ async fn the_results_of_one_record_are_produced_before_all_of_them_exist() {
             let _ = resumed.lock().recv();
         });
         results.to(&app.topic("out"), Str, Str);
-        let config = if is_exactly_once { app.config("a").exactly_once() } else { app.config("a") };
+        let mut config = if is_exactly_once { app.config("a").exactly_once() } else { app.config("a") };
+        // The test keeps the transaction open. If that timed out, the results would be produced again.
+        config.producer.transaction_timeout = 2 * DEADLINE;
         let streams = Streams::start(topology, config).await.unwrap();
         app.produce_lines(&["x".repeat(1000)]).await;
         let (admin, out) = (app.admin(), TopicPartition::new(app.topic("out").as_str(), 0));
