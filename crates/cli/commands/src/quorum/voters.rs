@@ -44,33 +44,13 @@ pub(super) struct Remove {
 impl Add {
     pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let (id, directory, endpoints) = controller(&self.file)?;
-        let began = Instant::now();
-        let mut was_lagging = false;
-        let mut has_leader_changed = false;
-        let mut last_rejection = None;
-        let error = loop {
-            let Err(error) = admin.add_raft_voter(id, directory, &endpoints).await else {
-                return Ok(report("added", id, directory));
-            };
-            was_lagging |= mentions(&error, LAGGING);
-            let is_late = began.elapsed() >= admin.timeout();
-            if is_leader_change(&error) {
-                has_leader_changed = true;
-                if is_late {
-                    break last_rejection.unwrap_or(error);
-                }
-            } else if is_transient(&error) && !is_late {
-                last_rejection = Some(error);
-            } else {
-                break error;
-            }
-            sleep(RETRY_INTERVAL).await;
+        let was_voter = is_voter(admin, id, directory).await;
+        let add = || admin.add_raft_voter(id, directory, &endpoints);
+        let Err(Rejection { error, was_lagging }) = add_until_timeout(admin.timeout(), add).await else {
+            return Ok(report("added", id, directory));
         };
-        // A leader that resigns may have appended the change already.
-        if has_leader_changed
-            && error.code() == Some(ErrorCode::DuplicateVoter)
-            && directory_of(admin, id).await.is_ok_and(|it| it == directory)
-        {
+        // The client repeats the request after an election, and the former leader may have appended the change already.
+        if !was_voter && error.code() == Some(ErrorCode::DuplicateVoter) && is_voter(admin, id, directory).await {
             return Ok(report("added", id, directory));
         }
         // The leader checks the lag only after it has reached the controller, so the address is right.
@@ -98,14 +78,34 @@ impl Add {
     }
 }
 
+/// Why a voter was not added.
+struct Rejection {
+    /// The error of the last attempt.
+    error: AdminError,
+    /// An attempt has failed because the controller lagged.
+    was_lagging: bool,
+}
+
+/// Repeats the request while the new controller lags or is unreachable.
+async fn add_until_timeout<F>(timeout: Duration, mut add: impl FnMut() -> F) -> Result<(), Rejection>
+where
+    F: Future<Output = Result<(), AdminError>>,
+{
+    let began = Instant::now();
+    let mut was_lagging = false;
+    while let Err(error) = add().await {
+        was_lagging |= mentions(&error, LAGGING);
+        if !is_transient(&error) || began.elapsed() >= timeout {
+            return Err(Rejection { error, was_lagging });
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+    Ok(())
+}
+
 /// A controller that is starting or stalls for a moment is unreachable or lags.
 fn is_transient(error: &AdminError) -> bool {
     mentions(error, LAGGING) || mentions(error, UNREACHABLE)
-}
-
-/// A leader that resigns fails its pending change of the voters with this code.
-fn is_leader_change(error: &AdminError) -> bool {
-    error.code() == Some(ErrorCode::NotLeaderOrFollower)
 }
 
 fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {
@@ -142,16 +142,17 @@ impl Remove {
 
 /// Removes a voter. A leader that removes itself resigns, so the client may repeat the request after it has taken effect.
 pub(crate) async fn remove_voter(admin: &Admin, id: NodeId, directory: Uuid) -> Result<(), AdminError> {
-    let voters = admin.describe_quorum().await.map(|quorum| quorum.voters).unwrap_or_default();
-    let was_voter = voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory));
-    let began = Instant::now();
-    loop {
-        match admin.remove_raft_voter(id, directory).await {
-            Err(error) if was_voter && error.code() == Some(ErrorCode::VoterNotFound) => return Ok(()),
-            Err(error) if is_leader_change(&error) && began.elapsed() < admin.timeout() => sleep(RETRY_INTERVAL).await,
-            outcome => return outcome,
-        }
+    let was_voter = is_voter(admin, id, directory).await;
+    match admin.remove_raft_voter(id, directory).await {
+        Err(error) if was_voter && error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
+        outcome => outcome,
     }
+}
+
+/// False also if the quorum cannot be described.
+async fn is_voter(admin: &Admin, id: NodeId, directory: Uuid) -> bool {
+    let voters = admin.describe_quorum().await.map(|quorum| quorum.voters).unwrap_or_default();
+    voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory))
 }
 
 async fn directory_of(admin: &Admin, id: NodeId) -> Result<Uuid, Failure> {
@@ -195,4 +196,35 @@ pub fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint>), Fai
         port: listener.port,
     });
     Ok((settings.node_id(), directory, endpoints.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    fn timed_out(message: &str) -> Result<(), AdminError> {
+        Err(AdminError::Refused { code: ErrorCode::RequestTimedOut, message: Some(message.to_owned()) })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn add_outlasts_a_stall_of_the_new_controller() {
+        let mut results = [timed_out(UNREACHABLE[0]), timed_out(LAGGING[0]), Ok(())].into_iter();
+        assert!(add_until_timeout(TIMEOUT, || ready(results.next().unwrap())).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn add_remembers_the_lag_until_its_timeout_and_repeats_no_other_error() {
+        let began = Instant::now();
+        let rejection = add_until_timeout(TIMEOUT, || ready(timed_out("another reason"))).await.unwrap_err();
+        assert_eq!((rejection.was_lagging, began.elapsed()), (false, Duration::ZERO));
+
+        let mut first = Some(LAGGING[0]);
+        let add = || ready(timed_out(first.take().unwrap_or(UNREACHABLE[0])));
+        let rejection = add_until_timeout(TIMEOUT, add).await.unwrap_err();
+        assert!(rejection.was_lagging && began.elapsed() >= TIMEOUT);
+    }
 }

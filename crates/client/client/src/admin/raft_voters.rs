@@ -1,6 +1,6 @@
 //! Who votes in the quorum of controllers: add one, remove one (KIP-853).
 
-use types::{NodeId, Uuid};
+use types::{ErrorCode, NodeId, Uuid};
 use wire::add_raft_voter_request::Listener;
 use wire::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
@@ -21,6 +21,8 @@ pub struct VoterEndpoint {
 
 impl Admin {
     /// Adds a controller to the voters; its log must be nearly as long as the leader's.
+    ///
+    /// The request is repeated after an election, and then fails with DUPLICATE_VOTER if the first one took effect.
     pub async fn add_raft_voter(
         &self,
         voter_id: NodeId,
@@ -55,7 +57,7 @@ impl Admin {
                     ..AddRaftVoterRequest::default()
                 })
             };
-            let call = Call::new(CALL, controller_moves);
+            let call = Call::new(CALL, leader_moves);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
             });
@@ -64,6 +66,8 @@ impl Admin {
     }
 
     /// Removes a controller from the voters.
+    ///
+    /// The request is repeated after an election, and then fails with VOTER_NOT_FOUND if the first one took effect.
     pub async fn remove_raft_voter(&self, voter_id: NodeId, voter_directory_id: Uuid) -> Result<(), AdminError> {
         self.remove_raft_voter_boxed(voter_id, voter_directory_id).await
     }
@@ -79,11 +83,16 @@ impl Admin {
                     ..RemoveRaftVoterRequest::default()
                 })
             };
-            let call = Call::new(CALL, controller_moves);
+            let call = Call::new(CALL, leader_moves);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
             });
             only(CALL, outcome.await)
         })
     }
+}
+
+/// A quorum leader that resigns fails its pending change of the voters with NOT_LEADER_OR_FOLLOWER.
+fn leader_moves(code: ErrorCode) -> bool {
+    code == ErrorCode::NotLeaderOrFollower || controller_moves(code)
 }

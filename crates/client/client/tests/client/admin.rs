@@ -246,3 +246,18 @@ async fn what_the_server_does_not_serve_is_said() {
     let refused = described[&id].as_ref().expect_err("no such transaction");
     assert!(refused.code().is_some(), "{refused}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn voter_changes_are_repeated_after_an_election() {
+    testkit::simulate();
+    let broker = crate::scripted::ScriptedBroker::start(&[]).await;
+    let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(broker.address.as_str())).unwrap();
+    let directory = types::Uuid::from_random([1; 16]);
+
+    broker.fail_voter_changes(&[ErrorCode::NotLeaderOrFollower, ErrorCode::NotController]);
+    admin.add_raft_voter(2, directory, &[]).await.unwrap();
+
+    broker.fail_voter_changes(&[ErrorCode::NotLeaderOrFollower, ErrorCode::VoterNotFound]);
+    let error = admin.remove_raft_voter(2, directory).await.unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::VoterNotFound));
+}

@@ -22,7 +22,9 @@ use wire::{
 use crate::scripted_log::Log;
 
 /// The versions that it speaks.
-const SPOKEN: [(ApiKey, i16); 11] = [
+const SPOKEN: [(ApiKey, i16); 13] = [
+    (ApiKey::AddRaftVoter, 0),
+    (ApiKey::RemoveRaftVoter, 0),
     (ApiKey::FindCoordinator, 2),
     (ApiKey::JoinGroup, 5),
     (ApiKey::SyncGroup, 3),
@@ -71,6 +73,7 @@ struct State {
     /// Is there a partition 1, which nobody leads?
     has_leaderless: bool,
     heartbeat_errors: VecDeque<ErrorCode>,
+    voter_errors: VecDeque<ErrorCode>,
 }
 
 /// What the broker knows of a producer.
@@ -121,6 +124,11 @@ impl ScriptedBroker {
     /// The next heartbeats get these errors.
     pub(crate) fn fail_heartbeats(&self, codes: &[ErrorCode]) {
         self.state.lock().heartbeat_errors.extend(codes);
+    }
+
+    /// The next changes of the voters get these errors.
+    pub(crate) fn fail_voter_changes(&self, codes: &[ErrorCode]) {
+        self.state.lock().voter_errors.extend(codes);
     }
 
     /// What has been written.
@@ -206,6 +214,15 @@ fn answer(frame: Bytes, state: &mut State) -> Bytes {
         ApiKey::Heartbeat => {
             let error_code = state.heartbeat_errors.pop_front().map_or(0, |code| code.code());
             response_frame(correlation, api, version, &wire::HeartbeatResponse { error_code, ..Default::default() })
+        }
+        ApiKey::AddRaftVoter => {
+            let error_code = state.voter_errors.pop_front().map_or(0, |code| code.code());
+            response_frame(correlation, api, version, &wire::AddRaftVoterResponse { error_code, ..Default::default() })
+        }
+        ApiKey::RemoveRaftVoter => {
+            let error_code = state.voter_errors.pop_front().map_or(0, |code| code.code());
+            let response = wire::RemoveRaftVoterResponse { error_code, ..Default::default() };
+            response_frame(correlation, api, version, &response)
         }
         other => panic!("{other} is not spoken"),
     };
