@@ -113,12 +113,23 @@ fn offer_replacement(findings: &mut [Finding], snapshot: &Snapshot, id: NodeId) 
 
 /// Reads the voters. A short stall leaves a voter behind, so this waits for the others until the command's timeout.
 async fn await_majority(admin: &Admin, id: NodeId) -> Result<Voters, AdminError> {
+    read_until_majority(id, admin.timeout(), || Voters::read(admin, STYLE)).await
+}
+
+async fn read_until_majority<F>(
+    id: NodeId,
+    timeout: Duration,
+    mut read: impl FnMut() -> F,
+) -> Result<Voters, AdminError>
+where
+    F: Future<Output = Result<Voters, AdminError>>,
+{
     let began = Instant::now();
     loop {
-        let voters = Voters::read(admin, STYLE).await?;
+        let voters = read().await?;
         let (others, caught_up) = voters.others(id);
         let is_removable = voters.is_dynamic() && voters.contains(id) && others > 0;
-        if !is_removable || caught_up >= majority(others) || began.elapsed() >= admin.timeout() {
+        if !is_removable || caught_up >= majority(others) || began.elapsed() >= timeout {
             return Ok(voters);
         }
         sleep(RETRY_INTERVAL).await;
@@ -219,5 +230,20 @@ mod tests {
         let commands =
             |caught_up: &[bool]| needed_voter(&Voters::example(caught_up), 3, false).unwrap().commands().count();
         assert_eq!([commands(&[true; 3]), commands(&[true, true, false])], [1, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn drain_waits_for_a_stalled_voter_until_its_timeout() {
+        let timeout = Duration::from_secs(5);
+        for (stall_seconds, caught_up) in [(3, 2), (60, 1)] {
+            let stall_end = Instant::now() + Duration::from_secs(stall_seconds);
+            let read = || {
+                let mut voters = Voters::example(&[true, Instant::now() >= stall_end, true]);
+                // Only the voters of a dynamic quorum have a directory id.
+                voters.members[0].directory_id = types::Uuid::from_random([1; 16]);
+                std::future::ready(Ok(voters))
+            };
+            assert_eq!(read_until_majority(3, timeout, read).await.unwrap().others(3), (2, caught_up));
+        }
     }
 }

@@ -136,7 +136,10 @@ impl Switch {
         loop {
             let mut result = health::mirrors::request(admin, request).await;
             if let Ok(response) = &mut result {
-                print_notes_of_switch(response, &mut printed);
+                for note in take_notes_of_switch(response, &mut printed) {
+                    terminal::end_progress();
+                    terminal::warn(&terminal::visible(note));
+                }
             }
             let reason = match &result {
                 _ if self.dry_run || Instant::now() >= deadline => return result,
@@ -159,21 +162,21 @@ impl Switch {
 }
 
 /// Only the request that starts the switch returns the notes on what is lost, so they cannot wait for the last response.
-/// Each note that is printed here is removed from this response and from later ones.
-fn print_notes_of_switch(response: &mut MirrorResponse, printed: &mut Vec<Str>) {
+/// Returns the notes to print now. They are removed from this response and from later ones.
+fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<Str>) -> &'a [Str] {
+    let first_new = printed.len();
     let is_switched = |topic: &Topic| topic.state == "stopping" || topic.state == "stopped";
     let has_started = response.mirrors.first().is_some_and(|it| it.topics.iter().all(is_switched));
     if has_started && !response.blockers.is_empty() {
         // A later request can end the suspension of retention, and repeats that note otherwise.
         for note in response.notes.iter().filter(|note| !note.contains("--accept-retention")) {
             if !printed.contains(note) {
-                terminal::end_progress();
-                terminal::warn(&terminal::visible(note));
                 printed.push(note.clone());
             }
         }
     }
     response.notes.retain(|note| !printed.contains(note));
+    &printed[first_new..]
 }
 
 fn may_pass(error: &AdminError) -> bool {
@@ -216,4 +219,37 @@ fn report_loss(mirror: &Mirror, report: &mut Report) {
             .line(format!("open transactions were aborted in {partitions}; they may be committed in other partitions"));
     }
     report.line("consumers may read again what they read after their offsets were last copied");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_of_a_slow_switch_are_printed_once_when_it_starts() {
+        const LOSS: &str = "records are lost";
+        const RETENTION: &str = "pass --accept-retention";
+        let mut printed = Vec::new();
+        // Returns the notes that are printed at once, and those that remain for the report.
+        let mut respond = |state: &str, is_blocked: bool| {
+            let topics = vec![Topic { state: state.into(), ..Topic::default() }];
+            let mut response = MirrorResponse {
+                mirrors: vec![Mirror { topics, ..Mirror::default() }],
+                blockers: if is_blocked { vec!["a blocker".into()] } else { Vec::new() },
+                notes: vec![LOSS.into(), RETENTION.into()],
+                ..MirrorResponse::default()
+            };
+            let early = take_notes_of_switch(&mut response, &mut printed).to_vec();
+            (early, response.notes)
+        };
+        let (loss, retention) = (Str::from(LOSS), Str::from(RETENTION));
+
+        let untouched = (Vec::new(), vec![loss.clone(), retention.clone()]);
+        assert_eq!(respond("mirroring", true), untouched, "the switch has not started");
+        assert_eq!(respond("stopped", false), untouched, "a quick switch");
+
+        assert_eq!(respond("stopping", true), (vec![loss], vec![retention.clone()]));
+        assert_eq!(respond("stopping", true), (Vec::new(), vec![retention.clone()]));
+        assert_eq!(respond("stopped", false), (Vec::new(), vec![retention]));
+    }
 }
