@@ -24,12 +24,12 @@ from harness.environment import IS_LONG
 from harness.expectations import CheckError, expect
 from harness.node import Node, SingleNode
 from harness.topics import Reader, create_topic
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 
 ROWS, STAGE_ROWS, PARTITIONS = 10_000, 2_500, 3
 # `interop/run --long` adds failures at random moments, which overlap with the recovery from earlier ones.
 RANDOM_FAILURES = 25 if IS_LONG else 0
-SHORT_SESSIONS = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
+SHORT_SESSIONS = {"session.timeout.ms": outlasting(3000), "heartbeat.interval.ms": 300}
 QUICK_RECOVERY = {
     **SHORT_SESSIONS,
     **{f"consumer.{key}": value for key, value in SHORT_SESSIONS.items()},
@@ -39,7 +39,7 @@ QUICK_RECOVERY = {
 NODE_SETTINGS = {"group.min.session.timeout.ms": 1000}
 # The snapshot must read its rows one by one, and the server must soon notice a killed or frozen worker.
 POSTGRES_SETTINGS = {"enable_sort": "off", "jit": "off", "client_connection_check_interval": 200,
-                     "wal_sender_timeout": "5s"}
+                     "wal_sender_timeout": f"{outlasting(5000)}ms"}
 
 # The row policy makes the snapshot wait at the row that the sequence `gate` names. So each kill hits a running
 # snapshot, however fast the machine is. A sequence is not transactional, so the snapshot sees the gate move.

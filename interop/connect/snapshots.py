@@ -18,7 +18,7 @@ from harness.expectations import expect
 from harness.node import Node, SingleNode, as_mapping
 from harness.server import write_properties
 from harness.topics import Reader, client_settings, create_topic
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 
 # A commit with `synchronous_commit=on` is streamed, and then stays invisible until its wait is canceled.
 ABSENT_STANDBY = {"synchronous_standby_names": "absent", "synchronous_commit": "local"}
@@ -34,7 +34,7 @@ class Copy:
         self.rows: dict[int, int] = {}
         settings = {**QUICK_RECOVERY, "exactly.once.source.support": "enabled" if name == "once" else "disabled",
                     # A restarted worker waits for the transaction that its kill has left open.
-                    "producer.transaction.timeout.ms": 5000,
+                    "producer.transaction.timeout.ms": outlasting(5000),
                     "key.converter.schemas.enable": "false", "value.converter.schemas.enable": "false"}
         create_topic(node, f"{name}.public.accounts")
         self.worker = stack.enter_context(Worker(folder, node, name, settings, f"snapshots-{name}"))

@@ -19,7 +19,7 @@ from harness.node import SingleNode
 from harness.ports import reserve_port
 from harness.server import Server
 from harness.topics import client_settings, command, create_topic
-from harness.waiting import TIMEOUT_SECONDS, eventually, wait_for
+from harness.waiting import TIMEOUT_SECONDS, eventually, outlasting, wait_for
 
 SEED = int(os.environ.get("SEED") or 1)
 PASSWORD = "test-password"
@@ -94,7 +94,7 @@ class Rig:
 
 @pytest.fixture(scope="module")
 def rig(module_folder):
-    sessions = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
+    sessions = {"session.timeout.ms": outlasting(3000), "heartbeat.interval.ms": 300}
     settings = sessions | {f"consumer.{key}": value for key, value in sessions.items()}
     with (Elasticsearch() as search, SingleNode(module_folder, {"group.min.session.timeout.ms": 1000}) as node,
           Worker(module_folder, node, "search", settings) as worker):

@@ -14,7 +14,7 @@ from harness.expectations import CheckError
 from harness.metadata import await_command
 from harness.node import SLOW_FAILOVER, Node, Settings
 from harness.ports import reserve_address
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 
 # If a page does not escape this, the element appears in it and the handler violates the content security policy.
 MARKUP = "<img src=x class=injected onerror=alert(1)>\"'/.."
@@ -74,7 +74,7 @@ class Shop(Cluster):
             "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
             "vltava.store.url": (folder / "bucket").as_uri(),
             "broker.heartbeat.interval.ms": 500,
-            "broker.session.timeout.ms": 6000,
+            "broker.session.timeout.ms": outlasting(6000),
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS",
         })

@@ -17,14 +17,14 @@ from harness.environment import VLTAVA
 from harness.expectations import CheckError
 from harness.server import Server
 from harness.topics import position
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, heartbeat_interval, outlasting, wait_for
 from queues import workers
 from stores import history
 from stores.emulators import Emulator
 from streams.brokers import SHORT_SESSIONS
 
-SESSION_MS = 6000
-HEARTBEAT_MS = 1000
+SESSION_MS = outlasting(6000)
+HEARTBEAT_MS = heartbeat_interval(1000)
 # Background work that takes minutes by default happens within a run.
 SETTINGS = {
     "log.initial.task.delay.ms": 0,
@@ -35,9 +35,9 @@ SETTINGS = {
     "leader.imbalance.check.interval.seconds": 1,
     "broker.session.timeout.ms": SESSION_MS,
     "broker.heartbeat.interval.ms": HEARTBEAT_MS,
-    "replica.lag.time.max.ms": 10000,
+    "replica.lag.time.max.ms": outlasting(10000),
     "group.share.min.record.lock.duration.ms": 5000,
-    "group.share.record.lock.duration.ms": 5000,
+    "group.share.record.lock.duration.ms": outlasting(5000),
     **{f"group.{kind}.{key}": value for kind in ("consumer", "share", "streams") for key, value in {
         "min.session.timeout.ms": SESSION_MS, "session.timeout.ms": SESSION_MS, "assignment.interval.ms": 0,
         "min.heartbeat.interval.ms": HEARTBEAT_MS, "heartbeat.interval.ms": HEARTBEAT_MS}.items()},

@@ -11,7 +11,7 @@ from harness import protocol
 from harness.environment import Kind
 from harness.metadata import await_metadata
 from harness.node import Node, Settings, combined_settings, new_cluster_id
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 
 # The nodes share the disk of this machine, whose free space is no part of a test.
 HEALTH = ("cluster", "health", "--ignore", "disk-low,disk-full")
@@ -30,7 +30,8 @@ class Cluster:
         self.client_settings: dict[str, Any] = {"bootstrap.servers": self.bootstrap, "log_level": 2}
         if len(brokers) > 1:
             # By default, librdkafka waits a minute for a paused broker.
-            self.client_settings |= {"socket.timeout.ms": 3000, "topic.metadata.refresh.interval.ms": 1000}
+            self.client_settings |= {"socket.timeout.ms": outlasting(3000),
+                                     "topic.metadata.refresh.interval.ms": 1000}
 
     def format(self, *layers: Settings) -> None:
         cluster_id = new_cluster_id()
@@ -82,7 +83,7 @@ class Cluster:
         from confluent_kafka import KafkaException
 
         try:
-            metadata = self.admin.list_topics(timeout=5)
+            metadata = self.admin.list_topics(timeout=outlasting(5000) / 1000)
         except KafkaException:
             return False
         partitions = [partition for topic in metadata.topics.values() for partition in topic.partitions.values()]

@@ -15,7 +15,7 @@ from harness.java import kafka_java
 from harness.kafka_tools import KafkaTools
 from harness.ports import reserve_address
 from harness.server import Server, write_properties
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import MAX_DELAY_MS, TIMEOUT_SECONDS, outlasting
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 STORAGE_TOOL = "kafka.tools.StorageTool"
@@ -23,8 +23,9 @@ STORAGE_TOOL = "kafka.tools.StorageTool"
 BATCH_PREFIX = struct.Struct(">qi")
 # For clusters that do not test the failover from a silent node. By default, a stall of 0.8 s fences a broker or elects
 # a new controller, and a repeated CreateTopics can then fail with TOPIC_ALREADY_EXISTS. Kills are noticed at once.
-SLOW_FAILOVER = {"vltava.failure.detection.timeout.ms": 4000, "vltava.fitness.timeout.ms": 10000,
-                 "controller.quorum.fetch.timeout.ms": 5000}
+SLOW_FAILOVER = {"vltava.failure.detection.timeout.ms": outlasting(4000),
+                 "vltava.fitness.timeout.ms": outlasting(10000),
+                 "controller.quorum.fetch.timeout.ms": outlasting(5000)}
 
 # Keys and values, or the lines of a server.properties. The value None removes a key.
 Settings = Mapping[str, object] | str
@@ -142,6 +143,8 @@ def combined_settings(nodes: Sequence[Node]) -> dict[str, object]:
         "group.initial.rebalance.delay.ms": 0,
         # A busy machine must not fence a broker.
         "broker.session.timeout.ms": 90000,
+        # With the default timeouts, injected stalls cause one failover after another.
+        **(SLOW_FAILOVER if MAX_DELAY_MS and len(nodes) > 1 else {}),
     }
 
 

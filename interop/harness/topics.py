@@ -12,7 +12,7 @@ from harness.expectations import expect
 from harness.metadata import await_command
 from harness.node import Node
 from harness.server import Server
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 
 
 def command(node: Server, *arguments: str) -> str:
@@ -51,13 +51,14 @@ def position(topic: str, partition: int, offset: int = confluent_kafka.OFFSET_IN
 def await_leaders(nodes: Cluster, topic: str, partitions: int = 1) -> None:
     """Waits until the partitions serve ListOffsets to the cluster's own client, as after a recovery of their logs."""
     ends = {position(topic, number): OffsetSpec.latest() for number in range(partitions)}
+    seconds = outlasting(5000) / 1000
 
     def is_served() -> bool:
         # librdkafka caches that a topic is unknown or has no leader, and ListOffsets does not refresh that entry.
         # A request for all topics does, and cannot create the topic.
-        if topic not in nodes.admin.list_topics(timeout=5).topics:
+        if topic not in nodes.admin.list_topics(timeout=seconds).topics:
             return False
-        return all(it.exception() is None for it in nodes.admin.list_offsets(ends, request_timeout=5).values())
+        return all(it.exception() is None for it in nodes.admin.list_offsets(ends, request_timeout=seconds).values())
 
     wait_for(f"the leaders of {topic}", is_served, transient=(confluent_kafka.KafkaException,))
 

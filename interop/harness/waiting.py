@@ -1,5 +1,6 @@
 """Polls for a condition. Tests use this instead of sleeping."""
 
+import os
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
@@ -8,12 +9,24 @@ from harness.expectations import CheckError
 
 # Generous, because many suites share a few cores. A passing test never waits this long.
 TIMEOUT_SECONDS = 120
+# The longest stall that `.ci/delays/run` injects, if its caller has set one.
+MAX_DELAY_MS = int(os.environ.get("MAX_DELAY_MS", "0"))
 
 T = TypeVar("T")
 
 
 class WaitTimeout(CheckError):
     """A condition did not become true in time."""
+
+
+def outlasting(timeout_ms: int) -> int:
+    """Extends a short timeout by the injected stalls. A request passes through several threads, and each can stall."""
+    return timeout_ms + 4 * MAX_DELAY_MS
+
+
+def heartbeat_interval(interval_ms: int) -> int:
+    """The short interval of a consumer-protocol group. librdkafka uses it as the heartbeat's timeout."""
+    return max(interval_ms, MAX_DELAY_MS)
 
 
 def wait_for(what: str, query: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS, *,

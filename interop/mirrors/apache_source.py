@@ -18,15 +18,16 @@ from harness.expectations import CheckError, expect_equal, expect_in
 from harness.java import QUICK_JVM
 from harness.node import SLOW_FAILOVER, Node
 from harness.server import Server, write_properties
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 from mirrors.support import batches, client_file, describe, run, vltava
 from mirrors.tombstones import check_tombstones
 
 PARTITIONS = 3
 CODECS = ["lz4", "zstd", "gzip", "snappy", "none"]
-SOURCE = {"log.cleaner.backoff.ms": 100, "log.cleaner.dedupe.buffer.size": 4 << 20, "broker.session.timeout.ms": 6000}
+SOURCE = {"log.cleaner.backoff.ms": 100, "log.cleaner.dedupe.buffer.size": 4 << 20,
+          "broker.session.timeout.ms": outlasting(6000)}
 # The target does not compact, so that its batches stay comparable.
-TARGET = {"log.cleaner.threads": 0, "broker.session.timeout.ms": 9000, **SLOW_FAILOVER}
+TARGET = {"log.cleaner.threads": 0, "broker.session.timeout.ms": outlasting(9000), **SLOW_FAILOVER}
 
 
 @contextlib.contextmanager

@@ -11,12 +11,12 @@ from harness.expectations import CheckError
 from harness.kafka_tools import KafkaTools
 from harness.node import SLOW_FAILOVER
 from harness.ports import reserve_address
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, outlasting
 from kerberos.realm import SERVICE, Realm
 from mixed.nodes import MixedNode
 
 DIRECTORY_IDS = ["JEXY6aqzQY-32P5TStzaFg", "MvDxzVmcRsaTz33bUuRU6A", "07R5amHmR32VDA6jHkGbTA"]
-SETTINGS = """\
+SETTINGS = f"""\
 inter.broker.listener.name=INTERNAL
 auto.create.topics.enable=false
 default.replication.factor=3
@@ -30,11 +30,11 @@ share.coordinator.state.topic.num.partitions=3
 group.share.min.heartbeat.interval.ms=500
 group.share.heartbeat.interval.ms=500
 group.share.min.record.lock.duration.ms=5000
-group.share.record.lock.duration.ms=5000
+group.share.record.lock.duration.ms={outlasting(5000)}
 group.share.delivery.count.limit=10
 broker.heartbeat.interval.ms=500
 # An Apache Kafka controller lets a restarted broker register only after its old session has expired.
-broker.session.timeout.ms=5000
+broker.session.timeout.ms={outlasting(5000)}
 # Each program starts from snapshots that the other has written.
 metadata.log.max.record.bytes.between.snapshots=4096
 log.cleaner.dedupe.buffer.size=4194304

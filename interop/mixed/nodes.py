@@ -11,10 +11,11 @@ from harness.java import kafka_java
 from harness.kafka_tools import KafkaTools
 from harness.node import SLOW_FAILOVER, Node
 from harness.server import log_tail
+from harness.waiting import heartbeat_interval, outlasting
 
 LOG_LINES = 12
 METADATA_PARTITION = "__cluster_metadata-0"
-SETTINGS = """\
+SETTINGS = f"""\
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
 auto.create.topics.enable=false
 auto.leader.rebalance.enable=false
@@ -26,11 +27,11 @@ transaction.state.log.replication.factor=2
 transaction.state.log.min.isr=1
 group.initial.rebalance.delay.ms=0
 group.consumer.min.heartbeat.interval.ms=200
-group.consumer.heartbeat.interval.ms=200
+group.consumer.heartbeat.interval.ms={heartbeat_interval(200)}
 group.consumer.assignment.interval.ms=0
 # A leader removes a paused follower from the ISR after 4 to 6 s, before the controller fences it.
-replica.lag.time.max.ms=4000
-broker.session.timeout.ms=8000
+replica.lag.time.max.ms={outlasting(4000)}
+broker.session.timeout.ms={2 * outlasting(4000)}
 broker.heartbeat.interval.ms=500
 replica.fetch.wait.max.ms=200
 replica.fetch.backoff.ms=100

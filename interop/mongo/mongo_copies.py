@@ -19,7 +19,7 @@ from harness.environment import IS_LONG, ROOT
 from harness.expectations import expect
 from harness.ports import reserve_port
 from harness.topics import Reader, command, create_topic
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 from mongo.mongo_edges import EDGES, LONG_EDGES
 from mongo.mongo_rig import BY_KEY, BYTES, COPY, EVENTS, PARTITIONS, SEED, TASKS, TOMBSTONES, Rig
 from mongo.mongo_server import (
@@ -37,7 +37,7 @@ from mongo.mongo_server import (
     stop,
 )
 
-SESSIONS = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
+SESSIONS = {"session.timeout.ms": outlasting(3000), "heartbeat.interval.ms": 300}
 SETTINGS = {**STRINGS, **SESSIONS, **{f"consumer.{key}": value for key, value in SESSIONS.items()},
             "consumer.isolation.level": "read_committed", "offset.flush.interval.ms": 300,
             "vltava.task.restart.backoff.ms": 200, "vltava.task.restart.backoff.max.ms": 1000}

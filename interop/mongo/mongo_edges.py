@@ -8,7 +8,7 @@ import bson
 
 from connect.servers import Worker
 from harness.expectations import expect
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 from mongo.mongo_proxy import DelayingProxy
 from mongo.mongo_rig import COPY, DOCUMENTS, EVENTS, Rig
 from mongo.mongo_server import DEPRECATED, PACKAGE, STRINGS, offset, raw, replica_set, stop
@@ -176,7 +176,7 @@ def freeze_owner(rig: Rig, name: str, keys: dict[str, object]) -> str:
     rig.values(name, 3)
     # The worker stays in the workers' group, so it does not abort the task when it wakes.
     settings = {**STRINGS, "session.timeout.ms": 120_000,
-                "consumer.session.timeout.ms": 3000, "consumer.heartbeat.interval.ms": 300}
+                "consumer.session.timeout.ms": outlasting(3000), "consumer.heartbeat.interval.ms": 300}
     with (DelayingProxy(rig.mongo.primary().port, b"outdated") as proxy,
           Worker(rig.node.folder, rig.node, name, settings, name) as former):
         Rig(rig.node, rig.mongo, former).sink(name, keys | {"connection.uri": proxy.uri, "max.batch.size": 1})

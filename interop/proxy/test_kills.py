@@ -13,7 +13,7 @@ from harness.environment import IS_LONG
 from harness.node import SLOW_FAILOVER, Node
 from harness.ports import reserve_address
 from harness.topics import Reader, command, create_topic
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 from proxy.applications import Follower, GroupMember, QueueWorker, Writer
 from proxy.servers import Haproxy, Proxy
 from queues import workers
@@ -21,23 +21,23 @@ from security.provider import AUDIENCE, ISSUER, Provider
 
 PARTITIONS = 3
 # A new token is issued at this interval, and lasts for two of them.
-TOKEN_SECONDS = 3
+TOKEN_SECONDS = outlasting(3000) // 1000
 SETTINGS = workers.settings(3) | SLOW_FAILOVER | {
-    "broker.session.timeout.ms": 6000,
+    "broker.session.timeout.ms": outlasting(6000),
     "broker.heartbeat.interval.ms": 500,
     "group.min.session.timeout.ms": 3000,
     "group.share.min.record.lock.duration.ms": 3000,
-    "group.share.record.lock.duration.ms": 3000,
+    "group.share.record.lock.duration.ms": outlasting(3000),
     # A job that is lost in each of its deliveries would be skipped.
     "group.share.delivery.count.limit": 10,
     **{f"group.{kind}.{key}": value for kind in ("consumer", "share") for key, value in {
-        "min.session.timeout.ms": 3000, "session.timeout.ms": 3000, "assignment.interval.ms": 0,
+        "min.session.timeout.ms": 3000, "session.timeout.ms": outlasting(3000), "assignment.interval.ms": 0,
         "min.heartbeat.interval.ms": 300, "heartbeat.interval.ms": 300}.items()},
 }
-PROXY_SETTINGS = {"consumer.session.timeout.ms": 3000, "consumer.heartbeat.interval.ms": 300,
+PROXY_SETTINGS = {"consumer.session.timeout.ms": outlasting(3000), "consumer.heartbeat.interval.ms": 300,
                   "consumer.auto.commit.interval.ms": 100,
                   # A caller abandons its instance when the proxy that it asks cannot reach the other.
-                  "consumer.instance.timeout.ms": 5000,
+                  "consumer.instance.timeout.ms": outlasting(5000),
                   "http.authentication.security.protocol": "SASL_PLAINTEXT", "peer.secret": "of-the-proxies"}
 
 

@@ -8,12 +8,12 @@ import sys
 import time
 
 from harness.environment import INTEROP
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 
 BOOTSTRAP = os.environ.get("BOOTSTRAP") or sys.exit("BOOTSTRAP must name the broker, for example 127.0.0.1:9092")
 REPLICATION_FACTOR = int(os.environ.get("REPLICATION_FACTOR", "1"))
 PATIENCE = TIMEOUT_SECONDS
-SESSION_TIMEOUT_MS = 6_000
+SESSION_TIMEOUT_MS = outlasting(6_000)
 HEARTBEAT_MS = 500
 
 # Suites that run side by side can start in the same millisecond.

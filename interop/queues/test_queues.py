@@ -8,11 +8,12 @@ import pytest
 from harness.cluster import cluster
 from harness.environment import AGAINST, Kind, chosen
 from harness.node import SLOW_FAILOVER
+from harness.waiting import outlasting
 from queues import command_line, deliveries
 from queues.workers import settings
 from tools.compare import Comparison
 
-FAILOVER = SLOW_FAILOVER | {"broker.session.timeout.ms": 6000, "broker.heartbeat.interval.ms": 500}
+FAILOVER = SLOW_FAILOVER | {"broker.session.timeout.ms": outlasting(6000), "broker.heartbeat.interval.ms": 500}
 
 
 def on_one_node(check):

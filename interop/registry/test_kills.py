@@ -14,14 +14,14 @@ from typing import Any
 from harness.cluster import Cluster
 from harness.node import SLOW_FAILOVER, Node, Settings
 from harness.ports import reserve_address
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 from registry.registries import call
 
 CLIENTS = 3
 # The registrations that must succeed after each kill and after each restart.
 PROGRESS = 6
 SETTINGS = {"min.insync.replicas": 2, "transaction.state.log.num.partitions": 1, "broker.heartbeat.interval.ms": 300,
-            "broker.session.timeout.ms": 2500}
+            "broker.session.timeout.ms": outlasting(2500)}
 
 
 class Member(Node):

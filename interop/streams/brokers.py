@@ -8,14 +8,14 @@ from confluent_kafka.cimpl import NewTopic
 from harness.cluster import Cluster
 from harness.metadata import await_metadata
 from harness.topics import Reader, position
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, outlasting
 
 PARTITIONS = 4
 # A group removes a dead or paused instance after three seconds.
 SHORT_SESSIONS = {
     "group.min.session.timeout.ms": 3000,
     "group.streams.min.session.timeout.ms": 3000,
-    "group.streams.session.timeout.ms": 3000,
+    "group.streams.session.timeout.ms": outlasting(3000),
     "group.streams.min.heartbeat.interval.ms": 300,
     "group.streams.heartbeat.interval.ms": 300,
     "group.streams.assignment.interval.ms": 0,

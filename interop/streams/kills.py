@@ -13,7 +13,7 @@ from harness.environment import IS_LONG
 from harness.expectations import expect
 from harness.node import Node
 from harness.topics import command
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, outlasting
 from streams.brokers import SHORT_SESSIONS
 from streams.programs import Instance, example
 from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, WORDS_PER_LINE, WordCount, final_results
@@ -21,9 +21,10 @@ from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, WORDS_PER_LINE, WordCoun
 RANDOM_FAILURES = 20
 TICK_SECONDS, LINES_PER_TICK, MAX_LAG_LINES = (0.05, 8, 300) if IS_LONG else (0.15, 4, 100)
 # A dead or paused broker loses its partitions after three seconds.
-FAST_FAILOVER = {"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 300,
-                 "replica.lag.time.max.ms": 3000}
-SETTINGS = EXACTLY_ONCE | SHORT_TIMEOUTS | {"request.timeout.ms": 3000, "repartition.purge.interval.ms": 1000}
+FAST_FAILOVER = {"broker.session.timeout.ms": outlasting(3000), "broker.heartbeat.interval.ms": 300,
+                 "replica.lag.time.max.ms": outlasting(3000)}
+SETTINGS = EXACTLY_ONCE | SHORT_TIMEOUTS | {"request.timeout.ms": outlasting(3000),
+                                            "repartition.purge.interval.ms": 1000}
 
 
 class Failures:

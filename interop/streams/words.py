@@ -12,7 +12,7 @@ import confluent_kafka
 from harness.cluster import Cluster
 from harness.expectations import expect
 from harness.topics import Reader, command
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 from streams.brokers import PARTITIONS, create_topics, topic_reader
 from streams.programs import Instance
 
@@ -21,7 +21,8 @@ WORDS_PER_LINE = 5
 TIMESTAMP_MS = int(time.time() * 1000)
 EXACTLY_ONCE = {"processing.guarantee": "exactly_once_v2"}
 # For a group with `brokers.SHORT_SESSIONS`. Only a classic group takes its timeouts from the client.
-SHORT_TIMEOUTS = {"transaction.timeout.ms": 3000, "session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
+SHORT_TIMEOUTS = {"transaction.timeout.ms": outlasting(3000), "session.timeout.ms": outlasting(3000),
+                  "heartbeat.interval.ms": 300}
 
 Results = dict[bytes, list[int]]
 

@@ -5,10 +5,11 @@ from pathlib import Path
 
 from harness.environment import VLTAVA
 from harness.server import Server, write_properties
+from harness.waiting import outlasting
 
 QUICK: dict[str, object] = {
     "table.commit.interval.ms": 1000,
-    "session.timeout.ms": 3000,
+    "session.timeout.ms": outlasting(3000),
     "maintenance.interval.ms": 500,
     "merge.min.files": 3,
 }
