@@ -70,7 +70,7 @@ pub use journal::{JournalFlush, JournalRound, sync_through_journal};
 pub use log::{
     Append, AppendInfo, Checked, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, Gaps,
     Isolation, Log, LogMemory, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued,
-    ReadResult, Removal, Truncated, Verified,
+    ReadBuffer, ReadResult, Removal, Truncated, Verified,
 };
 pub use log::{CleanerPosition, Deletion, LocalSegment, Prefix, StartState, StreamCleaner, Tiering};
 pub use log::{FloodedTopic, ProducerPressure};

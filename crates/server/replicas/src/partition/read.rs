@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use runtime::FileSlice;
-use storage::{ReadResult, StorageError, Verified};
+use storage::{ReadBuffer, ReadResult, StorageError, Verified};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use super::{Partition, ReadData, ReadError};
@@ -51,23 +51,30 @@ pub struct Read {
 impl Partition {
     /// Reads from an offset up to what the reader may see.
     pub fn read(&self, request: &ReadRequest) -> Result<Read, ReadError> {
+        self.read_into(request, &mut ReadBuffer::default())
+    }
+
+    /// Like [`Partition::read`], for the partitions of a fetch, which share `buffer`.
+    pub fn read_into(&self, request: &ReadRequest, buffer: &mut ReadBuffer) -> Result<Read, ReadError> {
         match self.check_readable(request.current_leader_epoch)? {
             true => self.check_divergence(request.offset, request.last_fetched_epoch)?,
             false if request.allows_follower => {}
             false => return Err(ErrorCode::NotLeaderOrFollower.into()),
         }
-        self.read_from_source(request)
+        self.read_from_source(request, buffer)
     }
 
     /// Reads up to the log end for a follower whose position [`Partition::follower_fetched`] has checked.
+    /// The partitions of a fetch share `buffer`.
     pub fn read_for_follower(
         &self,
         epoch: LeaderEpoch,
         offset: Offset,
         max_bytes: u32,
         at_least_one: bool,
+        buffer: &mut ReadBuffer,
     ) -> Result<Read, ReadError> {
-        let read = self.read_log(offset, max_bytes, at_least_one, storage::Isolation::LogEnd);
+        let read = self.read_log(offset, max_bytes, at_least_one, storage::Isolation::LogEnd, buffer);
         // Checked after the read, so that the offsets are those of this epoch.
         self.check_leader(epoch)?;
         if read.is_err() && (self.log_start()..self.local_start()).contains(&offset) {
@@ -86,12 +93,17 @@ impl Partition {
     }
 
     /// Reads from the disk for a consumer. `offset` can be after the request's, behind a gap.
-    pub(super) fn read_local(&self, offset: Offset, request: &ReadRequest) -> Result<Read, StorageError> {
+    pub(super) fn read_local(
+        &self,
+        offset: Offset,
+        request: &ReadRequest,
+        buffer: &mut ReadBuffer,
+    ) -> Result<Read, StorageError> {
         let is_committed = request.isolation == Isolation::Committed;
         let isolation = if is_committed { storage::Isolation::LastStable } else { storage::Isolation::HighWatermark };
         let read = match request.is_estimate {
             true => self.log.measure(offset, request.max_bytes, request.at_least_one, isolation)?,
-            false => self.read_log(offset, request.max_bytes, request.at_least_one, isolation)?,
+            false => self.read_log(offset, request.max_bytes, request.at_least_one, isolation, buffer)?,
         };
         let readable_end = if is_committed { read.last_stable_offset } else { read.high_watermark };
         Ok(Read {
@@ -113,9 +125,10 @@ impl Partition {
         max_bytes: u32,
         at_least_one: bool,
         isolation: storage::Isolation,
+        buffer: &mut ReadBuffer,
     ) -> Result<ReadResult, StorageError> {
-        let read = || {
-            let read = self.log.read(offset, max_bytes, at_least_one, isolation);
+        let mut read = || {
+            let read = self.log.read_into(offset, max_bytes, at_least_one, isolation, buffer);
             if let Some(offset) = self.log.take_passed_gap() {
                 self.note_inherited_gap(offset);
             }

@@ -124,8 +124,7 @@ impl Log {
             return Ok(());
         }
 
-        let cached = self.copy_for_tail_cache(open);
-        if let Err(error) = self.write_to_segment(open, cached.as_ref(), options) {
+        if let Err(error) = self.write_to_segment(open, options) {
             for batch in open.queue.batches() {
                 self.note_refused_batch(&batch.header, &error);
             }
@@ -135,7 +134,7 @@ impl Log {
 
         // From here on the batches are part of the log, even if a file beside the segment fails.
         let result = self.update_epochs_and_aborts(open);
-        self.publish_written(open, cached, options);
+        self.publish_written(open, options);
         match &result {
             Ok(()) => open.queue.succeed(),
             Err(error) => drop(open.queue.fail(error.clone())),
@@ -143,42 +142,21 @@ impl Log {
         result
     }
 
-    /// The queued batches in one piece, if they are small and readers follow the log end.
-    fn copy_for_tail_cache(&self, open: &OpenLog) -> Option<Bytes> {
+    /// Counts a write of this length. Its bytes go into the tail cache if it is small and readers follow the log end.
+    fn should_cache(&self, length: u64) -> bool {
         // A race with a reader that raises the count costs at most a read of the file.
-        let writes_left = self.writes_to_cache.load(Ordering::Relaxed).checked_sub(1)?;
+        let Some(writes_left) = self.writes_to_cache.load(Ordering::Relaxed).checked_sub(1) else { return false };
         self.writes_to_cache.store(writes_left, Ordering::Relaxed);
-
-        let length = open.next_position() - open.active.size;
-        if length > MAX_CACHED_WRITE {
-            return None;
-        }
-        let mut bytes = Vec::with_capacity(length as usize);
-        for batch in open.queue.batches() {
-            let [header, body] = batch.pieces();
-            bytes.extend_from_slice(header);
-            bytes.extend_from_slice(body);
-        }
-        Some(bytes.into())
+        length <= MAX_CACHED_WRITE
     }
 
-    fn write_to_segment(
-        &self,
-        open: &mut OpenLog,
-        cached: Option<&Bytes>,
-        options: &LogOptions,
-    ) -> Result<(), StorageError> {
+    fn write_to_segment(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
         let start = open.active.size;
         let end = open.next_position();
         let began = self.clock.monotonic();
         let zeros = self.make_headroom(&mut open.active, end, began, options)?;
 
-        let file = &open.active.file;
-        let written = match cached {
-            Some(bytes) if zeros == 0 => file.write_all_at(&[IoSlice::new(bytes)], start),
-            _ => write_batches(file, open.queue.batches(), zeros, start),
-        };
-        if let Err(error) = written {
+        if let Err(error) = write_batches(&open.active.file, open.queue.batches(), zeros, start) {
             return Err(self.truncate_failed_write(open, error));
         }
 
@@ -234,7 +212,7 @@ impl Log {
     }
 
     /// Indexes the batches that were just written, and shows them to readers.
-    fn publish_written(&self, open: &mut OpenLog, cached: Option<Bytes>, options: &LogOptions) {
+    fn publish_written(&self, open: &mut OpenLog, options: &LogOptions) {
         let batches = open.queue.batches();
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
         let active = &mut open.active;
@@ -254,6 +232,7 @@ impl Log {
         let (index_entries, index_memory) = active.segment.index_batches(positions, options.index_interval_bytes);
         active.index_entries = index_entries;
 
+        let cached: &[PendingBatch] = if self.should_cache(end.position - start.position) { batches } else { &[] };
         let segment_count = self.publish(|state, transactions| {
             debug_assert!(first.header.base_offset() >= state.end.offset, "an append overlaps the log");
             debug_assert!(state.end.place.is_none_or(|place| place == start), "an append is not at the log end");
@@ -268,7 +247,8 @@ impl Log {
             active.segment.set_size(end.position);
             state.end = Mark { offset: end_offset, place: Some(end) };
             state.last_append = Some(BatchEnd { place: end, batch: BatchId::of(&last.header) });
-            state.tail.push((end_offset, end.position), cached, state.high_watermark.offset, &options.memory);
+            let pieces = cached.iter().flat_map(PendingBatch::pieces);
+            state.tail.push((end_offset, end.position), pieces, state.high_watermark.offset, &options.memory);
             state.segments.len()
         });
         Counted::update(&mut open.counted, &options.memory, &open.producers, index_memory, segment_count);

@@ -14,6 +14,7 @@ use types::Offset;
 
 use super::Log;
 use super::header_check::Span;
+use super::read_buffer::ReadBuffer;
 use super::state::{LogState, Mark};
 use super::tail::Tail;
 use crate::error::StorageError;
@@ -116,7 +117,19 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<ReadResult, StorageError> {
-        self.read_slice(from, max_bytes, min_one_batch, isolation, true)
+        self.read_into(from, max_bytes, min_one_batch, isolation, &mut ReadBuffer::default())
+    }
+
+    /// Like [`Log::read`], for one of many reads. Bytes from the tail cache are copied into the buffer that they share.
+    pub fn read_into(
+        &self,
+        from: Offset,
+        max_bytes: u32,
+        min_one_batch: bool,
+        isolation: Isolation,
+        buffer: &mut ReadBuffer,
+    ) -> Result<ReadResult, StorageError> {
+        self.read_slice(from, max_bytes, min_one_batch, isolation, Some(buffer))
     }
 
     /// Like [`Log::read`], but the batch headers are not checked. The result is only good for its size, which a delayed
@@ -128,9 +141,10 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<ReadResult, StorageError> {
-        self.read_slice(from, max_bytes, min_one_batch, isolation, false)
+        self.read_slice(from, max_bytes, min_one_batch, isolation, None)
     }
 
+    /// Without a buffer, only the size matters: nothing is copied or checked.
     #[inline]
     fn read_slice(
         &self,
@@ -138,8 +152,9 @@ impl Log {
         max_bytes: u32,
         min_one_batch: bool,
         isolation: Isolation,
-        checks_headers: bool,
+        buffer: Option<&mut ReadBuffer>,
     ) -> Result<ReadResult, StorageError> {
+        let checks_headers = buffer.is_some();
         let (result, limit, rest) = self.state.peek(|state| {
             if from < state.log_start || from > state.end.offset || (self.is_tiered() && from < state.local_start()) {
                 let (log_start, log_end) = (state.log_start, state.end.offset);
@@ -164,7 +179,7 @@ impl Log {
             let rest = if is_full {
                 ControlFlow::Break(None)
             } else {
-                self.read_tail(state, from, limit, max_bytes, isolation)
+                self.read_tail(state, from, limit, max_bytes, isolation, buffer)
             };
             Ok((result, limit, rest))
         })?;
@@ -241,6 +256,7 @@ impl Log {
         limit: Mark,
         max_bytes: u32,
         isolation: Isolation,
+        buffer: Option<&mut ReadBuffer>,
     ) -> ControlFlow<Option<FileSlice>, Box<LogState>> {
         if from >= limit.offset {
             self.note_tail_reader();
@@ -256,11 +272,15 @@ impl Log {
                 return None;
             }
             let file = active.file_if_ready((isolation == Isolation::LastStable).then_some(from))?;
-            let bytes = state.tail.bytes_between(position, end.position);
+            let cached = state.tail.find(position, end.position);
             // The search checks bytes of the file for corruption. Replication of new records goes without that: they
             // were just written, and the follower checks them.
             let is_new = from >= state.high_watermark.offset && from >= self.recovery_point();
-            (bytes.is_some() || is_new).then_some(FileSlice { file, position, length, bytes })
+            if cached.is_none() && !is_new {
+                return None;
+            }
+            let bytes = cached.zip(buffer).map(|(range, buffer)| state.tail.copy(range, buffer));
+            Some(FileSlice { file, position, length, bytes })
         });
         match slice {
             Some(_) => ControlFlow::Break(slice),

@@ -1,11 +1,15 @@
 //! The tail cache: where the last writes to the active segment ended, and their bytes while readers follow the log.
+//!
+//! The bytes are in a ring buffer, so a write allocates nothing. Readers get copies, so a slow one retains no part of it.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use types::Offset;
 
 use super::memory::{LogMemory, TailLease};
+use super::read_buffer::ReadBuffer;
 
 /// Larger writes and reads use the file alone: `sendfile` costs less than their copies.
 pub(super) const MAX_CACHED_WRITE: u64 = 16 * 1024;
@@ -25,54 +29,88 @@ const COMMITTED_WRITES: usize = 4;
 struct Write {
     end_offset: Offset,
     end_position: u64,
-    bytes: Option<Bytes>,
+    /// Its length if the ring buffer has it, and otherwise 0.
+    cached_bytes: usize,
 }
 
 /// The last writes to the active segment, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     writes: VecDeque<Write>,
-    cached_bytes: usize,
+    /// The cached writes, one after the other. The limit applies to the capacity.
+    ring: VecDeque<u8>,
     lease: Option<TailLease>,
 }
 
 impl Tail {
     /// A tail that knows only the position of this offset.
     pub(super) fn at(end_offset: Offset, end_position: u64) -> Tail {
-        Tail { writes: [Write { end_offset, end_position, bytes: None }].into(), ..Tail::default() }
+        Tail { writes: [Write { end_offset, end_position, cached_bytes: 0 }].into(), ..Tail::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// Adds a write that ends at this offset and position.
-    pub(super) fn push(
+    /// Adds a write that ends at this offset and position. `pieces` are all of its bytes, or none.
+    pub(super) fn push<'p>(
         &mut self,
         end: (Offset, u64),
-        bytes: Option<Bytes>,
+        pieces: impl Iterator<Item = &'p [u8]> + Clone,
         high_watermark: Offset,
         memory: &LogMemory,
     ) {
         while self.writes.len() >= MAX_WRITES
             || self.writes.len() >= MIN_WRITES && self.writes[COMMITTED_WRITES].end_offset <= high_watermark
         {
-            self.cached_bytes -= self.writes.pop_front().and_then(|it| it.bytes).map_or(0, |it| it.len());
+            let evicted = self.writes.pop_front().map_or(0, |it| it.cached_bytes);
+            self.ring.drain(..evicted);
         }
-        self.cached_bytes += bytes.as_ref().map_or(0, Bytes::len);
-        self.writes.push_back(Write { end_offset: end.0, end_position: end.1, bytes });
-        if self.cached_bytes == 0 {
+
+        let length = pieces.clone().map(<[u8]>::len).sum();
+        let cached_bytes = if self.reserve(length, memory) {
+            pieces.for_each(|piece| self.ring.extend(piece));
+            length
+        } else {
+            0
+        };
+        self.writes.push_back(Write { end_offset: end.0, end_position: end.1, cached_bytes });
+        debug_assert!(self.ring.capacity() <= self.limit(), "the tail cache holds memory that is not counted");
+    }
+
+    /// Grows the ring buffer or evicts its oldest writes until `length` more bytes fit. False if they exceed the limit.
+    fn reserve(&mut self, length: usize, memory: &LogMemory) -> bool {
+        let wanted = self.ring.len() + length;
+        if wanted == 0 {
+            self.ring = VecDeque::new();
             self.lease = None;
-        } else if self.cached_bytes > FREE_BYTES && self.lease.is_none() {
+            return true;
+        }
+        if wanted > FREE_BYTES && self.lease.is_none() {
             self.lease = memory.lease_tail();
         }
-        let limit = if self.lease.is_some() { LEASED_BYTES } else { FREE_BYTES };
+        let limit = self.limit();
+        if length > limit {
+            return false;
+        }
+
         for write in &mut self.writes {
-            if self.cached_bytes <= limit {
+            if self.ring.len() + length <= limit {
                 break;
             }
-            self.cached_bytes -= write.bytes.take().map_or(0, |it| it.len());
+            self.ring.drain(..std::mem::take(&mut write.cached_bytes));
         }
+
+        let needed = self.ring.len() + length;
+        if needed > self.ring.capacity() {
+            // The growth that `extend` chooses could exceed the limit.
+            self.ring.reserve_exact(needed.next_power_of_two().min(limit) - self.ring.len());
+        }
+        true
+    }
+
+    fn limit(&self) -> usize {
+        if self.lease.is_some() { LEASED_BYTES } else { FREE_BYTES }
     }
 
     /// The position of an offset at which a remembered write ended.
@@ -80,18 +118,23 @@ impl Tail {
         self.writes.iter().rfind(|it| it.end_offset == offset).map(|it| it.end_position)
     }
 
-    /// The bytes between two positions, if they are whole writes and all cached.
-    pub(super) fn bytes_between(&self, start: u64, end: u64) -> Option<Bytes> {
+    /// Where the ring buffer has the bytes between two positions, if they are whole writes and all cached.
+    pub(super) fn find(&self, start: u64, end: u64) -> Option<Range<usize>> {
         let length = Some(end - start).filter(|&length| length <= MAX_CACHED_WRITE)? as usize;
-        let index_of = |position| self.writes.iter().rposition(|it| it.end_position == position);
-        let (first, last) = (index_of(start)? + 1, index_of(end)?);
-        if first == last {
-            return self.writes[last].bytes.clone();
-        }
-        let mut joined = Vec::with_capacity(length);
-        for write in self.writes.range(first..=last) {
-            joined.extend_from_slice(write.bytes.as_ref()?);
-        }
-        Some(joined.into())
+        let ring_index = |position| {
+            let last = self.writes.iter().rposition(|it| it.end_position == position)?;
+            Some(self.writes.range(..=last).map(|it| it.cached_bytes).sum::<usize>())
+        };
+        let range = ring_index(start)?..ring_index(end)?;
+        (range.len() == length).then_some(range)
+    }
+
+    /// Copies a range that [`Tail::find`] has returned.
+    pub(super) fn copy(&self, range: Range<usize>, buffer: &mut ReadBuffer) -> Bytes {
+        let (older, newer) = self.ring.as_slices();
+        let wrap = older.len();
+        let first = &older[range.start.min(wrap)..range.end.min(wrap)];
+        let second = &newer[range.start.saturating_sub(wrap)..range.end.saturating_sub(wrap)];
+        buffer.join(first, second)
     }
 }

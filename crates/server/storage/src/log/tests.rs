@@ -1,5 +1,6 @@
 //! What a log promises, one promise a test; the bench they all work on is here.
 
+mod allocations;
 mod appends;
 mod beside;
 mod changes;

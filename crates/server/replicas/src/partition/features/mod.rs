@@ -17,6 +17,7 @@ pub use tiered::{RemoteRead, RemoteReads, Tier, TierRules, Tiered};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
+use storage::ReadBuffer;
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::{AppendError, Found, Partition, Read, ReadError, ReadRequest};
@@ -98,11 +99,11 @@ impl Partition {
 
     /// Reads for a consumer, from the disk or from the store.
     #[inline]
-    pub(super) fn read_from_source(&self, request: &ReadRequest) -> Result<Read, ReadError> {
+    pub(super) fn read_from_source(&self, request: &ReadRequest, buffer: &mut ReadBuffer) -> Result<Read, ReadError> {
         if self.log.is_tiered() {
             return Ok(Tiered::of(self).read(request)?);
         }
-        Ok(self.read_local(request.offset, request).inspect_err(|error| self.note_damage(error))?)
+        Ok(self.read_local(request.offset, request, buffer).inspect_err(|error| self.note_damage(error))?)
     }
 
     /// The first record that is not older than a timestamp, or with `None` the record with the highest timestamp.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use config::{RemoteOptions, TopicOptions};
 use parking_lot::Mutex;
-use storage::{Deletion, LogDirectory, StartState, Tiering};
+use storage::{Deletion, LogDirectory, ReadBuffer, StartState, Tiering};
 use tasks::BoxFuture;
 use tiering::{Chain, PartitionId};
 use tokio::sync::Notify;
@@ -180,7 +180,7 @@ impl<'p> Tiered<'p> {
             }
         }
         if !self.is_remote(offset) {
-            let read = self.0.read_local(offset, request);
+            let read = self.0.read_local(offset, request, &mut ReadBuffer::default());
             // The segment may have left the disk during the read. That wakes the waiters.
             if !self.is_remote(offset) {
                 return read.inspect_err(|error| self.0.note_damage(error)).map_err(|error| error.code());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use replicas::fetch_sessions::{Access, ConsumerPartitions, ConsumerTopic, Offsets, SlotKey, Wanted};
 use replicas::partition::{Isolation, Partition, Read, ReadRequest};
+use storage::ReadBuffer;
 use types::{ErrorCode, Offset};
 
 use super::read_replica;
@@ -29,6 +30,7 @@ pub(super) struct Pass {
 
 pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitions, purpose: Purpose) -> Pass {
     let mut pass = Pass { is_urgent: partitions.is_empty(), ..Pass::default() };
+    let mut buffer = ReadBuffer::default();
 
     partitions.retain_active(|key, topic, slot, waiter| {
         let mut may_redirect = false;
@@ -40,7 +42,7 @@ pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPa
                     slot.watch = Some(partition.watch(waiter, key));
                 }
                 may_redirect = !fetch.rack.is_empty() && partition.is_leader();
-                read_partition(fetch, &partition, &slot.wanted, pass.bytes, purpose)
+                read_partition(fetch, &partition, &slot.wanted, pass.bytes, purpose, &mut buffer)
             }
         };
 
@@ -79,6 +81,7 @@ fn read_partition(
     wanted: &Wanted,
     response_bytes: usize,
     purpose: Purpose,
+    buffer: &mut ReadBuffer,
 ) -> PartitionResult {
     let preferred_replica = read_replica::preferred(fetch.context, &fetch.rack, partition, wanted.fetch_offset);
     let exceeds_remote_limit = response_bytes >= MAX_REMOTE_BYTES && partition.is_remote(wanted.fetch_offset);
@@ -98,7 +101,7 @@ fn read_partition(
         current_leader_epoch: wanted.current_leader_epoch,
         last_fetched_epoch: wanted.last_fetched_epoch,
     };
-    let read = partition.read(&request).map(|read| Read { preferred_replica, ..read });
+    let read = partition.read_into(&request, buffer).map(|read| Read { preferred_replica, ..read });
     PartitionResult::of(read, Some(&**partition))
 }
 

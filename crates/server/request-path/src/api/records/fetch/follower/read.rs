@@ -5,6 +5,7 @@ use std::time::Duration;
 use broker_state::node::Node;
 use replicas::fetch_sessions::Slot;
 use replicas::partition::{Diskless, Partition, Read, ReadError};
+use storage::ReadBuffer;
 use types::{ErrorCode, NodeId};
 
 use super::session::ReplicaFetch;
@@ -38,6 +39,7 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
         max_bytes: fetch.max_bytes,
         download_bytes: fetch.download_bytes,
         throttled_bytes: 0,
+        buffer: ReadBuffer::default(),
         pass: Pass::default(),
     };
     results.clear();
@@ -56,7 +58,7 @@ pub(super) fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
     partition.is_throttled_as_leader() && partition.as_leader(|leader| leader.awaits(follower)) == Some(false)
 }
 
-/// The limits that the partitions of one read share.
+/// The limits and the buffer that the partitions of one read share.
 struct Reader<'n> {
     node: &'n Node,
     follower: NodeId,
@@ -65,6 +67,7 @@ struct Reader<'n> {
     download_bytes: Option<u32>,
     /// The bytes that the leader throttle has let pass.
     throttled_bytes: usize,
+    buffer: ReadBuffer,
     pass: Pass,
 }
 
@@ -90,7 +93,8 @@ impl Reader<'_> {
         let max_bytes = if may_read { remaining.min(slot.wanted.max_bytes.max(0) as u32) } else { 0 };
         let at_least_one = may_read && self.pass.bytes == 0;
 
-        let read = partition.read_for_follower(slot.wanted.current_leader_epoch, offset, max_bytes, at_least_one)?;
+        let epoch = slot.wanted.current_leader_epoch;
+        let read = partition.read_for_follower(epoch, offset, max_bytes, at_least_one, &mut self.buffer)?;
         if is_throttled && let Some(data) = &read.data {
             self.throttled_bytes += data.length() as usize;
         }
