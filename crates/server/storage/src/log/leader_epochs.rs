@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use parking_lot::RwLockUpgradableReadGuard;
 use types::{LeaderEpoch, Offset};
 
 use super::{Log, recovery};
@@ -131,16 +132,25 @@ impl Log {
 
     /// Writes the epochs' file where it does not have them; where it has, syncs it if that was not done and is asked for.
     pub(super) fn write_epochs(&self, durably: bool) -> Result<(), StorageError> {
-        let mut slot = self.epochs.write();
-        let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &mut *slot else { return Ok(()) };
-        if *changed {
+        // This keeps out changes, but not readers: a fetch needs the epochs on a worker, and must not wait for this fsync.
+        let slot = self.epochs.upgradable_read();
+        let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &*slot else { return Ok(()) };
+        let is_synced = if *changed {
             // Recovery cannot rebuild the epochs of remote records from the batches.
             let durably = durably || self.log_start_offset() < self.local_start_offset();
             runtime::Disk::block_in_place(|| self.home.write(names::EPOCHS, &epochs.encode(), durably))?;
-            (*changed, *unsynced) = (false, !durably);
+            durably
         } else if durably && *unsynced {
             self.home.sync_file(names::EPOCHS)?;
-            *unsynced = false;
+            true
+        } else {
+            return Ok(());
+        };
+
+        let mut slot = RwLockUpgradableReadGuard::upgrade(slot);
+        if let EpochsOnDemand::Loaded { changed, unsynced, .. } = &mut *slot {
+            *changed = false;
+            *unsynced = !is_synced;
         }
         Ok(())
     }

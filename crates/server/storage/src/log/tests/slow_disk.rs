@@ -74,6 +74,17 @@ fn append_does_not_wait_for_the_index_writes_of_a_checkpoint() {
 }
 
 #[test]
+fn fetch_does_not_wait_for_the_leader_epochs_that_a_checkpoint_writes() {
+    let (simulated, bench) = filled();
+    bench.log().begin_epoch(1).unwrap();
+    simulated.hold_writes_to("leader-epoch-checkpoint");
+
+    let checkpoint = |log: &Log| _ = Disk::block_in_place(|| log.checkpoint()).unwrap();
+    let fetch = |log: &Log| assert!(log.read(3, 500, true, Isolation::LogEnd).unwrap().slice.is_some());
+    assert!(runs_beside(&simulated, &bench, checkpoint, fetch));
+}
+
+#[test]
 fn repeated_slow_writes_mark_all_logs_of_the_directory() {
     let (simulated, bench) = filled();
     let directory = bench.directory.as_ref().unwrap();
