@@ -107,6 +107,10 @@ impl Log {
 
     /// Checks what [`Log::read_verified`] would read, and keeps no records.
     pub fn check_batches(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Checked, StorageError> {
+        // The open segment stays readable, so the scan would go on for minutes and keep its disk space in use.
+        if self.is_deleted() {
+            return Err(StorageError::Deleted { partition: self.home.partition.to_string() });
+        }
         self.walk(range, max_bytes, gaps, None).map(|read| read.verified)
     }
 

@@ -62,3 +62,14 @@ fn segment_that_is_removed_from_a_running_log_is_corruption_and_no_failure_of_th
         assert_eq!(bench.directory.as_ref().unwrap().failure().is_some(), is_directory_gone);
     }
 }
+
+#[test]
+fn scan_ends_when_its_log_is_deleted() {
+    let bench = Bench::new(unverified());
+    bench.append(2, 10);
+    let check = || bench.log().check_batches(0..2, 1000, Gaps::Allowed);
+    assert_eq!(check().unwrap().next_offset, 2);
+
+    assert!(bench.log().delete().unwrap().is_some());
+    assert!(matches!(check(), Err(StorageError::Deleted { .. })));
+}
