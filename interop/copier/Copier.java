@@ -36,6 +36,7 @@ public class Copier implements Runnable {
     static final int RECORDS = 3_000;
     static final int RECORDS_OF_A_TRANSACTION = 20;
     static final int SECONDS = 400;
+    static final String POSITION_RACE = "Cannot set a new position without a valid current position";
 
     static String servers;
     static boolean failed;
@@ -79,7 +80,7 @@ public class Copier implements Runnable {
             consumer.subscribe(List.of(INPUT));
             producer = transactional();
             while (!copied.equals(ends)) {
-                ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(100));
+                ConsumerRecords<String, String> records = poll(consumer);
                 if (!records.isEmpty()) {
                     copy(consumer, records);
                 }
@@ -87,6 +88,24 @@ public class Copier implements Runnable {
             producer.close();
         } catch (RuntimeException thrown) {
             error = thrown;
+        }
+    }
+
+    /**
+     * Tolerates a race inside Kafka 4.4.0's consumer of the consumer protocol, which any broker's restart can trigger. After a change of the
+     * leader epoch, its background thread starts to validate a position while `poll` is collecting that partition's buffered records.
+     */
+    private ConsumerRecords<String, String> poll(Consumer<String, String> consumer) {
+        try {
+            return consumer.poll(Duration.ofMillis(100));
+        } catch (IllegalStateException thrown) {
+            if (!POSITION_RACE.equals(thrown.getMessage())) {
+                throw thrown;
+            }
+            say("again: " + protocol + " after " + thrown);
+            // The failed call may have advanced the positions of other partitions.
+            goBack(consumer);
+            return ConsumerRecords.empty();
         }
     }
 
@@ -146,7 +165,7 @@ public class Copier implements Runnable {
             return;
         }
         if (error != null) {
-            step(name, ends, copied + ", and then " + error + " at " + Arrays.toString(error.getStackTrace()));
+            step(protocol + ": exception", "none", error + " at " + Arrays.toString(error.getStackTrace()) + " after copying " + copied);
             return;
         }
         step(name, ends, copied);

@@ -42,6 +42,7 @@ def test_topic_is_copied_exactly_once(folder, checks):
                     time.sleep(random.random() / 20)
             with node.served_by(AGAINST, signal.SIGTERM):
                 follow(copier, math.inf, checks)
-                assert copier.wait() == 0
+                exit_code = copier.wait()
+                assert exit_code == 0
         finally:
             copier.kill()
