@@ -1,4 +1,5 @@
-//! A log's state as its readers see it. The lock is held while a few offsets move, and never across I/O.
+//! A log's state as its readers see it. The lock is held while a few offsets move or a small write is copied to or from
+//! the tail cache, and never across I/O.
 //!
 //! An `ArcSwap` would need no lock, but would visit a slot of every thread of the process at each append.
 

@@ -279,7 +279,7 @@ impl Log {
             if cached.is_none() && !is_new {
                 return None;
             }
-            let bytes = cached.zip(buffer).map(|(range, buffer)| state.tail.copy(range, buffer));
+            let bytes = cached.zip(buffer).and_then(|(range, buffer)| state.tail.copy(range, buffer));
             Some(FileSlice { file, position, length, bytes })
         });
         match slice {

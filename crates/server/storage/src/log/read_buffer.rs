@@ -6,25 +6,44 @@ use bytes::{Bytes, BytesMut};
 const MAX_CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Lets many reads share a few allocations. A chunk is freed when the buffer and all bytes from it are dropped.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ReadBuffer {
     /// The unused part of the last chunk.
     chunk: BytesMut,
     copied_bytes: usize,
+    limit: usize,
+}
+
+impl Default for ReadBuffer {
+    /// A buffer without a limit, for a single read.
+    fn default() -> ReadBuffer {
+        ReadBuffer::with_limit(usize::MAX)
+    }
 }
 
 impl ReadBuffer {
-    /// Copies two slices into one piece.
-    pub(super) fn join(&mut self, first: &[u8], second: &[u8]) -> Bytes {
+    /// A buffer that copies at most `limit` bytes. Further reads return only their place in the file.
+    pub fn with_limit(limit: usize) -> ReadBuffer {
+        ReadBuffer { chunk: BytesMut::new(), copied_bytes: 0, limit }
+    }
+
+    /// Copies two slices into one piece, unless that would exceed the limit.
+    pub(super) fn join(&mut self, first: &[u8], second: &[u8]) -> Option<Bytes> {
         let length = first.len() + second.len();
+        let remaining = self.limit - self.copied_bytes;
+        if length > remaining {
+            return None;
+        }
+
         if self.chunk.capacity() < length {
             // Each chunk doubles the total, and a single read takes only what it needs.
-            self.chunk = BytesMut::with_capacity(length.max(self.copied_bytes.min(MAX_CHUNK_BYTES)));
+            let doubling = self.copied_bytes.min(MAX_CHUNK_BYTES).min(remaining);
+            self.chunk = BytesMut::with_capacity(length.max(doubling));
         }
         self.copied_bytes += length;
 
         self.chunk.extend_from_slice(first);
         self.chunk.extend_from_slice(second);
-        self.chunk.split().freeze()
+        Some(self.chunk.split().freeze())
     }
 }

@@ -129,8 +129,8 @@ impl Tail {
         (range.len() == length).then_some(range)
     }
 
-    /// Copies a range that [`Tail::find`] has returned.
-    pub(super) fn copy(&self, range: Range<usize>, buffer: &mut ReadBuffer) -> Bytes {
+    /// Copies a range that [`Tail::find`] has returned, if the buffer has room for it.
+    pub(super) fn copy(&self, range: Range<usize>, buffer: &mut ReadBuffer) -> Option<Bytes> {
         let (older, newer) = self.ring.as_slices();
         let wrap = older.len();
         let first = &older[range.start.min(wrap)..range.end.min(wrap)];

@@ -101,7 +101,7 @@ impl Partition {
     #[inline]
     pub(super) fn read_from_source(&self, request: &ReadRequest, buffer: &mut ReadBuffer) -> Result<Read, ReadError> {
         if self.log.is_tiered() {
-            return Ok(Tiered::of(self).read(request)?);
+            return Ok(Tiered::of(self).read(request, buffer)?);
         }
         Ok(self.read_local(request.offset, request, buffer).inspect_err(|error| self.note_damage(error))?)
     }

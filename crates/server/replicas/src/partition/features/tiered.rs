@@ -170,7 +170,7 @@ impl<'p> Tiered<'p> {
     }
 
     /// Reads from the disk or from the store.
-    pub(super) fn read(self, request: &ReadRequest) -> Result<Read, ErrorCode> {
+    pub(super) fn read(self, request: &ReadRequest, buffer: &mut ReadBuffer) -> Result<Read, ErrorCode> {
         let mut offset = request.offset;
         if self.is_remote(offset) {
             match self.remote_reads()?.read(self.0, request)? {
@@ -180,7 +180,7 @@ impl<'p> Tiered<'p> {
             }
         }
         if !self.is_remote(offset) {
-            let read = self.0.read_local(offset, request, &mut ReadBuffer::default());
+            let read = self.0.read_local(offset, request, buffer);
             // The segment may have left the disk during the read. That wakes the waiters.
             if !self.is_remote(offset) {
                 return read.inspect_err(|error| self.0.note_damage(error)).map_err(|error| error.code());

@@ -120,3 +120,18 @@ fn reads_of_one_fetch_share_their_allocations() {
         }
     }
 }
+
+#[test]
+fn reads_beyond_the_buffers_limit_come_from_the_file() {
+    let bench = followed_log(0);
+    bench.append(1, 100);
+    let batch = bench.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
+
+    let mut buffer = ReadBuffer::with_limit(3 * batch.len() + 1);
+    for number in 0..5 {
+        let read = bench.log().read_into(0, u32::MAX, true, Isolation::LogEnd, &mut buffer);
+        let slice = read.unwrap().slice.unwrap();
+        assert_eq!(slice.bytes.is_some(), number < 3, "read {number}");
+        assert_eq!(slice.read().unwrap(), batch);
+    }
+}

@@ -12,6 +12,11 @@ use wire::{FetchResponse, Records};
 /// Slices up to this size are copied: one write for the whole response costs less than one `sendfile` for each.
 const MAX_COPIED_BYTES: u32 = 16 * 1024;
 
+/// How many bytes of records one response may hold in memory. The rest is sent from the files.
+pub(super) fn copy_budget(node: &Node) -> usize {
+    node.memory.work.usual().bytes() / 2
+}
+
 /// A response that rejects the whole request.
 pub(super) fn error_response(code: ErrorCode) -> FetchResponse {
     FetchResponse { error_code: code.code(), ..FetchResponse::default() }
@@ -112,7 +117,7 @@ pub(crate) struct Slices {
 
 impl Slices {
     pub(crate) fn of(node: &Node) -> Slices {
-        Slices { deferred: Vec::new(), copy_budget: node.memory.work.usual().bytes() / 2 }
+        Slices { deferred: Vec::new(), copy_budget: copy_budget(node) }
     }
 
     pub(crate) fn records(&mut self, data: Option<ReadData>) -> Result<Records, ErrorCode> {

@@ -10,7 +10,7 @@ use types::{ErrorCode, Offset};
 use super::read_replica;
 use super::session::ConsumerFetch;
 use crate::api::records::fetch::MAX_REMOTE_BYTES;
-use crate::api::records::fetch::response::PartitionResult;
+use crate::api::records::fetch::response::{PartitionResult, copy_budget};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -30,7 +30,7 @@ pub(super) struct Pass {
 
 pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitions, purpose: Purpose) -> Pass {
     let mut pass = Pass { is_urgent: partitions.is_empty(), ..Pass::default() };
-    let mut buffer = ReadBuffer::default();
+    let mut buffer = ReadBuffer::with_limit(copy_budget(&fetch.context.node));
 
     partitions.retain_active(|key, topic, slot, waiter| {
         let mut may_redirect = false;

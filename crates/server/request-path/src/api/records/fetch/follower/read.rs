@@ -9,7 +9,7 @@ use storage::ReadBuffer;
 use types::{ErrorCode, NodeId};
 
 use super::session::ReplicaFetch;
-use crate::api::records::fetch::response::PartitionResult;
+use crate::api::records::fetch::response::{PartitionResult, copy_budget};
 
 /// What one read means for the wait.
 #[derive(Default)]
@@ -39,7 +39,7 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
         max_bytes: fetch.max_bytes,
         download_bytes: fetch.download_bytes,
         throttled_bytes: 0,
-        buffer: ReadBuffer::default(),
+        buffer: ReadBuffer::with_limit(copy_budget(node)),
         pass: Pass::default(),
     };
     results.clear();
