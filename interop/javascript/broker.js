@@ -39,6 +39,9 @@ if (!process.env.BOOTSTRAP) {
 export const PATIENCE = 1_000 * Number(process.env.DEADLINE_SECONDS ?? 120)
 export const LIMIT = { timeout: 2 * PATIENCE }
 
+/** Extends a short timeout by the stalls that .ci/delays/run injects, as harness/waiting.py does. */
+const outlasting = (timeoutMs) => timeoutMs + 4 * Number(process.env.MAX_DELAY_MS ?? 0)
+
 const run = Date.now().toString(36)
 let serial = 0
 
@@ -102,7 +105,13 @@ export const produce = (name, count, { partition = 0, compression = CompressionT
 export const producer = (options = {}) => kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner, ...options })
 
 export const consumer = (groupId) =>
-  kafka.consumer({ groupId, sessionTimeout: 6_000, heartbeatInterval: 500, rebalanceTimeout: 10_000, maxWaitTimeInMs: 100 })
+  kafka.consumer({
+    groupId,
+    sessionTimeout: outlasting(6_000),
+    heartbeatInterval: 500,
+    rebalanceTimeout: outlasting(10_000),
+    maxWaitTimeInMs: 100,
+  })
 
 /** Joins a group and collects what comes: `messages`, and `owned()`, the partitions of the newest assignment. */
 export const join = async (groupId, name) => {

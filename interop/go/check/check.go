@@ -30,6 +30,15 @@ func harnessDeadline() time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
+// Outlasting extends a short timeout by the stalls that .ci/delays/run injects, as harness/waiting.py does.
+func Outlasting(timeout time.Duration) time.Duration {
+	maxDelayMs, err := strconv.Atoi(cmp.Or(os.Getenv("MAX_DELAY_MS"), "0"))
+	if err != nil {
+		panic(fmt.Sprintf("MAX_DELAY_MS must be a number: %v", err))
+	}
+	return timeout + 4*time.Duration(maxDelayMs)*time.Millisecond
+}
+
 var (
 	// Suites that run side by side can start in the same millisecond.
 	run    = fmt.Sprintf("%x-%d", time.Now().UnixMilli(), os.Getpid())

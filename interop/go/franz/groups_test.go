@@ -38,7 +38,7 @@ func join(t *testing.T, group, name string, options ...kgo.Opt) *member {
 	}
 	it.Client = client(t, append(options,
 		kgo.ConsumerGroup(group), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(),
-		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
+		kgo.SessionTimeout(check.Outlasting(6*time.Second)), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.OnPartitionsAssigned(change(true)), kgo.OnPartitionsRevoked(change(false)), kgo.OnPartitionsLost(change(false)))...)
 	return it
 }

@@ -94,7 +94,8 @@ func TestAGroupSessionCopiesExactlyOnce(t *testing.T) {
 	produce(ctx, t, input, 0, 50)
 	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(check.Bootstrap(t)), kgo.TransactionalID(check.Fresh("id")),
 		kgo.ConsumerGroup(group), kgo.ConsumeTopics(input), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond), kgo.RequireStableFetchOffsets())
+		kgo.SessionTimeout(check.Outlasting(6*time.Second)), kgo.HeartbeatInterval(500*time.Millisecond),
+		kgo.RequireStableFetchOffsets())
 	check.OK(t, err)
 	defer session.Close()
 	var wanted []string

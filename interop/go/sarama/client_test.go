@@ -21,7 +21,7 @@ func config() *sarama.Config {
 	it.Consumer.Offsets.Initial = sarama.OffsetOldest
 	it.Consumer.Offsets.AutoCommit.Enable = false
 	it.Consumer.MaxWaitTime = 100 * time.Millisecond
-	it.Consumer.Group.Session.Timeout = 6 * time.Second
+	it.Consumer.Group.Session.Timeout = check.Outlasting(6 * time.Second)
 	it.Consumer.Group.Heartbeat.Interval = 500 * time.Millisecond
 	it.Net.DialTimeout, it.Net.ReadTimeout, it.Net.WriteTimeout = check.Patience, check.Patience, check.Patience
 	return it

@@ -21,6 +21,12 @@ pub static PATIENCE: LazyLock<Duration> = LazyLock::new(|| {
     Duration::from_secs(seconds)
 });
 
+/// Extends a short timeout by the stalls that `.ci/delays/run` injects, as `harness/waiting.py` does.
+fn outlasting(timeout_ms: u64) -> u64 {
+    let max_delay_ms: u64 = std::env::var("MAX_DELAY_MS").map_or(0, |text| text.parse().unwrap());
+    timeout_ms + 4 * max_delay_ms
+}
+
 /// Runs a test within its time limit.
 pub fn limited(test: impl FnOnce() + Send + 'static) {
     let limit = *PATIENCE * 2;
@@ -85,7 +91,7 @@ pub fn consumer(group: &str) -> BaseConsumer {
         .set("group.id", group)
         .set("auto.offset.reset", "earliest")
         .set("enable.auto.commit", "false")
-        .set("session.timeout.ms", "6000")
+        .set("session.timeout.ms", outlasting(6_000).to_string())
         .set("heartbeat.interval.ms", "500")
         .create()
         .unwrap()

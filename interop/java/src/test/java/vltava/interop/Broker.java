@@ -28,6 +28,7 @@ final class Broker {
     static final short REPLICATION_FACTOR = Short.parseShort(System.getenv().getOrDefault("REPLICATION_FACTOR", "1"));
     static final int SECONDS = Integer.parseInt(System.getenv().getOrDefault("DEADLINE_SECONDS", "120"));
 
+    private static final int MAX_DELAY_MS = Integer.parseInt(System.getenv().getOrDefault("MAX_DELAY_MS", "0"));
     private static final String RUN = Long.toString(System.currentTimeMillis(), 36);
     private static final AtomicInteger SERIAL = new AtomicInteger();
 
@@ -39,6 +40,11 @@ final class Broker {
             throw new IllegalStateException("BOOTSTRAP must name the broker, for example 127.0.0.1:9092");
         }
         return address;
+    }
+
+    /** Extends a short timeout by the stalls that .ci/delays/run injects, as harness/waiting.py does. */
+    static int outlasting(int timeoutMs) {
+        return timeoutMs + 4 * MAX_DELAY_MS;
     }
 
     /** A name that no other test and no other run uses. */

@@ -25,7 +25,8 @@ class ConsumerProtocolTest {
     }
 
     static Consumer<String, String> classic(String group) {
-        return Broker.consumer(Map.of("group.id", group, "session.timeout.ms", 6_000, "heartbeat.interval.ms", 500,
+        return Broker.consumer(Map.of("group.id", group, "session.timeout.ms", Broker.outlasting(6_000),
+                "heartbeat.interval.ms", 500,
                 "partition.assignment.strategy", CooperativeStickyAssignor.class.getName()));
     }
 

@@ -15,7 +15,7 @@ import org.junit.jupiter.api.Test;
 /** Groups share the partitions out among whoever is alive, and remember how far they came. */
 class GroupsTest {
     static Map<String, Object> settings(String group) {
-        return Map.of("group.id", group, "session.timeout.ms", 6_000, "heartbeat.interval.ms", 500);
+        return Map.of("group.id", group, "session.timeout.ms", Broker.outlasting(6_000), "heartbeat.interval.ms", 500);
     }
 
     @Test

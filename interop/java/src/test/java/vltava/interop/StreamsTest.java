@@ -61,7 +61,8 @@ class StreamsTest {
         settings.put(StreamsConfig.STATE_DIR_CONFIG, state.toString());
         settings.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         settings.put(StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest");
-        settings.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 6_000);
+        settings.put(StreamsConfig.consumerPrefix("session.timeout.ms"), Broker.outlasting(6_000));
+        settings.put(StreamsConfig.producerPrefix("transaction.timeout.ms"), Broker.outlasting(10_000));
         return settings;
     }
 

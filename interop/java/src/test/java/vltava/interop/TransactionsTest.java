@@ -134,7 +134,8 @@ class TransactionsTest {
     @Test
     void a_transaction_past_its_timeout_is_aborted_and_its_producer_fenced() throws Exception {
         String topic = Broker.topic(1);
-        try (Producer<String, String> producer = transactional(Broker.fresh("id"), Map.of("transaction.timeout.ms", 1_000))) {
+        Map<String, Object> brief = Map.of("transaction.timeout.ms", Broker.outlasting(1_000));
+        try (Producer<String, String> producer = transactional(Broker.fresh("id"), brief)) {
             producer.initTransactions();
             producer.beginTransaction();
             send(producer, topic, 0, "forgotten");
