@@ -4,6 +4,8 @@ import Provider from "oidc-provider";
 
 const [port, redirect] = process.argv.slice(2);
 const RESOURCE = "urn:kafka";
+// Extended by the injected stalls, as `outlasting` in harness/waiting.py does.
+const BRIEF_SECONDS = 9 + Math.floor((4 * Number(process.env.MAX_DELAY_MS ?? 0)) / 1000);
 const provider = new Provider(`http://localhost:${port}`, {
   clients: [{ client_id: "console", client_secret: "client-s3cret", redirect_uris: [redirect], grant_types: ["authorization_code", "refresh_token"] }],
   pkce: { required: () => true },
@@ -11,7 +13,7 @@ const provider = new Provider(`http://localhost:${port}`, {
   rotateRefreshToken: true,
   // The principal is not the subject, as with most providers.
   extraTokenClaims: (_, token) => ({ username: token.accountId.slice("id-".length) }),
-  ttl: { AccessToken: (_, token) => (token.accountId === "id-brief" ? 9 : 600) },
+  ttl: { AccessToken: (_, token) => (token.accountId === "id-brief" ? BRIEF_SECONDS : 600) },
   // The built-in pages load a font from another site.
   renderError: (context, error) => (context.body = error),
   features: {

@@ -7,6 +7,8 @@ const { Kafka, logLevel, Partitioners } = kafkajs
 
 const PATIENCE_MS = 1_000 * Number(process.env.DEADLINE_SECONDS ?? 120)
 const PAUSE_MS = 100
+// The longest stall that .ci/delays/run injects, if its caller has set one.
+const MAX_DELAY_MS = Number(process.env.MAX_DELAY_MS ?? 0)
 
 const say = (login, word) => console.log(`${login.name}\t${word}`)
 
@@ -21,8 +23,8 @@ const connect = ({ server, protocol, mechanism, ...login }) =>
       : undefined,
     // A second, the default, is little on a busy machine.
     connectionTimeout: PATIENCE_MS,
-    // So long before a session ends it is renewed; ten seconds, the default, is more than a session here has.
-    reauthenticationThreshold: 1_000,
+    // A session is renewed in its last quarter. The default of ten seconds can exceed a whole session here.
+    reauthenticationThreshold: 1_000 + MAX_DELAY_MS,
     retry: { initialRetryTime: 50, retries: 5 },
     logLevel: logLevel.NOTHING,
   })

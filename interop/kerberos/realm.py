@@ -10,10 +10,13 @@ from unittest import mock
 from harness.environment import ROOT
 from harness.expectations import expect
 from harness.server import Server
+from harness.waiting import outlasting
 
 HOME, PARTNER = "EXAMPLE.COM", "PARTNER.TEST"
 SERVICE = f"kafka/localhost@{HOME}"
 MODULE = "com.sun.security.auth.module.Krb5LoginModule required"
+# The lifetime of a ticket that expires during a test.
+BRIEF_TICKET_SECONDS = outlasting(3000) // 1000
 NO_DNS = """\
 [libdefaults]
 dns_lookup_kdc = false
@@ -84,6 +87,10 @@ class Realm(Server):
                 self.admin(*(f"addprinc -randkey {options} {it}\nktadd -k {keytab}.keytab {it}" for it in own),
                            realm=realm)
         return self.keytab(keytab)
+
+    def add_brief(self) -> Path:
+        """Creates the principal and the keytab `brief`, whose tickets last for `BRIEF_TICKET_SECONDS`."""
+        return self.add("brief", f"brief@{HOME}", options=f'-maxlife "{BRIEF_TICKET_SECONDS} seconds"')
 
     def login(self, keytab: str, principal: str) -> str:
         """A value of `sasl.jaas.config`."""

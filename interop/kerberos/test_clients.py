@@ -15,11 +15,13 @@ from harness.node import SLOW_FAILOVER, Node, SingleNode
 from harness.pages import Shell, with_ports
 from harness.ports import reserve_port
 from harness.server import Server, write_properties
-from harness.waiting import TIMEOUT_SECONDS, eventually, wait_for
+from harness.waiting import TIMEOUT_SECONDS, eventually, outlasting, wait_for
 from kerberos.nodes import KerberosNode, vltava
-from kerberos.realm import HOME, MODULE, NO_DNS, SERVICE, plugin_folder
+from kerberos.realm import BRIEF_TICKET_SECONDS, HOME, MODULE, NO_DNS, SERVICE, plugin_folder
 
-REAUTHENTICATES = {"connections.max.reauth.ms": 1500}
+SESSION_MS = outlasting(1500)
+SESSION_SECONDS = SESSION_MS / 1000
+REAUTHENTICATES = {"connections.max.reauth.ms": SESSION_MS}
 ONLY_ALICE = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
               "super.users": "User:ANONYMOUS;User:alice"}
 PROTOCOL = {"security.protocol": "SASL_PLAINTEXT"}
@@ -42,7 +44,7 @@ def test_java_reauthenticates_while_the_kdc_is_down(realm, folder):
             try:
                 assert [java.stdout.readline(), java.stdout.readline()] == ["cache\tok\n", "keytab\tat work\n"]
                 realm.kill()
-                time.sleep(3)
+                time.sleep(2 * SESSION_SECONDS)
                 (folder / "done").touch()
                 assert java.stdout.readline() == "keytab\tok\n"
             finally:
@@ -141,7 +143,7 @@ def test_mirror_maker_with_a_ticket_cache_for_its_source(realm, folder):
 
 
 def test_mirror_needs_its_keytab_and_source_listed_and_renews_its_tickets(realm, folder):
-    keytab = realm.add("brief", f"brief@{HOME}", options='-maxlife "3 seconds"')
+    keytab = realm.add_brief()
     with KerberosNode(realm, REAUTHENTICATES) as source:
         vltava("topics", "create", "t", "-b", source.address)
         vltava("produce", "t", "-b", source.address, stdin="first\n")
@@ -158,7 +160,8 @@ def test_mirror_needs_its_keytab_and_source_listed_and_renews_its_tickets(realm,
             create(client)
             wait_for("the copy", lambda: protocol.partitions(target.port, "t"))
             assert read("t", 1, "-b", target.address) == ["first"]
-            time.sleep(5)
+            # The ticket expires, and then the last session that began with it.
+            time.sleep(BRIEF_TICKET_SECONDS + SESSION_SECONDS + 0.5)
             vltava("produce", "t", "-b", source.address, stdin="second\n")
             assert read("t", 2, "-b", target.address) == ["first", "second"]
 
@@ -185,7 +188,7 @@ def test_nodes_outlast_an_outage_of_the_kdc(realm, folder):
         vltava("produce", "before", *servers, stdin="a\n")
         realm.kill()
         # All sessions between the nodes end in this time.
-        time.sleep(3)
+        time.sleep(2 * SESSION_SECONDS)
         create("during")
         vltava("produce", "during", *servers, stdin="b\n")
         assert read("during", 1, *servers) == ["b"]

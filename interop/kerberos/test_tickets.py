@@ -9,7 +9,7 @@ from harness.node import SingleNode
 from harness.waiting import TIMEOUT_SECONDS, eventually
 from kerberos.client import NO_SECURITY_LAYER, Connection, Context, Credential, Rejected
 from kerberos.nodes import KerberosNode, vltava
-from kerberos.realm import HOME, PARTNER, SERVICE, running_realm
+from kerberos.realm import BRIEF_TICKET_SECONDS, HOME, PARTNER, SERVICE, running_realm
 
 
 def rejection(node, token):
@@ -87,11 +87,11 @@ def test_foreign_tickets_are_rejected(realm, folder):
 
 
 def test_expiry_and_clock_skew_are_named(realm, folder, monkeypatch):
-    brief = Credential(realm.add("brief", f"brief@{HOME}", options='-maxlife "3 seconds"'), "brief")
+    brief = Credential(realm.add_brief(), "brief")
     expired, late = Context(brief).first, Context(alice(realm)).first
     monkeypatch.setenv("KRB5_CONFIG", str(realm.write_config(folder / "strict.conf", clock_skew_seconds=1)))
     with KerberosNode(realm) as node:
-        time.sleep(5)
+        time.sleep(BRIEF_TICKET_SECONDS + 2)
         assert "the ticket has expired" in rejection(node, expired)
         assert "clock skew" in rejection(node, late)
 

@@ -20,7 +20,7 @@ from harness.java import client_java
 from harness.node import SingleNode
 from harness.pages import Shell
 from harness.server import Server, write_properties
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 from kerberos.nodes import vltava
 from msk.aws import CONTAINER_TOKEN, ROLE, WEB_IDENTITY, Aws
 from msk.broker import Msk, client_settings, fields_of
@@ -28,6 +28,8 @@ from msk.broker import Msk, client_settings, fields_of
 FORMS = ["AWS_MSK_IAM", "OAUTHBEARER"]
 REGIONS = ["us-east-1", "eu-central-2", "ap-southeast-3", "us-gov-west-1", "cn-north-1"]
 ALLOWED = "vltava.mirror.allowed.locations"
+# The lifetime of credentials that expire during a test.
+BRIEF_LIFETIME_SECONDS = outlasting(2000) // 1000
 WITH_ROLE = f'awsRoleArn="{ROLE}"'
 NO_KEYS = {"AWS_ACCESS_KEY_ID": ""}
 # AWS's library decodes its own token twice, and fails on these two.
@@ -160,7 +162,7 @@ def test_short_session_makes_the_client_renew_and_reconnect(aws, msk, command):
 
 
 def test_mirrors_survive_ten_renewals(aws, msk, command, folder):
-    aws.lifetime_seconds = 60 if IS_LONG else 2
+    aws.lifetime_seconds = 60 if IS_LONG else BRIEF_LIFETIME_SECONDS
     written = []
 
     def create(form, options, server=msk.address, **more):
@@ -212,7 +214,7 @@ def test_mirrors_survive_ten_renewals(aws, msk, command, folder):
 
 
 def test_connect_reauthenticates_and_keeps_its_role_from_other_servers(aws, msk, command, folder):
-    aws.lifetime_seconds = 2
+    aws.lifetime_seconds = BRIEF_LIFETIME_SECONDS
     worker = Server("worker", folder)
     login = client_settings(FORMS[0], WITH_ROLE)
     converter = "org.apache.kafka.connect.storage.StringConverter"

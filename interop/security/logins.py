@@ -20,14 +20,16 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from harness.environment import AGAINST, CACHE, INTEROP, VLTAVA, Kind
 from harness.java import client_java
 from harness.server import log_tail
-from harness.waiting import TIMEOUT_SECONDS, becomes_true
+from harness.waiting import TIMEOUT_SECONDS, becomes_true, outlasting
 from security.authority import Authority
 from security.node import ALLOWED, OAUTH, OAUTH_LOGIN, PLAIN_LOGIN, SCRAM_LOGIN, passwords_at, tokens_at
 
 # How many seconds all programs may take for the cases that end by themselves.
 LIMIT = 300
 # How many seconds a session lasts at the listener BRIEF.
-SESSION = 4
+SESSION = outlasting(4000) // 1000
+# How many seconds the clients have to show re-authentications. Longer sessions need a longer time.
+RENEWAL_LIMIT = max(TIMEOUT_SECONDS, 30 * SESSION)
 
 
 # ---- what is played ---------------------------------------------------------------------------------------------------------
@@ -264,7 +266,7 @@ def play(folder, ports, metrics, chosen, identities, checks):
             players.append(Player(client, program, folder, shared))
         wait_until_at_work(NEW_SESSIONS)
         checks.verify("all clients re-authenticate on their connections",
-                      becomes_true(lambda: sessions_are_renewed(metrics)))
+                      becomes_true(lambda: sessions_are_renewed(metrics), RENEWAL_LIMIT))
         Path(folder, NEW_SESSIONS.until).touch()
         wait_until_at_work(NEW_CERTIFICATE)
         replace_certificate(admin, folder, ports["RENEWED"])
