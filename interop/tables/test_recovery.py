@@ -1,7 +1,6 @@
 """Tables continue after a restore and after a mirror's switch, and report the rows whose records are lost."""
 
 import shutil
-import time
 
 import pytest
 
@@ -75,7 +74,10 @@ def test_mirror(folder, switch):
             # The standby must not drop the primary's table, even if its own copy of the topic enables none.
             primary.vltava("configs alter --topic events --set vltava.table.enable=false")
             wait_for("the mirrored key", lambda: standby.describe("events").get("state") == "disabled")
-            time.sleep(2)  # The service discovers topics every second.
+            # The discovery that finds a later topic has also removed the disabled one from the service's list.
+            standby.create("later", 1)
+            wait_for("the discovery of a later topic", lambda: call(f"{standby.url}/tables"),
+                     until=lambda response: response[0] == 200 and any(it["topic"] == "later" for it in response[1]))
             assert call(f"{standby.url}/tables/events", method="DELETE")[0] == 409
             primary.vltava("configs alter --topic events --set vltava.table.enable=true")
             wait_for("the mirrored key", lambda: standby.describe("events").get("state") == "running")
