@@ -12,7 +12,7 @@ ROUNDS = 8
 
 @dataclass(frozen=True)
 class Round:
-    """The names are those of `tables.py`. The faults last for `seconds` after the last change."""
+    """The names are those of `tables.py`. The faults last for `seconds` times `FAULT_SCALE` after the last change."""
 
     slips: tuple[str, ...] = ()
     changes: tuple[str, ...] = ()

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from crossing import rules
 from crossing.plans import Plan, Round
 from crossing.rig import Rig
-from crossing.servers import CommandError, Servers
+from crossing.servers import FAULT_SCALE, CommandError, Servers
 from crossing.steps import Part
 from crossing.tables import CHANGES, FAULTS, KINDS, READERS, SLIPS
 from harness.environment import LOGS
@@ -68,7 +68,7 @@ def play(rig: Rig, seed: int, number: int, steps: Round) -> None:
         for name in steps.changes:
             if name not in early:
                 CHANGES[name].apply(rig, chance(name))
-        time.sleep(steps.seconds)
+        time.sleep(steps.seconds * FAULT_SCALE)
     for topic in rig.topics:
         if topic.producer:
             topic.producer.finish()

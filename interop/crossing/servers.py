@@ -23,7 +23,10 @@ from stores import history
 from stores.emulators import Emulator
 from streams.brokers import SHORT_SESSIONS
 
-SESSION_MS = outlasting(6000)
+PLAIN_SESSION_MS = 6000
+SESSION_MS = outlasting(PLAIN_SESSION_MS)
+# Faults grow with the sessions under injected stalls, so that the long ones still get a broker fenced.
+FAULT_SCALE = SESSION_MS / PLAIN_SESSION_MS
 HEARTBEAT_MS = heartbeat_interval(1000)
 # Background work that takes minutes by default happens within a run.
 SETTINGS = {
@@ -54,7 +57,7 @@ class Unreadable(CheckError):
 
 def client_settings(nodes: Cluster) -> dict[str, Any]:
     return {"bootstrap.servers": nodes.bootstrap, "log_level": 2, "reconnect.backoff.max.ms": 1000,
-            "socket.timeout.ms": 10000, "topic.metadata.refresh.interval.ms": 2000}
+            "socket.timeout.ms": outlasting(10000), "topic.metadata.refresh.interval.ms": 2000}
 
 
 class Servers:

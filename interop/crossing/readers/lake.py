@@ -14,7 +14,7 @@ from crossing.servers import SESSION_MS, CommandError, Unreadable
 from crossing.topics import Topic
 from crossing.violations import WrongRecords
 from harness.server import Server
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 from stores.emulators import ACCOUNT, SECRET
 from tables.engines import NAMESPACE, open_catalog
 from tables.writers import Writer
@@ -34,7 +34,7 @@ class TableService(Reader):
             "table.format": "bytes",
             "table.commit.interval.ms": 2000,
             "session.timeout.ms": SESSION_MS,
-            "request.timeout.ms": 10000,
+            "request.timeout.ms": outlasting(10000),
             "store.url": "s3://bucket/lake",
             "store.endpoint": f"http://{self.servers.store.address}",
             "store.access.key.id": ACCOUNT,

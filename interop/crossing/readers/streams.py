@@ -8,10 +8,11 @@ from crossing.servers import SESSION_MS
 from crossing.topics import Topic
 from crossing.violations import WrongRecords
 from harness.server import Server
+from harness.waiting import outlasting
 from streams.programs import Instance, example
 
 SETTINGS = {"processing.guarantee": "exactly_once_v2", "group.protocol": "streams", "commit.interval.ms": 1000,
-            "transaction.timeout.ms": 2 * SESSION_MS, "request.timeout.ms": 10000,
+            "transaction.timeout.ms": 2 * SESSION_MS, "request.timeout.ms": outlasting(10000),
             # The program cannot decode a tombstone.
             "deserialization.exception.handler": "continue"}
 ONE = (1).to_bytes(8, "big").decode()
