@@ -23,6 +23,7 @@ from exchange.prepared import STATES, key_of, prepare
 from harness.environment import Kind
 from harness.expectations import CheckError
 from harness.java import kafka_java
+from harness.waiting import outlasting
 from tools.by_hand import write_by_hand
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
@@ -260,7 +261,7 @@ class Journey:
 
     def consume_as_group(self):
         consumer = Consumer({**self.node.settings, "group.id": "readers", "auto.offset.reset": "earliest",
-                             "enable.auto.commit": False, "session.timeout.ms": 6000})
+                             "enable.auto.commit": False, "session.timeout.ms": outlasting(6000)})
         consumer.subscribe(["codec-lz4"])
         deadline, read, last = time.monotonic() + WAIT, 0, None
         while read < 1000 and time.monotonic() < deadline:

@@ -5,6 +5,7 @@ import time
 from confluent_kafka import Consumer, KafkaException
 
 from exchange.node import WAIT
+from harness.waiting import outlasting
 
 PROTOCOLS = ["classic", "consumer"]
 
@@ -58,7 +59,7 @@ class Member:
 
     def reaches_a_broker(self):
         try:
-            return bool(self.consumer.list_topics(timeout=10).brokers)
+            return bool(self.consumer.list_topics(timeout=outlasting(10_000) / 1000).brokers)
         except KafkaException:
             return False
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from harness import protocol
 from harness.environment import Kind
 from harness.node import Node, combined_settings
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, heartbeat_interval, outlasting
 
 WAIT = TIMEOUT_SECONDS
 TRANSACTION_PARTITIONS = 3
@@ -19,13 +19,13 @@ offsets.topic.num.partitions=3
 transaction.state.log.num.partitions={TRANSACTION_PARTITIONS}
 # Members of groups learn of changes soon.
 group.consumer.min.heartbeat.interval.ms=500
-group.consumer.heartbeat.interval.ms=500
+group.consumer.heartbeat.interval.ms={heartbeat_interval(500)}
 group.consumer.assignment.interval.ms=0
 log.cleaner.backoff.ms=500
 log.segment.delete.delay.ms=1000
 # Snapshots of the metadata are made and read, too.
 metadata.log.max.record.bytes.between.snapshots=4096
-broker.session.timeout.ms=9000
+broker.session.timeout.ms={outlasting(9000)}
 """
 
 

@@ -25,7 +25,7 @@ def outlasting(timeout_ms: int) -> int:
 
 
 def heartbeat_interval(interval_ms: int) -> int:
-    """The short interval of a consumer-protocol group. librdkafka uses it as the heartbeat's timeout."""
+    """A short interval that Kafka's broker, or librdkafka in a consumer-protocol group, also uses as a timeout."""
     return max(interval_ms, MAX_DELAY_MS)
 
 

@@ -203,7 +203,8 @@ def check_failover(source: Cluster, target: Cluster) -> Iterator[str]:
     write(producer, "open", "never", 1)
     vltava(target, "mirrors create lost --source source.properties --topics open --config sync.interval.ms=500")
     wait_for("the copy", lambda: describe(target, "lost")["open"]["partitions"][0]["end_offset"] == 12)
-    expect_in("open transaction", vltava(target, "mirrors promote lost --idle 0 --wait 1", code=1))
+    promote = f"mirrors promote lost --idle 0 --wait {outlasting(1000) // 1000}"
+    expect_in("open transaction", vltava(target, promote, code=1))
     vltava(source, "groups reset-offsets gone --topic open --to-earliest --execute")
     wait_for("the group", lambda: "open" in vltava(target, "groups describe"))
     vltava(source, "groups delete gone")

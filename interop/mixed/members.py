@@ -11,7 +11,7 @@ from harness.expectations import CheckError
 from harness.kafka_tools import KafkaTools
 from harness.node import SLOW_FAILOVER
 from harness.ports import reserve_address
-from harness.waiting import TIMEOUT_SECONDS, outlasting
+from harness.waiting import TIMEOUT_SECONDS, heartbeat_interval, outlasting
 from kerberos.realm import SERVICE, Realm
 from mixed.nodes import MixedNode
 
@@ -25,14 +25,15 @@ offsets.topic.num.partitions=3
 transaction.state.log.num.partitions=3
 group.initial.rebalance.delay.ms=0
 group.consumer.min.heartbeat.interval.ms=500
-group.consumer.heartbeat.interval.ms=500
+group.consumer.heartbeat.interval.ms={heartbeat_interval(500)}
 share.coordinator.state.topic.num.partitions=3
 group.share.min.heartbeat.interval.ms=500
 group.share.heartbeat.interval.ms=500
 group.share.min.record.lock.duration.ms=5000
 group.share.record.lock.duration.ms={outlasting(5000)}
 group.share.delivery.count.limit=10
-broker.heartbeat.interval.ms=500
+broker.heartbeat.interval.ms={heartbeat_interval(500)}
+initial.broker.registration.timeout.ms={TIMEOUT_SECONDS * 1000}
 # An Apache Kafka controller lets a restarted broker register only after its old session has expired.
 broker.session.timeout.ms={outlasting(5000)}
 # Each program starts from snapshots that the other has written.
@@ -55,16 +56,16 @@ sasl.mechanism.controller.protocol=PLAIN
 listener.name.controller.sasl.enabled.mechanisms=PLAIN
 listener.name.controller.plain.sasl.jaas.config={PLAIN}
 listener.name.controller.ssl.client.auth=required
-connections.max.reauth.ms=10000
+connections.max.reauth.ms={outlasting(10000)}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:node
 """
 # Nodes use GSSAPI, which is the default mechanism, and authenticate again every few seconds.
-KERBEROS = """\
+KERBEROS = f"""\
 listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT
 sasl.kerberos.service.name=kafka
 sasl.kerberos.principal.to.local.rules=RULE:[2:$1@$0](kafka@.*)s/.+/node/,DEFAULT
-connections.max.reauth.ms=10000
+connections.max.reauth.ms={outlasting(10000)}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:node;User:alice;User:ANONYMOUS
 """

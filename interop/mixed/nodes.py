@@ -32,7 +32,7 @@ group.consumer.assignment.interval.ms=0
 # A leader removes a paused follower from the ISR after 4 to 6 s, before the controller fences it.
 replica.lag.time.max.ms={outlasting(4000)}
 broker.session.timeout.ms={2 * outlasting(4000)}
-broker.heartbeat.interval.ms=500
+broker.heartbeat.interval.ms={heartbeat_interval(500)}
 replica.fetch.wait.max.ms=200
 replica.fetch.backoff.ms=100
 # A paused follower can still get the response to one fetch.

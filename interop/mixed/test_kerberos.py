@@ -11,7 +11,7 @@ from harness.environment import Kind
 from harness.metadata import await_metadata
 from harness.node import SLOW_FAILOVER
 from harness.server import write_properties
-from harness.waiting import TIMEOUT_SECONDS, eventually, outlasting
+from harness.waiting import TIMEOUT_SECONDS, eventually, heartbeat_interval, outlasting
 from kerberos.nodes import vltava
 from kerberos.realm import SERVICE, running_realm
 from mixed.members import Member, use_realm
@@ -19,7 +19,7 @@ from mixed.nodes import closing_nodes
 
 SETTINGS = {"min.insync.replicas": 2, "default.replication.factor": 2, "offsets.topic.replication.factor": 2,
             "inter.broker.listener.name": "INTERNAL", "broker.session.timeout.ms": outlasting(5000),
-            "broker.heartbeat.interval.ms": 500, "log.cleaner.dedupe.buffer.size": 4194304}
+            "broker.heartbeat.interval.ms": heartbeat_interval(500), "log.cleaner.dedupe.buffer.size": 4194304}
 
 
 def test_nodes_change_their_program(folder, monkeypatch):

@@ -371,7 +371,7 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
             ("Sink", f"app:hunter2@{address}{files}&socketTimeoutMS=60000", {}, '"error_count": 0'),
             ("Sink", f"app:hunter2@{address}", stores, '"error_count": 0'),
             ("Sink", f"app:hunter3@{address}", stores, "check the user"),
-            ("Sink", f"app:hunter2@{address}&serverSelectionTimeoutMS=3000", {}, "UnknownIssuer"),
+            ("Sink", f"app:hunter2@{address}&serverSelectionTimeoutMS={outlasting(3000)}", {}, "UnknownIssuer"),
             ("Source", f"app:hunter2@{address}", stores, "rs.initiate()"),
         ]:
             config = rig.mongo.connector(kind, "a") | keys | {"name": "a", "topics": "a",

@@ -18,7 +18,7 @@ from connect.servers import Worker
 from harness.environment import CACHE, installed
 from harness.expectations import expect
 from harness.server import Server
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 
 # `./test --only tools` installs the server, and `interop/run` downloads MongoDB's own connector.
 MONGOD = installed("mongodb/bin/mongod")
@@ -75,7 +75,7 @@ class ReplicaSet:
         self.uri = f"mongodb://{','.join(it.address for it in members)}/?replicaSet=rs0&heartbeatFrequencyMS=500"
         with connect(members[0].address, directConnection=True) as first:
             hosts = [{"_id": number, "host": it.address} for number, it in enumerate(members)]
-            settings = {"electionTimeoutMillis": 4000, "heartbeatIntervalMillis": 500}
+            settings = {"electionTimeoutMillis": outlasting(4000), "heartbeatIntervalMillis": 500}
             first.admin.command("replSetInitiate", {"_id": "rs0", "members": hosts, "settings": settings})
         self.client = connect(self.uri, serverSelectionTimeoutMS=120_000)
         self.primary()

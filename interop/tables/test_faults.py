@@ -14,7 +14,7 @@ from pyarrow.fs import FileSelector
 
 from harness.cluster import cluster
 from harness.environment import IS_LONG
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 from registry.registries import call
 from stores.emulators import ACCOUNT, SECRET, Emulator
 from tables.catalogs import JavaCatalog
@@ -185,7 +185,7 @@ def check_maintenance(run):
     tables = [run.lake.engines.table(it.name) for it in run.topics]
     old = {path for it in tables for path in unreferenced_files(it)}
     assert old and all(len(it.snapshots()) <= MAX_SNAPSHOTS for it in tables)
-    restart({"maintenance.enable": "true", "orphan.retention.ms": 8000})
+    restart({"maintenance.enable": "true", "orphan.retention.ms": outlasting(8000)})
 
     def remaining():
         # An unreferenced manifest stays until a later commit.

@@ -12,7 +12,7 @@ import confluent_kafka
 from harness.cluster import Cluster, cluster
 from harness.environment import AGAINST, Kind
 from harness.ports import reserve_address
-from harness.waiting import TIMEOUT_SECONDS, wait_for
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 from streams.brokers import create_topics
 from tools import compare
 
@@ -63,7 +63,7 @@ def check_pushes(both: compare.Comparison, nodes: Cluster, address: str) -> None
     both.holds(f"the Java producer reports {sent} of {RECORDS} records", len(sent) == 1 and 0 < sent[0] <= RECORDS)
 
     def consume() -> list[float]:
-        java("kafka-consumer-perf-test", f"--topic {TOPIC} --num-records 1000000 --timeout 2000 "
+        java("kafka-consumer-perf-test", f"--topic {TOPIC} --num-records 1000000 --timeout {outlasting(2000)} "
              "--command-property client.id=pushing-java")
         return values("kafka_client_consumer_fetch_manager_records_lag", "pushing-java")
 

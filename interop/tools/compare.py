@@ -20,7 +20,7 @@ from harness.environment import VLTAVA
 from harness.kafka_tools import KafkaTools
 from harness.node import Node, voters
 from harness.ports import reserve_address, reserve_ports
-from harness.waiting import TIMEOUT_SECONDS, becomes_true
+from harness.waiting import TIMEOUT_SECONDS, becomes_true, outlasting
 from tools.by_hand import write_by_hand
 
 # What an error means is said in words of our own where the broker gives none.
@@ -327,7 +327,8 @@ def records(it):
     it.same("kafka-get-offsets", "--topic", "absent")
     it.same("kafka-get-offsets", "--time", "soon")
     # Apache Kafka's tool retries a partition that does not exist until its timeout, by default for a minute.
-    it.write("impatient.properties", "request.timeout.ms=3000\ndefault.api.timeout.ms=3000\n")
+    timeout_ms = outlasting(3000)
+    it.write("impatient.properties", f"request.timeout.ms={timeout_ms}\ndefault.api.timeout.ms={timeout_ms}\n")
     for partition, offset in ((0, 4), (0, 99), (9, 1)):
         text = f'{{"partitions": [{{"topic": "read-{RUN}", "partition": {partition}, "offset": {offset}}}], "version": 1}}'
         it.write("offsets.json", text)
