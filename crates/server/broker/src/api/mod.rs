@@ -25,7 +25,7 @@ pub(crate) mod topics;
 pub(crate) mod transactions;
 mod unless_stale;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use broker_state::authentication::Door;
 use broker_state::node::Node;
@@ -176,6 +176,18 @@ fn row(api: Api, for_controllers: bool) -> Option<&'static Row> {
     of_request_path.or_else(|| own_row(api)).filter(|_| api.on_broker())
 }
 
+/// The rows that a listener supports, in the order of their keys. Each new connection asks for them, and the search for
+/// all rows would be half of that request's work.
+fn supported_rows(for_controllers: bool) -> &'static [&'static Row] {
+    fn search(for_controllers: bool) -> Vec<&'static Row> {
+        Api::ALL.iter().filter_map(|api| row(*api, for_controllers)).collect()
+    }
+    static OF_BROKERS: LazyLock<Vec<&Row>> = LazyLock::new(|| search(false));
+    static OF_CONTROLLERS: LazyLock<Vec<&Row>> = LazyLock::new(|| search(true));
+
+    if for_controllers { &OF_CONTROLLERS } else { &OF_BROKERS }
+}
+
 /// The service behind the listener with this name.
 pub fn router(node: &Arc<Node>, listener: &str, door: Arc<Door>, for_controllers: bool) -> Router {
     Router {
@@ -183,7 +195,7 @@ pub fn router(node: &Arc<Node>, listener: &str, door: Arc<Door>, for_controllers
         for_controllers,
         door,
         traffic: node.metrics.traffic(listener),
-        rows: Api::ALL.iter().filter_map(|api| row(*api, for_controllers)).collect(),
+        rows: supported_rows(for_controllers).to_vec(),
         bare_token: security::sasl_authenticate::bare_token,
     }
 }

@@ -13,7 +13,7 @@ use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFe
 use wire::tags::VLTAVA_TAG;
 use wire::{Api, ApiVersionsRequest, ApiVersionsResponse};
 
-use crate::api::{row, telemetry};
+use crate::api::{supported_rows, telemetry};
 
 /// Vltava's client library. Other clients see exactly the APIs that Apache Kafka has.
 const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
@@ -44,9 +44,8 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         unknown_tags.push(VLTAVA_TAG, Default::default());
     }
     ApiVersionsResponse {
-        api_keys: Api::ALL
+        api_keys: supported_rows(context.session.is_for_controllers())
             .iter()
-            .filter_map(|api| row(*api, context.session.is_for_controllers()))
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .filter(|row| !telemetry::is_hidden(&context, row.api))
             .map(|row| range(row.api, row.advertised()))
