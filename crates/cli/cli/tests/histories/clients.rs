@@ -59,6 +59,11 @@ impl RebalanceListener for Moves {
     }
 }
 
+/// Short, so that a killed member's partitions move soon. If stalls exceeded it, the copiers would hardly commit.
+pub fn session_timeout() -> Duration {
+    Duration::from_millis(6_000 + crate::stall_allowance_ms())
+}
+
 pub fn number(bytes: Option<&[u8]>) -> Option<u64> {
     std::str::from_utf8(bytes?).ok()?.parse().ok()
 }
@@ -112,7 +117,7 @@ impl Clients {
             .auto_commit_interval(Duration::from_millis(300));
         config = match self.readers_protocol {
             GroupProtocol::Consumer if group == Some(READERS) => config.group_protocol(GroupProtocol::Consumer),
-            _ => config.session_timeout(Duration::from_secs(6)).heartbeat_interval(Duration::from_secs(1)),
+            _ => config.session_timeout(session_timeout()).heartbeat_interval(Duration::from_secs(1)),
         };
         config.group_id = group.map(str::to_owned);
         let mut consumer = Consumer::new(config).expect("a valid configuration");

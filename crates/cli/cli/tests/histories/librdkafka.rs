@@ -12,7 +12,7 @@ use testkit::history::{Outcome, Recording};
 use tokio::runtime::Handle;
 use vltava_client::TopicPartition;
 
-use crate::histories::clients::{COPIERS, Clients, READERS};
+use crate::histories::clients::{COPIERS, Clients, READERS, session_timeout};
 use crate::histories::load::Load;
 use crate::histories::{COPY, PARTITIONS, TOPIC};
 
@@ -235,9 +235,10 @@ impl Work {
 
     fn consumer(&self, group: &str) -> Client {
         let mut client = Client::start(&self.python);
+        let session_ms = session_timeout().as_millis().to_string();
         let config = self.config(&[
             ("group.id", group),
-            ("session.timeout.ms", "6000"),
+            ("session.timeout.ms", session_ms.as_str()),
             ("heartbeat.interval.ms", "1000"),
             ("auto.offset.reset", "earliest"),
             ("enable.auto.commit", if group == COPIERS { "false" } else { "true" }),
