@@ -12,6 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 import vltava_streams as vs
+from waiting import TIMEOUT_SECONDS, wait_until
 
 
 @pytest.fixture
@@ -21,13 +22,6 @@ def new_app(kafka_broker, tmp_path):
     for value in "123":
         kafka_broker.produce("in", value, "a")
     return lambda **options: vs.App("app", kafka_broker.bootstrap_servers, state_dir=tmp_path, **options)
-
-
-def wait_until(holds):
-    deadline = time.monotonic() + 120
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
 
 
 def test_failed_function_commits_nothing_twice(new_app, caplog):
@@ -46,7 +40,7 @@ def test_failed_function_commits_nothing_twice(new_app, caplog):
     assert (vs.position(raised.value), app.state) == (("in", 0, 2), "failed")
     with app:
         app.wait_until_running()
-        wait_until(lambda: 3 in app.store("rows").get("a", []))
+        wait_until(lambda: app.store("rows").get("a", []), lambda values: 3 in values)
         assert app.store("rows")["a"] == [1, 2, 3]
         assert app.locate_key("rows", "a").is_local
     assert app.metrics().processed > 0
@@ -67,10 +61,10 @@ def test_async_with_uses_the_callers_loop_until_the_last_commit(new_app, kafka_b
         async with app:
             await app.running()
             await called.wait()
-            assert await kafka_broker.consume_async("out", 1)
+            assert await kafka_broker.consume_async("out", 1, timeout=TIMEOUT_SECONDS)
 
     asyncio.run(main())
-    assert [record.value for record in kafka_broker.consume("out", 3)] == [b"true"] * 3
+    assert [record.value for record in kafka_broker.consume("out", 3, timeout=TIMEOUT_SECONDS)] == [b"true"] * 3
 
 
 def test_operator_overflows_the_output_and_closes_the_application(new_app, kafka_broker):
@@ -94,7 +88,7 @@ def test_row_in_the_wrong_partition_is_reported(new_app, kafka_broker, caplog):
     app = new_app(check_partitions=False)
     app.stream("in").repartition("moved").join(app.table("rows"), vs.right())
     with app:
-        wait_until(lambda: app.metrics().processed >= 10)
+        wait_until(app.metrics, lambda it: it.processed >= 10)
     assert caplog.text.count("a row is not in the partition of its key") == 1
 
 
@@ -113,7 +107,7 @@ def test_misplaced_record_stops_a_join_until_it_is_repartitioned(new_app, kafka_
     left, right = (app.stream(it).repartition(it) if it == misplaced else app.stream(it) for it in ("events", "rows"))
     left.join(right, vs.right(), window=vs.join_window(3600, grace=3600), name="pairs").to("out")
     with app:
-        assert len(kafka_broker.consume("out", 4)) == 4
+        assert len(kafka_broker.consume("out", 4, timeout=TIMEOUT_SECONDS)) == 4
 
 
 @pytest.mark.parametrize("skew, joined", [(0, [10, None, 50, None]), (10**9, [10, 10, 50, 50])])
@@ -125,8 +119,8 @@ def test_deletion_does_not_overtake_a_backlog_or_delay_later_rows(new_app, kafka
     app = new_app()
     app.stream("events").left_join(app.table("rows", timestamp=vs.col()), vs.right()).to("out")
     with app:
-        assert [it.value and int(it.value) for it in kafka_broker.consume("out", 4)] == joined
-        wait_until(lambda: app.metrics().processed == 9)
+        assert [it.value and int(it.value) for it in kafka_broker.consume("out", 4, timeout=TIMEOUT_SECONDS)] == joined
+        wait_until(app.metrics, lambda it: it.processed == 9)
         assert app.metrics().tasks[0].stream_time == 80
 
 
@@ -158,7 +152,7 @@ def test_changed_store_fails_the_start_on_a_new_machine(new_app, tmp_path, old, 
         return app
 
     with build(old) as app:
-        wait_until(lambda: app.metrics().processed == 3)
+        wait_until(app.metrics, lambda it: it.processed == 3)
     for new, message in changes.items():
         with pytest.raises(vs.StreamsError, match=f"{message}.*state.changed.action=accept"):
             build(new, **{"state.dir": tmp_path / "new"}).start()
@@ -175,7 +169,8 @@ def test_new_field_and_edited_function_only_cause_warnings(new_app, caplog):
         groups.aggregate("sums", 0, add)
         assert "was built" not in caplog.text
         with app:
-            wait_until(lambda app=app, parts=parts: parts or app.metrics().processed == 3)
+            if not parts:
+                wait_until(app.metrics, lambda it: it.processed == 3)
     assert "store rows was built without field n" in caplog.text
     assert "store sums was built with another function" in caplog.text
 
@@ -187,7 +182,8 @@ def test_store_that_a_commit_cannot_describe_is_not_taken_for_a_new_one(new_app,
         for number in range(first, 30):
             groups.count(vs.Materialized(f"rows-{number}", in_memory=True))
         with app:
-            wait_until(lambda app=app, first=first: first or app.metrics().processed == 3)
+            if not first:
+                wait_until(app.metrics, lambda it: it.processed == 3)
     assert "cannot describe so many stores" in caplog.text and "store rows-0 is no longer used" in caplog.text
 
 
@@ -210,13 +206,13 @@ def test_close_waits_for_the_messages_that_are_being_logged(new_app, caplog, mon
     def delay_first(record):
         if not taken and threading.current_thread().name == "streams-logging":
             taken.append(record)
-            wait_until(lambda: app.state == "stopped")
+            wait_until(lambda: app.state, lambda state: state == "stopped")
             time.sleep(0.2)
         return True
 
     monkeypatch.setattr(logging.getLogger("vltava_streams"), "filters", [delay_first])
     with app:
-        wait_until(lambda: taken)
+        wait_until(lambda: taken, bool)
     assert taken[0] in caplog.records
 
 
@@ -248,7 +244,7 @@ def test_failed_batch_is_not_committed_and_processors_are_closed(new_app):
     with pytest.raises(OSError, match="is down"):
         app.run()
     with app:
-        wait_until(lambda: app.metrics().processed == 3)
+        wait_until(app.metrics, lambda it: it.processed == 3)
     assert (written, len(closed)) == ([1, 2, 3], 2)
 
 
@@ -294,7 +290,7 @@ def script(new_app, kafka_broker, tmp_path):
         with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
             try:
                 # After the first commit, only closing commits again.
-                kafka_broker.consume("out", 1, timeout=120)
+                kafka_broker.consume("out", 1, timeout=TIMEOUT_SECONDS)
                 kafka_broker.produce("in", "4", "a")
                 assert process.stdout.readline() == "seen\n"
                 yield process

@@ -5,13 +5,13 @@ import os
 import socket
 import subprocess
 import sys
-import time
 
 import aiokafka
 import confluent_kafka
 import kafka
 import pytest
 from vltava_streams import KafkaBroker
+from waiting import wait_until
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
@@ -91,12 +91,10 @@ def test_stopped_brokers_leave_no_threads_or_sockets():
         return len(os.listdir("/proc/self/task")) + len(os.listdir("/proc/self/fd"))
 
     use_broker().close()
-    before, deadline = resources(), time.monotonic() + 60
+    before = resources()
     for _ in range(10):
         use_broker().close()
-    while resources() > before:
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    wait_until(resources, lambda count: count <= before)
 
 
 def test_forked_child_gets_an_error_and_leaves_the_broker_running():

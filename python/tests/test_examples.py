@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from waiting import TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
 # The input as topic, key, value and timestamp; the output topic; its keys and values.
@@ -46,7 +47,7 @@ def test_example_writes_its_results(name, kafka_broker, tmp_path):
         try:
             results = []
             while {it.key.decode(): json.loads(it.value) for it in results} != expected:
-                results = kafka_broker.consume(output, len(results) + 1, timeout=60)
+                results = kafka_broker.consume(output, len(results) + 1, timeout=TIMEOUT_SECONDS)
         finally:
             process.terminate()
     assert process.returncode == 0

@@ -10,14 +10,15 @@ from collections import Counter
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from waiting import TIMEOUT_SECONDS, outlasting
 
 KILLS = 30 if os.environ.get("LONG") else 3
 APPLICATION = """
 import os, pathlib, sys
 from vltava_streams import App
 
-servers, state = sys.argv[1:]
-app = App("count", servers, exactly_once=True, state_dir=state, config={"transaction.timeout.ms": 3000})
+servers, state, timeout_ms = sys.argv[1:]
+app = App("count", servers, exactly_once=True, state_dir=state, config={"transaction.timeout.ms": int(timeout_ms)})
 working = pathlib.Path(f"{os.getpid()}.working")
 words = app.stream("lines", value=str).flat_map_values(str.split).group_by(lambda word: word, name="words")
 counts = words.aggregate("counts", 0, lambda count, _: working.touch() or count + 1)
@@ -29,7 +30,7 @@ app.run()
 @pytest.fixture
 def kafka_broker_config():
     return {
-        "group.streams.session.timeout.ms": 2000,
+        "group.streams.session.timeout.ms": outlasting(2000),
         "transaction.abort.timed.out.transaction.cleanup.interval.ms": 200,
     }
 
@@ -43,16 +44,19 @@ def test_count_is_exact_after_kills(kafka_broker, tmp_path):
     consumer.assign([TopicPartition("totals", 0, 0)])
 
     def start(index):
-        return subprocess.Popen([sys.executable, "-c", APPLICATION, servers, f"state-{index}"], cwd=tmp_path)
+        arguments = [servers, f"state-{index}", str(outlasting(3000))]
+        return subprocess.Popen([sys.executable, "-c", APPLICATION, *arguments], cwd=tmp_path)
 
     def send(words, partition):
         expected.update(words)
         producer.produce("lines", " ".join(words), "key", partition=partition)
 
     def wait_until(holds, *, feed=True):
-        deadline = time.monotonic() + 90
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not holds():
-            assert time.monotonic() < deadline and all(process.poll() is None for process in processes)
+            assert time.monotonic() < deadline, f"the last counts were {found}, of {dict(expected)}"
+            exit_codes = [process.poll() for process in processes]
+            assert exit_codes == [None, None], f"a process has exited: {exit_codes}"
             if feed:
                 send([f"word{rng.randrange(40)}" for _ in range(5)], rng.randrange(4))
             for message in consumer.consume(1000, 0.02):

@@ -19,6 +19,7 @@ from confluent_kafka.serialization import SerializationContext
 from google.protobuf.duration_pb2 import Duration
 from vltava_streams import App, Avro, JsonSchema, Protobuf, SchemaRegistry
 from vltava_streams.testing import TestDriver
+from waiting import TIMEOUT_SECONDS
 
 MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2}
 
@@ -75,7 +76,7 @@ def test_generated_avro_records_keep_their_bytes(kafka_broker, schema_registry, 
     for value in written:
         kafka_broker.produce("in", value, "key")
     with app:
-        assert [it.value for it in kafka_broker.consume("typed", len(written), timeout=120)] == written
+        assert [it.value for it in kafka_broker.consume("typed", len(written), timeout=TIMEOUT_SECONDS)] == written
     assert seen == payments
 
 
@@ -93,7 +94,8 @@ def test_formats_pass_through_stores_across_a_restart(kafka_broker, schema_regis
         sums.to("json", value=JsonSchema(schema_registry, schema))
         kafka_broker.produce("in", json.dumps({"seconds": 2**53 + 1}), "key")
         with app:
-            binary, text = (kafka_broker.consume(topic, run)[-1].value for topic in ["protobuf", "json"])
+            binary = kafka_broker.consume("protobuf", run, timeout=TIMEOUT_SECONDS)[-1].value
+            text = kafka_broker.consume("json", run, timeout=TIMEOUT_SECONDS)[-1].value
     assert ProtobufDeserializer(Duration)(binary, SerializationContext("protobuf", "value")).seconds == 2**54 + 2
     from_json = JSONDeserializer(None, schema_registry_client=client)
     assert from_json(text, SerializationContext("json", "value")) == {"seconds": 2**54 + 2}

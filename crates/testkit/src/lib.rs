@@ -39,7 +39,7 @@ pub use certificates::Authority;
 pub use client::{Client, ClientError};
 pub use closed_port::ClosedPort;
 pub use cluster::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster};
-pub use eventually::{DEADLINE, eventually, in_time, wait_until};
+pub use eventually::{DEADLINE, eventually, in_time, stall_allowance_ms, wait_until};
 pub use identity_provider::{AUDIENCE, ISSUER, IdentityProvider};
 pub use network::{Block, Host, Network};
 pub use own_process::ran_in_own_process;

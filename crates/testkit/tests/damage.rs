@@ -21,6 +21,7 @@ const TWO_DIRECTORIES: [(&str, &str); 2] =
 const FIRST_SEGMENT: &str = "t-0/00000000000000000000.log";
 /// Where a batch says in which format it is.
 const MAGIC: usize = 16;
+const CRC: usize = MAGIC + 1;
 
 async fn create_topic(client: &mut Client) {
     let topic = NewTopic { name: "t".into(), num_partitions: 2, replication_factor: 1, ..NewTopic::default() };
@@ -46,12 +47,13 @@ async fn broker_set_to(disk: Disk, set: &[(&str, &str)]) -> TestBroker {
     broker
 }
 
-/// Changes one byte of the first partition's second batch; gives back the file as it is then.
+/// Corrupts the first partition's second batch beyond repair. Returns the new content of the file.
 fn rot(disk: &Disk, path: &Path) -> Vec<u8> {
     let mut content = disk.read(path).expect("the segment is there");
     let second = content.len() / 3;
-    // Recovery would correct a single bit.
     content[second + MAGIC] ^= 0x60;
+    // The node would restore the header of a batch whose CRC is valid.
+    content[second + CRC] ^= 0x60;
     disk.write_durably(path, &content).expect("it can be written");
     content
 }

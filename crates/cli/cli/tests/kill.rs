@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use batch::BatchBuilder;
-use testkit::{BrokerProcess, Client, values_of};
+use testkit::{BrokerProcess, Client, in_time, values_of};
 use wire::offset_commit_request::{Partition as CommitPartition, Topic as CommitTopic};
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
 use wire::produce_request::{PartitionData, TopicData};
@@ -188,9 +188,9 @@ async fn survive(durability: &str) {
     stop.store(true, Ordering::Relaxed);
     let mut counts = Vec::new();
     for producer in producers {
-        counts.push(producer.await.expect("the producer ends well"));
+        counts.push(in_time("a record is acknowledged", producer).await.expect("the producer ends well"));
     }
-    committer.await.expect("the committer ends well");
+    in_time("a commit is acknowledged", committer).await.expect("the committer ends well");
     process.kill();
     process.start().await;
 

@@ -28,10 +28,3 @@ mod restart;
 mod restore;
 mod terminal;
 mod transcripts;
-
-/// The milliseconds to add to a short timeout that a test cannot avoid. It is 0 unless `MAX_DELAY_MS` is set for
-/// `.ci/delays/run`. A request passes through several threads, and each can stall.
-#[allow(clippy::disallowed_methods, reason = "the variable belongs to a tool for tests")]
-fn stall_allowance_ms() -> u64 {
-    std::env::var("MAX_DELAY_MS").map_or(0, |ms| 4 * ms.parse::<u64>().expect("MAX_DELAY_MS is an integer"))
-}

@@ -1,13 +1,15 @@
 //! Three nodes that reach each other only through HAProxy, which accepts connections for a node that is down.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use testkit::{BrokerProcess, Client, committed_values, eventually, free_port, produce_request, skipped};
+use testkit::{BrokerProcess, Client, committed_values, eventually, free_port, produce_request, skipped, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::NodeId;
+use vltava_client::{Admin, AdminConfig, ErrorCode, Execution, NewTopic, TopicPartition};
 use wire::{
     CreateTopicsRequest, DescribeQuorumRequest, MetadataRequest, create_topics_request, describe_quorum_request,
 };
@@ -16,7 +18,6 @@ use wire::{
 const SETTINGS: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "600000"),
     ("replica.lag.time.max.ms", "600000"),
-    ("vltava.failure.detection.timeout.ms", "1600"),
     ("leader.imbalance.check.interval.seconds", "1"),
     ("min.insync.replicas", "2"),
     ("inter.broker.listener.name", "INTERNAL"),
@@ -68,6 +69,7 @@ impl Cluster {
         };
         let [advertised_ports, voter_ports, http_ports] = [(); 3].map(|()| [(); 3].map(|()| free_port()));
         let voters = [0, 1, 2].map(|id| format!("{id}@127.0.0.1:{}", voter_ports[id])).join(",");
+        let detection_timeout = (1_600 + testkit::stall_allowance_ms()).to_string();
         let nodes = [0, 1, 2].map(|id| {
             let (name, http) = (id.to_string(), format!("127.0.0.1:{}", http_ports[id]));
             let (broker, controller) = (advertised_ports[id], voter_ports[id]);
@@ -78,6 +80,7 @@ impl Cluster {
                 ("controller.quorum.voters", &voters),
                 ("advertised.listeners", &advertised),
                 ("vltava.metrics.listener", &http),
+                ("vltava.failure.detection.timeout.ms", &detection_timeout),
             ];
             let (program, listeners) =
                 (Path::new(env!("CARGO_BIN_EXE_vltava")), ["PLAINTEXT", "INTERNAL", "CONTROLLER"]);
@@ -145,6 +148,30 @@ impl Cluster {
         (replicas[0] as usize, replicas[1] as usize)
     }
 
+    /// Returns when the controller has run its periodic preferred elections, and node `from` has applied the result.
+    /// The proof is a new topic whose leadership moves between two reachable nodes.
+    async fn await_preferred_elections(&self, from: usize, to: usize) {
+        const TOPIC: &str = "marker";
+        let admin = Admin::new(AdminConfig::new(self.nodes[from].address().to_string())).expect("valid settings");
+        let topic = NewTopic::assigned(TOPIC, BTreeMap::from([(0, vec![from as NodeId, to as NodeId])]));
+        if let Err(error) = &admin.create_topics([topic], Execution::Apply).await[TOPIC] {
+            // During a change of the controller, the request may be repeated after it has taken effect.
+            assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists), "{error}");
+        }
+
+        let partition = TopicPartition::new(TOPIC, 0);
+        let reversed = [(partition.clone(), Some(vec![to as NodeId, from as NodeId]))];
+        assert_eq!(admin.alter_partition_reassignments(reversed).await[&partition], Ok(()));
+
+        let mut client = self.client(from).await;
+        let leader = async || {
+            let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() }).await;
+            let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC));
+            topic.and_then(|topic| topic.partitions.first()).map(|partition| partition.leader_id)
+        };
+        wait_until("the preferred replica leads", leader, |id: &Option<NodeId>| *id == Some(to as NodeId)).await;
+    }
+
     /// Waits until a node leads with an ISR of this size, and writes there. Returns the leader epoch.
     async fn write(&self, leader: usize, in_sync: usize, value: &str) -> i32 {
         let (mut client, mut epoch) = (self.client(leader).await, None);
@@ -183,8 +210,8 @@ async fn killed_node_behind_a_proxy_is_replaced_and_leads_again_only_when_it_is_
     cluster.broker_proxies[first] = None;
     cluster.nodes[first].start().await;
     cluster.write(second, 3, "c").await;
-    // Time for a preferred election, which must not happen. A longer sleep cannot fail the test.
-    tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
+    let third = (second + 1) % 3;
+    cluster.await_preferred_elections(second, third).await;
     cluster.await_readiness(first, "have not reached this node").await;
     assert_eq!(cluster.write(second, 3, "d").await, epoch);
 

@@ -61,7 +61,7 @@ fn prepare(urls: [&str; 3]) -> [BrokerProcess; 3] {
     let ports = [(); 3].map(|()| free_port());
     let voters = [0, 1, 2].map(|index| format!("{}@127.0.0.1:{}", index + 1, ports[index])).join(",");
     // The default, unless threads are stalled on purpose.
-    let detection_timeout = (800 + crate::stall_allowance_ms()).to_string();
+    let detection_timeout = (800 + testkit::stall_allowance_ms()).to_string();
     [0, 1, 2].map(|index| {
         let id = (index + 1).to_string();
         let set = [

@@ -49,7 +49,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new(server: Arc<Shared>, address: IpAddr, checks_host: bool) -> Connection {
-        let idle_since_ms = AtomicU64::new(server.clock.monotonic().as_millis() as u64);
+        let idle_since_ms = AtomicU64::new(server.started.elapsed().as_millis() as u64);
         Connection {
             server,
             address,
@@ -65,13 +65,13 @@ impl Connection {
         extensions.get().ok_or_else(|| HttpError::new(500, "the request did not come through the HTTP server"))
     }
 
-    /// When the last handler ended, on the server's clock. `None` while one runs.
+    /// When the last handler ended, as the time since the server's start. `None` while one runs.
     pub(crate) fn idle_since(&self) -> Option<Duration> {
         Some(self.idle_since_ms.load(Ordering::Relaxed)).filter(|it| *it != BUSY).map(Duration::from_millis)
     }
 
     fn restart_idle_time(&self) {
-        self.idle_since_ms.store(self.server.clock.monotonic().as_millis() as u64, Ordering::Relaxed);
+        self.idle_since_ms.store(self.server.started.elapsed().as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Completes when no handler has run for the idle timeout. This also ends clients that send a request's head or
@@ -79,7 +79,7 @@ impl Connection {
     async fn timed_out(&self) {
         let timeout = self.server.config.limits.idle_timeout;
         loop {
-            let idle = self.idle_since().map(|since| self.server.clock.monotonic().saturating_sub(since));
+            let idle = self.idle_since().map(|since| self.server.started.elapsed().saturating_sub(since));
             match timeout.checked_sub(idle.unwrap_or_default()) {
                 Some(left) => tokio::time::sleep(left).await,
                 None => return,

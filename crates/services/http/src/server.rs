@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use runtime::{Clock, Port};
+use runtime::Port;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -34,7 +35,8 @@ pub(crate) struct Shared {
     pub(crate) router: Router,
     pub(crate) access: Arc<dyn Access>,
     pub(crate) body_memory: Arc<Semaphore>,
-    pub(crate) clock: Clock,
+    /// Idle times count from here, on the same clock as their timers.
+    pub(crate) started: Instant,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -57,7 +59,7 @@ impl Bound {
         let addresses = ports.iter().map(|(_, address)| *address).collect();
         let body_memory = Arc::new(Semaphore::new(config.limits.max_buffered_bytes));
         let stopping = CancellationToken::new();
-        let shared = Arc::new(Shared { config, router, access, body_memory, clock: Clock::system(), stopping });
+        let shared = Arc::new(Shared { config, router, access, body_memory, started: Instant::now(), stopping });
         let task = AbortOnDropHandle::new(tokio::spawn(accept(ports, shared.clone())));
         Server { shared, addresses, task }
     }

@@ -16,6 +16,9 @@ use tokio::sync::Notify;
 
 use crate::{Body, Delivery, HttpError, OpenAccess, Outcome, Properties, Server, ServerConfig};
 
+/// The same as `testkit::DEADLINE`; this crate does not depend on `testkit`.
+const DEADLINE: Duration = Duration::from_secs(120);
+
 async fn serve(router: Router, set: &[(&str, &str)]) -> Server {
     let properties: Properties = set.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
     let config = ServerConfig::from_properties(&properties, "127.0.0.1:0").unwrap();
@@ -35,7 +38,7 @@ async fn send(server: &Server, text: &str) -> TcpStream {
 /// What arrives until the server closes or resets the connection.
 async fn rest(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
-    let _ = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut bytes)).await.unwrap();
+    let _ = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut bytes)).await.unwrap();
     String::from_utf8(bytes).unwrap()
 }
 
@@ -236,13 +239,23 @@ async fn a_stop_lets_running_requests_complete() {
 
 #[tokio::test]
 async fn a_streamed_response_outlives_the_idle_timeout() {
+    // The parts take 150 s, and the idle timeout is 60 s. Time is virtual only while nothing waits for a socket.
     let parts = || {
+        tokio::time::pause();
         futures_util::stream::unfold(0, async |sent| {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            (sent < 75).then(|| (Ok::<_, HttpError>(format!("part {sent};")), sent + 1))
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            if sent == 75 {
+                tokio::time::resume();
+                return None;
+            }
+            Some((Ok::<_, HttpError>(format!("part {sent};")), sent + 1))
         })
     };
     let router = Router::new().route("/stream", get(move || async move { axum::body::Body::from_stream(parts()) }));
-    let server = serve(router, &[("http.idle.timeout.ms", "1000")]).await;
-    assert!(call(&server, "GET /stream", "", "").await.contains("part 74;"));
+    let server = serve(router, &[]).await;
+
+    let mut stream = send(&server, "GET /stream HTTP/1.1\r\nConnection: close\r\n\r\n").await;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.contains("part 74;"), "{response}");
 }

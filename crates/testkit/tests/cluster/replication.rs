@@ -47,6 +47,8 @@ async fn lagging_followers_leave_the_isr_and_return() {
     let cluster = lag.proxied().start().await;
     create(&cluster, "t", &[1, 2, 3], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
+    // A follower that stalls leaves the ISR, and then the write is acknowledged without it.
+    wait_for_stored(&cluster, 2, "t", &["a"]).await;
 
     cluster.replication_proxy(1).pause();
     // The response comes only after the controller has removed both followers.

@@ -13,6 +13,7 @@ const VALUES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 async fn change_brokers(cluster: &TestCluster, change: ConfigChange) {
     let changed = admin(cluster).alter_configs([(ConfigResource::brokers(), vec![change])], Execution::Apply).await;
     assert_eq!(changed[&ConfigResource::brokers()], Ok(()));
+    cluster.await_metadata().await;
 }
 
 /// Starts a reassignment, or cancels it, and waits until the partition has these replicas.

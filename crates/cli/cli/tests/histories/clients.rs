@@ -27,6 +27,8 @@ pub struct Clients {
     pub pause: Duration,
     /// The protocol of the group [`READERS`].
     pub readers_protocol: GroupProtocol,
+    /// The topics' `segment.ms`. It is short, because the disk faults need closed segments.
+    pub segment_ms: u64,
 }
 
 /// A record as a reader got it: its value, and for copies that of the original.
@@ -61,7 +63,7 @@ impl RebalanceListener for Moves {
 
 /// Short, so that a killed member's partitions move soon. If stalls exceeded it, the copiers would hardly commit.
 pub fn session_timeout() -> Duration {
-    Duration::from_millis(6_000 + crate::stall_allowance_ms())
+    Duration::from_millis(6_000 + testkit::stall_allowance_ms())
 }
 
 pub fn number(bytes: Option<&[u8]>) -> Option<u64> {
@@ -89,6 +91,7 @@ impl Clients {
             servers,
             pause: Duration::ZERO,
             readers_protocol: GroupProtocol::Classic,
+            segment_ms: 2_000,
         }
     }
 
@@ -102,9 +105,8 @@ impl Clients {
     }
 
     pub async fn create_topics(&self, replication_factor: i16) {
-        // The disk faults need closed segments.
-        let topics =
-            [TOPIC, COPY].map(|name| NewTopic::new(name, PARTITIONS, replication_factor).config("segment.ms", "2000"));
+        let topic = |name| NewTopic::new(name, PARTITIONS, replication_factor);
+        let topics = [TOPIC, COPY].map(|name| topic(name).config("segment.ms", self.segment_ms.to_string()));
         let created = self.admin().create_topics(topics, Execution::Apply).await;
         created.into_values().for_each(|created| drop(created.expect("created")));
     }

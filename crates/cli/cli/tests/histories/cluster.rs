@@ -174,7 +174,7 @@ impl Nemesis<'_> {
 
     /// Waits about as long as a failover by timeouts takes, so that some faults end in the middle of one.
     async fn outlast_timeouts(&self) {
-        let allowance = crate::stall_allowance_ms() as usize;
+        let allowance = testkit::stall_allowance_ms() as usize;
         self.sleep(2_500 + allowance, 5_500 + allowance).await;
     }
 }

@@ -27,6 +27,8 @@ async fn clients_see_no_anomaly_while_nodes_are_replaced() {
         std::env::var_os("MIGRATION_LIBRDKAFKA").map(|_| librdkafka::python().expect("librdkafka is installed"));
     let mut clients = Clients::new(servers);
     (clients.pause, clients.readers_protocol) = (PAUSE, GroupProtocol::Consumer);
+    // A fetch returns at most one segment, so the copiers fall behind if a transaction takes longer than a segment.
+    clients.segment_ms += testkit::stall_allowance_ms();
     clients.create_topics(3).await;
     // Until a new leader is ready, Apache Kafka can reject a producer's first batch and accept its second.
     let admin = clients.admin();

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use batch::Batches;
-use testkit::{BrokerProcess, Client, Network, SmallDisk, eventually};
+use testkit::{BrokerProcess, Client, Network, SmallDisk, eventually, stall_allowance_ms};
 use wire::{DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, Request, describe_quorum_request};
 
 use crate::histories::clients::COPIERS;
 use crate::histories::disks::TABLE;
 use crate::histories::{PATIENCE, TOPIC};
-use crate::stall_allowance_ms;
 
 pub const NODES: usize = 3;
 /// Short enough that a fault of a few seconds causes fencing, an election and a smaller ISR.

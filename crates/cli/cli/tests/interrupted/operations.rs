@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually};
+use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ConfigChange, ConfigResource, ConfigSource, DescribeConfigs, Execution, IsolationLevel,
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, TopicPartition,
@@ -118,19 +118,22 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     assert_eq!(operator.json("safe-to-stop 3 --dry-run --wait 120", 0).await["safe"], true);
     assert_eq!(errors(&operator.json("safe-to-stop 9", 3).await), ["unknown-node"]);
     assert_eq!(errors(&operator.json("drain 3", 3).await), ["too-few-brokers", "needed-voter"]);
-    let migration = operator.json("check-migration --strict", 0).await;
+    let migration = operator.json("check-migration --strict --wait 120", 0).await;
     assert_eq!(migration["ready"], true);
     assert_eq!(migration["memory_budget"]["bytes"], 256 << 20);
     assert_eq!(migration["memory_budget"]["not_counted"], json!(["connections", "producers", "segments"]));
 
     cluster.stop(3).await;
     cluster.await_metadata().await;
-    let health = operator.json("health", 3).await;
+    // A running voter is also behind while the machine stalls it.
+    let check = async || operator.json("health", 3).await;
+    let health = wait_until("only voter 3 is behind", check, |it| it["findings"][0]["nodes"] == json!([3])).await;
     assert_eq!(errors(&health), ["voter-behind", "broker-down", "under-replicated"]);
     assert_eq!((&health["healthy"], &health["findings"][2]["nodes"]), (&json!(false), &json!([3])));
     let problem = &health["problems"][0];
     assert_eq!((&problem["finding"], &problem["effects"]), (&json!(1), &json!([0, 2])));
-    let text = operator.text("health", 3).await;
+    let check = async || operator.text("health", 3).await;
+    let text = wait_until("only voter 3 is behind", check, |it| it.contains("voter 3 is not caught up")).await;
     assert!(text.starts_with("error: broker 3 is down\n") && text.matches("error: ").count() == 1, "{text}");
     assert!(text.contains("  runbook  docs/how-to/replace-a-machine.md\n  effect   voter 3 is not"), "{text}");
     assert!(text.contains("`vltava format --cluster-id=") && !text.contains("drain"), "{text}");
@@ -362,7 +365,7 @@ async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
 
     let unknown = "AAAAAAAAAAEAAAAAAAAAAQ";
     // The timeout also limits each request, so it must outlast a stall of the machine.
-    let seconds = 10 + crate::stall_allowance_ms() / 1_000;
+    let seconds = 10 + testkit::stall_allowance_ms() / 1_000;
     let timeout = &format!(" --timeout-ms {seconds}000");
     let error = add_voter(servers, (id, unknown, &address), timeout, 1).await;
     assert!(error.contains(&format!("has not caught up with the leader within {seconds}s")), "{error}");
@@ -399,7 +402,7 @@ async fn a_wrong_security_protocol_is_reported_before_the_timeout() {
     for (address, flags, causes) in cases {
         let servers = address.to_string();
         // With a timeout of its own, a command keeps trying and reports the cause as a warning.
-        let timeout_ms = 1_500 + crate::stall_allowance_ms();
+        let timeout_ms = 1_500 + testkit::stall_allowance_ms();
         let patient = stderr(&servers, &format!("topics list {flags} --timeout-ms {timeout_ms}"), 1).await;
         assert!(patient.contains("(still trying)"), "{patient}");
         let error = stderr(&servers, &format!("produce orders {} {flags}", roots.display()), 1).await;

@@ -228,13 +228,13 @@ async fn broker_that_ignores_group_denials_is_reported_until_it_has_the_claim() 
     cluster.restart(2).await;
     operator.wait_until_cleared("group-denials-ignored").await;
     operator.change(&cluster, &format!("{DENY} payments")).await;
-    assert!(operator.run("vltava cluster check-migration").contains("Apache Kafka would ignore"));
+    assert!(operator.run("vltava cluster check-migration --wait 120").contains("Apache Kafka would ignore"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_reports_its_absent_controller_and_its_unregistration() {
     let mut cluster = TestCluster::separate(1, 1).set("broker.heartbeat.interval.ms", "200");
-    cluster = cluster.set("broker.session.timeout.ms", &(3_000 + crate::stall_allowance_ms()).to_string());
+    cluster = cluster.set("broker.session.timeout.ms", &(3_000 + testkit::stall_allowance_ms()).to_string());
     let mut cluster = cluster.start().await;
     let (controller, operator) = (cluster.controllers()[0], Operator::of(cluster.bootstrap_servers()));
     cluster.stop(controller).await;

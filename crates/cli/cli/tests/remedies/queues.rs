@@ -147,10 +147,11 @@ async fn jobs_deleted_from_an_added_partition_are_reported_without_a_worker() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_window_moves_after_the_command() {
     let (_node, operator) = queue().await;
-    operator.configure(
-        "share.partition.max.record.locks=100 --set share.record.lock.duration.ms=1000 \
-         --set vltava.share.retry.backoff.ms=3600000",
-    );
+    let lock_ms = 1_000 + testkit::stall_allowance_ms();
+    operator.configure(&format!(
+        "share.partition.max.record.locks=100 --set share.record.lock.duration.ms={lock_ms} \
+         --set vltava.share.retry.backoff.ms=3600000"
+    ));
     operator.run("seq 100 | vltava produce jobs && echo last | vltava produce jobs");
     operator.run(&format!("{WORK} --count 100 --ack release"));
     let _worker = operator.spawn(WORK);

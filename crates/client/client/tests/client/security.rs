@@ -101,7 +101,8 @@ async fn who_is_not_believed_hears_why() {
     // A port that speaks something else.
     let trust = ("ssl.truststore.certificates", roots.as_str());
     let servers = broker.address_of("PLAINTEXT").to_string();
-    let soon = ("default.api.timeout.ms", "3000");
+    let timeout_ms = (3_000 + testkit::stall_allowance_ms()).to_string();
+    let soon = ("default.api.timeout.ms", timeout_ms.as_str());
     let pairs = [("bootstrap.servers", servers.as_str()), ("security.protocol", "SSL"), trust, soon];
     let (config, _) = AdminConfig::from_properties(pairs).expect("it fits");
     let refused = failure(&Admin::new(config).expect("valid")).await;
@@ -126,7 +127,8 @@ async fn who_shows_a_certificate_that_has_expired_is_refused() {
     let subject = broker(&authority, &[]).await;
     let (key, chain) = authority.issue_until("admin", 1_577_836_800);
     let own = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str()), trust];
-    let soon = ("default.api.timeout.ms", "3000");
+    let timeout_ms = (3_000 + testkit::stall_allowance_ms()).to_string();
+    let soon = ("default.api.timeout.ms", timeout_ms.as_str());
     let refused = failure(&admin(&subject, "SSL", &[&own[..], &[soon]].concat())).await;
     // The reason may be lost where the server closes the connection before it is read.
     assert!(matches!(refused, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{refused:?}");

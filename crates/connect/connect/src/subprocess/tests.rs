@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use connect_api::testing::TestHost;
 use connect_api::{
@@ -113,16 +112,9 @@ async fn process_gets_only_its_own_keys_and_dies_with_its_task() {
     assert_eq!(record.key.value.get("config"), Some(&Value::Map(Vec::new())));
     let Value::Int32(grandchild) = record.value.value else { panic!("the schema was not applied") };
     drop(task);
-    let is_alive = async || {
-        let status = tokio::fs::read_to_string(format!("/proc/{grandchild}/stat")).await;
-        status.is_ok_and(|status| !status.contains(") Z"))
-    };
-    let death = async {
-        while is_alive().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), death).await.unwrap();
+    let status = async || tokio::fs::read_to_string(format!("/proc/{grandchild}/stat")).await.ok();
+    let is_dead = |status: &Option<String>| status.as_ref().is_none_or(|status| status.contains(") Z"));
+    testkit::wait_until("the grandchild dies", status, is_dead).await;
 }
 
 #[tokio::test]

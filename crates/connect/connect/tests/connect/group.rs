@@ -1,7 +1,7 @@
 //! Several workers in one group.
 
 use serde_json::{Value, json};
-use testkit::{Proxy, TestBroker, eventually};
+use testkit::{Proxy, TestBroker, eventually, stall_allowance_ms};
 use vltava_client::{Admin, AdminConfig, ErrorCode, Producer, ProducerConfig, ProducerRecord};
 use vltava_connect::Mode;
 
@@ -15,7 +15,9 @@ fn running_on(status: &Value, worker: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_share_tasks_and_take_over_from_a_killed_leader() {
-    let (broker, set) = (broker().await, [("exactly.once.source.support", "enabled"), ("session.timeout.ms", "2000")]);
+    let broker = broker().await;
+    let session_timeout_ms = (2_000 + stall_allowance_ms()).to_string();
+    let set = [("exactly.once.source.support", "enabled"), ("session.timeout.ms", session_timeout_ms.as_str())];
     let leader = Api::joined(broker.address(), &set).await;
     let follower = Api::joined(broker.address(), &set).await;
     // The follower forwards its writes, and runs the second connector, whose tasks it sends to the leader.
@@ -85,9 +87,10 @@ async fn fewer_tasks_start_only_after_the_previous_ones_are_fenced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_waits_for_its_cluster_and_stops_its_tasks_without_it() {
     let proxy = Proxy::start().await;
+    let session_timeout_ms = (1_000 + stall_allowance_ms()).to_string();
     // A graceful stop would wait for the cluster, to store the task's offsets.
     let set = [
-        ("session.timeout.ms", "1000"),
+        ("session.timeout.ms", session_timeout_ms.as_str()),
         ("task.shutdown.graceful.timeout.ms", "600000"),
         ("offset.flush.interval.ms", "600000"),
     ];

@@ -235,9 +235,8 @@ async fn request_stalled_in_the_server_does_not_restore_a_document() {
         let (other, path) = (server.clone(), format!("/{index}/_doc/other?refresh=wait_for"));
         tokio::spawn(async move { other.call(Method::PUT, &path, json!({})).await });
         let stats = format!("/{index}/_stats/refresh");
-        while server.call(Method::GET, &stats, Value::Null).await["_all"]["total"]["refresh"]["listeners"] != 1 {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
+        let refresh = async || server.call(Method::GET, &stats, Value::Null).await["_all"]["total"]["refresh"].clone();
+        testkit::wait_until("a request waits for a refresh", refresh, |it: &Value| it["listeners"] == 1).await;
         let (written, _) = tokio::join!(writer.put(&batch[1..]), async {
             tokio::time::sleep(std::time::Duration::from_secs(2)).await;
             let late = format!("/{index}/_doc/1?version=1&version_type=external_gte&refresh=true");

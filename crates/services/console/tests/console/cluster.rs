@@ -17,11 +17,8 @@ fn column<'a>(rows: &'a Value, field: &str) -> Vec<&'a Value> {
 
 /// Returns when every broker serves the topic.
 async fn create(cluster: &TestCluster, name: &str, replicas: &[i32], min_isr: &str) {
-    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
     let topic = NewTopic::assigned(name, BTreeMap::from([(0, replicas.to_vec())]));
-    let created = admin.create_topics([topic.config("min.insync.replicas", min_isr)], Execution::Apply).await;
-    created[name].as_ref().expect("the topic is created");
-    cluster.await_metadata().await;
+    support::create_in_cluster(cluster, topic.config("min.insync.replicas", min_isr)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,7 +153,8 @@ async fn no_node_is_safe_to_stop_while_topics_are_hidden() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     // The leader's lease lasts for twice this time.
-    let mut cluster = TestCluster::combined(3).set("vltava.failure.detection.timeout.ms", "2000").start().await;
+    let timeout_ms = (2_000 + testkit::stall_allowance_ms()).to_string();
+    let mut cluster = TestCluster::combined(3).set("vltava.failure.detection.timeout.ms", &timeout_ms).start().await;
     create(&cluster, "orders", &[2, 3, 1], "2").await;
     create(&cluster, "local", &[1], "1").await;
     let browser = support::start(&cluster.address(1).to_string(), &[("page.timeout.ms", "1000")]).await;

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::{Client, TestBroker, TestCluster, eventually};
 use vltava_client::{
-    Admin, AdminConfig, ClientConfig, CommittedOffset, Consumer, ConsumerConfig, GroupProtocol, Producer,
+    Admin, AdminConfig, ClientConfig, CommittedOffset, Consumer, ConsumerConfig, GroupProtocol, NewTopic, Producer,
     ProducerConfig, ProducerRecord, ShareConsumer, ShareConsumerConfig, TopicPartition,
 };
 use vltava_http::{Operation, encode_segment};
@@ -292,8 +292,7 @@ async fn a_partition_without_a_leader_leaves_the_rest_of_the_lag() {
         .start()
         .await;
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).unwrap();
-    create_topic(&admin, "orders", 2).await;
-    cluster.await_metadata().await;
+    support::create_in_cluster(&cluster, NewTopic::new("orders", 2, 1)).await;
     commit(&admin, "billing", 0, 0).await;
     commit(&admin, "billing", 1, 0).await;
     let coordinator = admin.describe_groups(["billing"]).await["billing"].as_ref().unwrap().coordinator;

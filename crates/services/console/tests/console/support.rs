@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use reqwest::header::{self, HeaderMap};
 use reqwest::{Method, RequestBuilder};
 use serde_json::Value;
-use testkit::TestBroker;
-use vltava_client::{Admin, AdminConfig, ClientConfig, Execution, NewTopic, SecurityProtocol};
+use testkit::{TestBroker, TestCluster};
+use vltava_client::{Admin, AdminConfig, ClientConfig, ErrorCode, Execution, NewTopic, SecurityProtocol};
 
 /// A name that must never reach a page unescaped.
 pub const MARKUP: &str = "<img src=x onerror=alert(1)>\"'/..";
@@ -59,6 +59,16 @@ pub fn client_of(broker: &TestBroker, user: &str) -> ClientConfig {
 pub async fn create_topic(admin: &Admin, name: &str, partitions: i32) {
     let created = admin.create_topics([NewTopic::new(name, partitions, 1)], Execution::Apply).await;
     created[name].as_ref().expect("the topic is created");
+}
+
+/// Returns when every broker serves the topic.
+pub async fn create_in_cluster(cluster: &TestCluster, topic: NewTopic) {
+    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
+    for error in admin.create_topics([topic], Execution::Apply).await.into_values().filter_map(Result::err) {
+        // During a change of the controller, the request may be repeated after it has taken effect.
+        assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists), "{error}");
+    }
+    cluster.await_metadata().await;
 }
 
 /// An HTTP client with cookies. It follows no redirect, and keeps its console running.

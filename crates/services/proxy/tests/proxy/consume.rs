@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use runtime::Random;
 use serde_json::Value::Null;
 use serde_json::json;
-use testkit::eventually;
+use testkit::{eventually, in_time, wait_until};
 use tokio::io::AsyncWriteExt;
 use vltava_client::Admin;
 
@@ -172,6 +172,7 @@ async fn read_that_a_load_balancer_keeps_open_gets_no_records_after_the_next_rea
     let _abandoned = api.raw(&read, "\r\n").await;
     api.until_metric("lost_responses_total", 1.0).await;
     let retry = format!("{instance}/records?timeout=1");
+    // The proxy ends every read after 60 s, so a longer deadline could not fail.
     let retried = tokio::time::timeout(Duration::from_secs(50), api.get(&retry)).await;
     assert_eq!(retried.expect("it does not wait for the abandoned read"), json!([]));
     api.produce(11..12, 1).await;
@@ -187,14 +188,18 @@ async fn client_that_reads_on_a_timer_gets_records_although_each_read_replaces_t
     api.ok("POST /consumers/g", json!({"name": "a", "format": "json", "fetch.min.bytes": 1_000_000})).await;
     api.ok("POST /consumers/g/instances/a/subscription", json!({"topics": ["t"]})).await;
     let mut reads = FuturesUnordered::new();
-    loop {
-        reads.push(api.call("GET /consumers/g/instances/a/records?timeout=60000", ""));
-        if let Ok(Some(reply)) = tokio::time::timeout(Duration::from_millis(200), reads.next()).await
-            && reply.status != 429
-        {
-            return assert_eq!(reply.json[0]["value"], 10, "{reply:?}");
+    let reply = in_time("a read ends with another status than 429", async {
+        loop {
+            reads.push(api.call("GET /consumers/g/instances/a/records?timeout=60000", ""));
+            if let Ok(Some(reply)) = tokio::time::timeout(Duration::from_millis(200), reads.next()).await
+                && reply.status != 429
+            {
+                return reply;
+            }
         }
-    }
+    })
+    .await;
+    assert_eq!(reply.json[0]["value"], 10, "{reply:?}");
 }
 
 /// Reads two records, and returns the first value and the cursor.
@@ -344,12 +349,14 @@ async fn rebalance_waits_for_a_caller_that_is_working_on_a_response() {
         if !commits {
             api.ok(&format!("POST {first}/offsets"), Null).await;
         }
-        while values.len() < 20 {
+        let read_both = async || {
             for instance in [&first, &second] {
                 let records = api.get(&format!("{instance}/records?timeout=50")).await;
                 values.extend(list(&records).iter().map(|record| record["value"].as_i64().unwrap()));
             }
-        }
+            values.len()
+        };
+        wait_until("20 records are read", read_both, |count: &usize| *count >= 20).await;
         values.sort_unstable();
         assert_eq!(values, Vec::from_iter(0..20), "{group}");
     }

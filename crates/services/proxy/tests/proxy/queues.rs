@@ -53,7 +53,8 @@ async fn jobs_are_settled_through_any_proxy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_returns_when_its_lock_ends_or_its_proxy_dies() {
     let broker = broker(1, &[("group.share.min.record.lock.duration.ms", "1000")]).await;
-    configure_queue(&admin(&broker), &[("share.record.lock.duration.ms", "1000")]).await;
+    let lock_ms = (1_000 + testkit::stall_allowance_ms()).to_string();
+    configure_queue(&admin(&broker), &[("share.record.lock.duration.ms", lock_ms.as_str())]).await;
     let (first, api) = start(&broker, &[]).await;
     let (_second, other) = start(&broker, &[]).await;
     api.produce(0..1, 1).await;

@@ -169,12 +169,13 @@ async fn task_continues_at_an_offset_of_debezium() {
 #[tokio::test]
 async fn slot_follows_stored_offsets_and_survives_a_pause() {
     let Some(mut fixture) = Fixture::new(TABLE, &[("max.batch.size", "10")]).await else { return };
-    fixture.db.execute(&format!("ALTER DATABASE {} SET wal_sender_timeout = '4s'", fixture.db.name)).await;
+    let timeout_ms = 4_000 + testkit::stall_allowance_ms();
+    fixture.db.execute(&format!("ALTER DATABASE {} SET wal_sender_timeout = '{timeout_ms}ms'", fixture.db.name)).await;
     fixture.stream().await;
     let stored = fixture.host.stored().offsets[0].1["lsn_commit"].to_string();
     fixture.db.execute("INSERT INTO t SELECT generate_series(1, 100)").await;
     // The pause must outlast `wal_sender_timeout`. A longer sleep cannot fail the test.
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    tokio::time::sleep(Duration::from_millis(timeout_ms + 1_000)).await;
     assert_eq!(fixture.slot("confirmed_flush_lsn - '0/0', active").await, format!("{stored}|t"));
     let retained = async || fixture.host.stored().details.get("slot").and_then(|it| it["retained_wal_bytes"].as_u64());
     testkit::wait_until("the task reports retained WAL", retained, |bytes: &Option<u64>| *bytes > Some(0)).await;

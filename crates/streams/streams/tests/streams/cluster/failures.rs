@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use testkit::TestCluster;
-
 use super::*;
 use vltava_streams::testing::{TestDriver, TestTopic};
 
@@ -14,10 +12,10 @@ const LINES_PER_ROUND: usize = 60;
 async fn survives_kills(seed: u64, protocol: GroupProtocol) {
     let builder =
         BROKER_SETTINGS.iter().fold(TestCluster::combined(3), |builder, (key, value)| builder.set(key, value));
-    let mut cluster = builder.set("broker.session.timeout.ms", "2000").start().await;
+    let session_timeout_ms = (2_000 + testkit::stall_allowance_ms()).to_string();
+    let mut cluster = builder.set("broker.session.timeout.ms", &session_timeout_ms).start().await;
     let app = App::on(cluster.bootstrap_servers());
-    app.create(&[("lines", 3), ("totals", 2)]).await;
-    cluster.await_metadata().await;
+    app.create_in_cluster(&cluster, &[("lines", 3), ("totals", 2)]).await;
     let topology = || app.word_count(Materialized::new("counts").emit_every_update());
     let start = async |index: usize| {
         let config = app.config(&index.to_string()).exactly_once().threads(index + 1).group_protocol(protocol);

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use testkit::{DEADLINE, TestBroker, eventually, in_time};
+use testkit::{DEADLINE, TestBroker, TestCluster, eventually, in_time};
 use vltava_client::{
-    Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, Execution, IsolationLevel, NewTopic, OffsetReset,
-    Producer, ProducerConfig, ProducerRecord, TopicPartition,
+    Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, ErrorCode, Execution, IsolationLevel, NewTopic,
+    OffsetReset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
 
 use vltava_streams::codec::{I64, Ignore, Str};
@@ -84,9 +84,16 @@ impl App {
         let topics = topics
             .iter()
             .map(|(name, count)| NewTopic { partitions: Some(*count), ..NewTopic::with_defaults(self.topic(name)) });
-        for outcome in self.admin().create_topics(topics, Execution::Apply).await.into_values() {
-            outcome.unwrap();
+        for error in self.admin().create_topics(topics, Execution::Apply).await.into_values().filter_map(Result::err) {
+            // During a change of the controller, the request may be repeated after it has taken effect.
+            assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists), "{error}");
         }
+    }
+
+    /// Returns when every broker serves the topics.
+    async fn create_in_cluster(&self, cluster: &TestCluster, topics: &[(&str, i32)]) {
+        self.create(topics).await;
+        cluster.await_metadata().await;
     }
 
     /// The configuration of the instance with this name.

@@ -94,6 +94,10 @@ async fn the_results_of_one_record_are_produced_before_all_of_them_exist() {
     }
 }
 
+fn session_timeout_ms() -> u64 {
+    3_000 + testkit::stall_allowance_ms()
+}
+
 /// Emits a record on each tick of the wall clock, and takes longer than a session for each input record.
 struct Ticker;
 
@@ -112,7 +116,7 @@ impl Processor<(), String> for Ticker {
         _: &(),
         line: &String,
     ) -> Result<(), BoxError> {
-        std::thread::sleep(Duration::from_secs(4));
+        std::thread::sleep(Duration::from_millis(session_timeout_ms() + 1_000));
         cx.forward(line, line);
         Ok(())
     }
@@ -125,7 +129,7 @@ impl Processor<(), String> for Ticker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn timers_fire_without_input_and_a_busy_thread_stays_in_the_group() {
-    let app = App::with(&[("group.streams.session.timeout.ms", "3000")]).await;
+    let app = App::with(&[("group.streams.session.timeout.ms", &session_timeout_ms().to_string())]).await;
     app.create(&[("lines", 1), ("out", 1)]).await;
     let topology = Topology::new(&app.id);
     topology.stream(app.topic("lines"), Ignore, Str).process(&[], || Ticker).to(&app.topic("out"), Str, Str);
