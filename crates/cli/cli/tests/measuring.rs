@@ -38,3 +38,17 @@ async fn every_verb_measures_and_cleans_up() {
         run(&broker, &["bench", "produce", "--topic", "absent", "--records", "1", "--client", "max.block.ms=300"]);
     assert_eq!(absent.status.code(), Some(1), "a topic that was named is not made");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_fetch_is_not_taken_for_the_end_of_the_topic() {
+    let broker = TestBroker::in_memory().await;
+    let written = run(&broker, &["bench", "produce", "--topic", "t", "--records", "10"]);
+    assert!(written.status.success(), "{written:?}");
+
+    let slow = ["--client", "fetch.min.bytes=1000000", "--client", "fetch.max.wait.ms=5500"];
+    let output =
+        run(&broker, &[&["bench", "consume", "--topic", "t", "--records", "11", "--json"][..], &slow].concat());
+    let document: Value = serde_json::from_slice(&output.stdout).expect("one document");
+    assert_eq!(document["records"], 10, "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("fewer than the 11 records"), "{output:?}");
+}

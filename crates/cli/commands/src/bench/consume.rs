@@ -15,8 +15,10 @@ use vltava_client::{Consumer, ConsumerConfig};
 use super::produce::{Load, write};
 use super::{Subject, rates};
 
-/// Without a record for so long, a topic has no more.
+/// How long a reader at the end of the topic waits for further records.
 const SILENCE: Duration = Duration::from_secs(5);
+/// How long a reader that has not reached the end waits for a slow broker.
+const MAX_SILENCE: Duration = Duration::from_secs(60);
 
 /// Measure consumer throughput from the beginning of a topic.
 #[derive(Debug, Args)]
@@ -93,11 +95,19 @@ pub(super) async fn all_partitions(connect: &Connect, topic: &str) -> Result<Vec
 
 async fn read(mut consumer: Consumer, wanted: u64) -> Result<Read, Failure> {
     let mut read = Read::default();
+    let mut last_read = Instant::now();
     while read.records < wanted {
         let records = consumer.poll(SILENCE).await?;
-        if records.is_empty() {
+        if !records.is_empty() {
+            last_read = Instant::now();
+        } else if consumer.assignment().iter().all(|partition| consumer.current_lag(partition) == Some(0)) {
             break;
+        } else if last_read.elapsed() >= MAX_SILENCE {
+            return Err(Failure::new(format!(
+                "no record has arrived for {MAX_SILENCE:?}, before the end of the topic; run `vltava cluster health`"
+            )));
         }
+
         read.records += records.len() as u64;
         let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         read.bytes += records.iter().map(|record| length(&record.key) + length(&record.value)).sum::<u64>();
