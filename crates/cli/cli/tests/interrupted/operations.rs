@@ -246,6 +246,7 @@ async fn kafkas_tool_throttles_a_move_off_a_dead_broker() {
     assert!(warning.contains("broker 3 is down"), "{warning}");
     eventually("the throttle is set", async || operator.throttles().await.len() == 4).await;
     eventually("the replica has moved", async || operator.loads().await.keys().eq(&[1, 2])).await;
+    cluster.await_metadata().await;
 
     cluster.kill(2).await;
     let warning = stderr(&operator.servers, &format!("{tool} --verify"), 0).await;
@@ -342,6 +343,13 @@ async fn add_voter(servers: &str, (id, directory, address): (i32, &str, &str), f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_voter_is_not_reported_as_removed() {
+    let cluster = TestCluster::combined(1).dynamic().start().await;
+    let error = stderr(&cluster.bootstrap_servers(), "quorum remove 1", 1).await;
+    assert!(error.contains("node 1 is the last voter; add another one first"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
     let mut cluster = TestCluster::separate(3, 1).dynamic().start().await;
     let operator = Operator::with_topic(&cluster, &[&[1]]).await;
@@ -352,13 +360,14 @@ async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
     cluster.start(&[id]).await;
     let observer =
         async || operator.admin.describe_quorum().await.unwrap().observers.into_iter().find(|it| it.id == id);
-    eventually("the controller is an observer", async || observer().await.is_some()).await;
-    let (directory, address) =
-        (observer().await.unwrap().directory_id.to_string(), cluster.controller_address(id).to_string());
+    let observer = wait_until("the controller is an observer", observer, Option::is_some).await.unwrap();
+    let (directory, address) = (observer.directory_id.to_string(), cluster.controller_address(id).to_string());
 
     let steps = format!("run `vltava quorum remove {id}`, then `vltava quorum add /etc/vltava/server.properties`");
-    let health = operator.text("health", 3).await;
-    assert!(health.contains("directory id has changed") && health.contains(&steps), "{health}");
+    // A newly elected leader knows the observer only after its next fetch.
+    let check = async || operator.text("health", 3).await;
+    let health = wait_until("the new disk is reported", check, |it| it.contains("directory id has changed")).await;
+    assert!(health.contains(&steps), "{health}");
     let error = add_voter(servers, (id, &directory, &address), "", 1).await;
     assert!(error.contains("has changed from") && error.contains(&steps), "{error}");
     stderr(servers, &format!("quorum remove {id}"), 0).await;

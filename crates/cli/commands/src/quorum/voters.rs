@@ -46,15 +46,15 @@ impl Add {
         let (id, directory, endpoints) = controller(&self.file)?;
         let was_voter = is_voter(admin, id, directory).await;
         let add = || admin.add_raft_voter(id, directory, &endpoints);
-        let Err(Rejection { error, was_lagging }) = add_until_timeout(admin.timeout(), add).await else {
+        let Err(Rejection { error, was_lagging }) = change_until_timeout(admin.timeout(), add).await else {
             return Ok(report("added", id, directory));
         };
-        // The client repeats the request after an election, and the former leader may have appended the change already.
+        // The request is repeated after an election or a slow commit, and the first one may have taken effect.
         if !was_voter && error.code() == Some(ErrorCode::DuplicateVoter) && is_voter(admin, id, directory).await {
             return Ok(report("added", id, directory));
         }
         // The leader checks the lag only after it has reached the controller, so the address is right.
-        Err(if was_lagging && is_transient(&error) {
+        Err(if was_lagging && is_transient(&error) && !is_voter(admin, id, directory).await {
             Failure::new(format!(
                 "controller {id} has not caught up with the leader within {:?}: check that `vltava quorum describe` \
                  lists it as an observer with directory id {directory}, or raise --timeout-ms",
@@ -78,7 +78,7 @@ impl Add {
     }
 }
 
-/// Why a voter was not added.
+/// Why the voters were not changed.
 struct Rejection {
     /// The error of the last attempt.
     error: AdminError,
@@ -86,14 +86,14 @@ struct Rejection {
     was_lagging: bool,
 }
 
-/// Repeats the request while the new controller lags or is unreachable.
-async fn add_until_timeout<F>(timeout: Duration, mut add: impl FnMut() -> F) -> Result<(), Rejection>
+/// Repeats the request while the leader rejects it for a transient reason.
+async fn change_until_timeout<F>(timeout: Duration, mut change: impl FnMut() -> F) -> Result<(), Rejection>
 where
     F: Future<Output = Result<(), AdminError>>,
 {
     let began = Instant::now();
     let mut was_lagging = false;
-    while let Err(error) = add().await {
+    while let Err(error) = change().await {
         was_lagging |= mentions(&error, LAGGING);
         if !is_transient(&error) || began.elapsed() >= timeout {
             return Err(Rejection { error, was_lagging });
@@ -103,9 +103,10 @@ where
     Ok(())
 }
 
-/// A controller that is starting or stalls for a moment is unreachable or lags.
+/// The new controller lags or is unreachable, or this change or an earlier one is not committed yet. The leader waits
+/// only for `controller.quorum.request.timeout.ms`, which is 2 s by default.
 fn is_transient(error: &AdminError) -> bool {
-    mentions(error, LAGGING) || mentions(error, UNREACHABLE)
+    matches!(error, AdminError::Refused { code: ErrorCode::RequestTimedOut, .. })
 }
 
 fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {
@@ -140,12 +141,21 @@ impl Remove {
     }
 }
 
-/// Removes a voter. A leader that removes itself resigns, so the client may repeat the request after it has taken effect.
+/// Removes a voter. The request may be repeated after it has taken effect: its commit can be slow, and a leader that
+/// removes itself resigns.
 pub(crate) async fn remove_voter(admin: &Admin, id: NodeId, directory: Uuid) -> Result<(), AdminError> {
     let was_voter = is_voter(admin, id, directory).await;
-    match admin.remove_raft_voter(id, directory).await {
-        Err(error) if was_voter && error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
-        outcome => outcome,
+    let remove = || admin.remove_raft_voter(id, directory);
+    let Err(Rejection { error, .. }) = change_until_timeout(admin.timeout(), remove).await else { return Ok(()) };
+    if !was_voter || error.code() != Some(ErrorCode::VoterNotFound) {
+        return Err(error);
+    }
+
+    // The leader rejects the removal of the last voter with the same error code.
+    let voters = admin.describe_quorum().await?.voters;
+    match voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory)) {
+        true => Err(error),
+        false => Ok(()),
     }
 }
 
@@ -213,18 +223,26 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn add_outlasts_a_stall_of_the_new_controller() {
         let mut results = [timed_out(UNREACHABLE[0]), timed_out(LAGGING[0]), Ok(())].into_iter();
-        assert!(add_until_timeout(TIMEOUT, || ready(results.next().unwrap())).await.is_ok());
+        assert!(change_until_timeout(TIMEOUT, || ready(results.next().unwrap())).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn change_outlasts_a_slow_commit() {
+        let reasons = ["the change was not committed in time", "the previous voter change is not yet committed"];
+        let mut results = reasons.map(timed_out).into_iter().chain([Ok(())]);
+        assert!(change_until_timeout(TIMEOUT, || ready(results.next().unwrap())).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn add_remembers_the_lag_until_its_timeout_and_repeats_no_other_error() {
         let began = Instant::now();
-        let rejection = add_until_timeout(TIMEOUT, || ready(timed_out("another reason"))).await.unwrap_err();
+        let invalid = || ready(Err(AdminError::Refused { code: ErrorCode::InvalidRequest, message: None }));
+        let rejection = change_until_timeout(TIMEOUT, invalid).await.unwrap_err();
         assert_eq!((rejection.was_lagging, began.elapsed()), (false, Duration::ZERO));
 
         let mut first = Some(LAGGING[0]);
         let add = || ready(timed_out(first.take().unwrap_or(UNREACHABLE[0])));
-        let rejection = add_until_timeout(TIMEOUT, add).await.unwrap_err();
+        let rejection = change_until_timeout(TIMEOUT, add).await.unwrap_err();
         assert!(rejection.was_lagging && began.elapsed() >= TIMEOUT);
     }
 }
