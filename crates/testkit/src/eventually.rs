@@ -9,16 +9,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// The pause grows, because an attempt often costs a request to an unoptimized broker.
 const MAX_PAUSE: Duration = Duration::from_millis(25);
 
-/// The milliseconds to add to a short timeout that a test cannot avoid. It is 0 unless `MAX_DELAY_MS` is set for
-/// `.ci/delays/run`. A request passes through several threads, and each can stall.
-///
-/// # Panics
-///
-/// If `MAX_DELAY_MS` is not an integer.
-pub fn stall_allowance_ms() -> u64 {
-    std::env::var("MAX_DELAY_MS").map_or(0, |ms| 4 * ms.parse::<u64>().expect("MAX_DELAY_MS is an integer"))
-}
-
 /// Waits for a future.
 ///
 /// # Panics

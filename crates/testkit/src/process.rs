@@ -93,6 +93,7 @@ impl BrokerProcess {
             "share.coordinator.state.topic.min.isr=1".to_owned(),
             "vltava.metrics.listener=".to_owned(),
         ];
+        lines.extend(crate::stalls::extended_defaults().iter().map(|(key, value)| format!("{key}={value}")));
         lines.retain(|line| set.iter().all(|(key, _)| line.split_once('=').is_some_and(|(known, _)| known != *key)));
         lines.extend(set.iter().map(|(key, value)| format!("{key}={value}")));
         std::fs::write(directory.path().join("server.properties"), lines.join("\n")).expect("a file can be written");

@@ -15,7 +15,9 @@ use wire::{
     CreateTopicsRequest, FetchRequest, FindCoordinatorRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
 };
 
-const SETTINGS: [(&str, &str); 4] = [
+const SETTINGS: [(&str, &str); 5] = [
+    // Beyond the deadline, so that a stall fails no commit.
+    ("offsets.commit.timeout.ms", "3600000"),
     ("offsets.topic.num.partitions", "1"),
     ("offsets.topic.segment.bytes", "1048576"),
     ("log.cleaner.backoff.ms", "20"),

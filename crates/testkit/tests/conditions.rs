@@ -26,8 +26,9 @@ async fn report(client: &mut Client, json: Vec<u8>) -> ErrorCode {
     ErrorCode::from_code(client.ask(0, &request).await.error_code)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn caller_sees_only_the_subjects_that_it_may_describe() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let raiser = broker.server().conditions().raiser();
     raiser.raise_now(logs::REPLICA_STUCK.because("a cause").partition("t", 0));
@@ -52,8 +53,9 @@ async fn caller_sees_only_the_subjects_that_it_may_describe() {
     assert!(list(&mut admin, &Subject::default()).await.conditions.iter().any(|it| it.cause == "s3://private"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn report_needs_the_owner_and_is_shown_to_those_who_may_describe_it() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let kind = table::all().find(|it| it.source == Source::Service).unwrap();
     let conditions = vec![kind.because("a cause").describe("worker", None, 1)];
@@ -71,8 +73,9 @@ async fn report_needs_the_owner_and_is_shown_to_those_who_may_describe_it() {
     assert_eq!(names(&mut bob).await, [""; 0]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn condition_of_a_connector_needs_describe_on_that_connector() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let kind = &table::services::COPY_UNVERIFIED;
     let conditions = ["a", "b"].map(|name| kind.because("a cause").connector(name).describe("worker", None, 1)).into();

@@ -86,7 +86,9 @@ async fn read(client: &mut Client, partition: i32, offset: i64) -> (ErrorCode, V
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reader_of_a_damaged_batch_is_told_and_others_go_on() {
-    let broker = broker_with_records(Disk::memory()).await.restart().await;
+    // The background scan must not find the corruption before the reader does.
+    let set = [CHECKPOINTS[0], ("vltava.log.scan.bytes.per.second", "0")];
+    let broker = broker_set_to(Disk::memory(), &set).await.restart().await;
     let path = broker.data().join(FIRST_SEGMENT);
     let damaged = rot(broker.disk(), &path);
     let mut client = Client::connect(broker.address()).await;

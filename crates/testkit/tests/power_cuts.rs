@@ -87,7 +87,9 @@ async fn acknowledged_records_offsets_and_topics_survive_power_cuts() {
     let mut acknowledged = 0;
     for seed in 0..16 {
         let simulated = SimulatedDisk::new(seed);
-        let broker = TestBroker::on(simulated.disk(), &[]).await;
+        // Only the power cut may fail a commit.
+        let timeout_ms = (5_000 + testkit::stall_allowance_ms()).to_string();
+        let broker = TestBroker::on(simulated.disk(), &[("offsets.commit.timeout.ms", timeout_ms.as_str())]).await;
         let mut client = Client::connect(broker.address()).await;
         assert_eq!(client.ask(5, &creation("t")).await.topics[0].error_code, 0);
         client.ask(3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() }).await;

@@ -69,7 +69,11 @@ async fn who_may_not_alter_configurations_alters_no_quota() {
 
 /// Every anonymous user is limited in this.
 async fn limited(key: &str, value: f64) -> TestBroker {
-    let broker = TestBroker::in_memory().await;
+    limited_with(&[], key, value).await
+}
+
+async fn limited_with(set: &[(&str, &str)], key: &str, value: f64) -> TestBroker {
+    let broker = TestBroker::in_memory_with(set).await;
     let mut client = Client::connect(broker.address()).await;
     quota(&mut client, &[("user", Some("ANONYMOUS"))], key, Some(value)).await;
     broker
@@ -95,9 +99,12 @@ async fn who_produces_too_much_is_answered_at_once_and_not_heard_for_a_while() {
     let broker = limited("producer_byte_rate", 100.0).await;
     let mut client = Client::connect(broker.address()).await;
     assert_eq!(create(&mut client, 7, "t", 1).await, (ErrorCode::None, 0));
-    let answer = client.ask(9, &produce_request("t", 0, &[&"x".repeat(1_100)])).await;
+    // Each further byte adds 10 ms to the throttle time, which must outlast the other connection's request.
+    let allowance_ms = testkit::stall_allowance_ms() as i32;
+    let value = "x".repeat(1_100 + allowance_ms as usize / 10);
+    let answer = client.ask(9, &produce_request("t", 0, &[&value])).await;
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
-    assert!((1_000..3_000).contains(&answer.throttle_time_ms), "{}", answer.throttle_time_ms);
+    assert!((1_000..3_000).contains(&(answer.throttle_time_ms - allowance_ms)), "{}", answer.throttle_time_ms);
 
     let asked = client.send(9, &MetadataRequest::default()).await;
     let mut heard = std::pin::pin!(client.receive::<MetadataRequest>(9, asked));
@@ -134,10 +141,13 @@ async fn pipelined_requests_wait_behind_a_throttled_produce() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_over_its_request_quota_gets_one_produce_for_each_throttle_time() {
-    let broker = limited("request_percentage", 1e-6).await;
+    // The throttle time of this quota is at most one window.
+    let seconds = 1 + testkit::stall_allowance_ms() as i32 / 1_000;
+    let window = seconds.to_string();
+    let broker = limited_with(&[("quota.window.size.seconds", window.as_str())], "request_percentage", 1e-6).await;
     let mut client = Client::connect(broker.address()).await;
-    assert_eq!(create(&mut client, 7, "t", 1).await, (ErrorCode::None, 1_000));
-    // The second request starts a second after the first response.
+    assert_eq!(create(&mut client, 7, "t", 1).await, (ErrorCode::None, seconds * 1_000));
+    // The second request starts one window after the first response.
     assert!(appended_after_first_response(&broker, &mut client, "x").await < 3.0);
 }
 
@@ -159,8 +169,9 @@ async fn a_fetch_over_the_quota_is_answered_without_records() {
     assert!(metrics.contains("kafka_server_fetch_byte_rate{user=\"ANONYMOUS\",client_id=\"\"}"), "{metrics}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn partitions_over_the_quota_are_refused_to_those_who_know_the_code() {
+    testkit::simulate();
     let broker = limited("controller_mutation_rate", 1.0).await;
     let mut client = Client::connect(broker.address()).await;
     assert_eq!(create(&mut client, 7, "a", 31).await, (ErrorCode::None, 0));

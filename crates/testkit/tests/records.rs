@@ -268,10 +268,11 @@ async fn a_reader_that_is_behind_does_not_wait_for_more_than_fits() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_just_been_answered_is_not_idle() {
     // Longer than a stall of the client and one of the node together.
-    let broker = TestBroker::in_memory_with(&[("connections.max.idle.ms", "7000")]).await;
+    let idle_ms = 7_000 + testkit::stall_allowance_ms() as i32;
+    let broker = TestBroker::in_memory_with(&[("connections.max.idle.ms", idle_ms.to_string().as_str())]).await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
-    client.ask(11, &fetch("t", 0, 0, 7_100)).await;
+    client.ask(11, &fetch("t", 0, 0, idle_ms + 100)).await;
     // Long enough for the node to look at the connection, and far below its limit.
     tokio::time::sleep(Duration::from_millis(100)).await;
     create(&mut client, "u", 1).await;

@@ -102,7 +102,8 @@ async fn a_port_that_expects_tls_is_recognised() {
     ];
     let broker = TestBroker::in_memory_with(&set).await;
     let address = broker.address_of("SSL").to_string();
-    let output = run(Path::new(VLTAVA), &["topics", "list", "--timeout-ms", "2000", "--bootstrap-server", &address]);
+    let timeout = (2_000 + testkit::stall_allowance_ms()).to_string();
+    let output = run(Path::new(VLTAVA), &["topics", "list", "--timeout-ms", &timeout, "--bootstrap-server", &address]);
     let words = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && words.contains("TLS") && words.contains(&address), "{words}");
 }

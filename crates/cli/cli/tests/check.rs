@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use testkit::{Authority, IdentityProvider, TestBroker, free_port};
+use testkit::{Authority, IdentityProvider, TestBroker, free_port, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Runs a command with `--check` and these keys. Returns whether it has passed, and all that it has printed.
@@ -16,8 +16,15 @@ fn check(command: &str, keys: &[&str], java_options: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-fn assert_result((has_passed, text): (bool, String), result: &str) {
-    assert!(text.lines().any(|line| line.trim().starts_with("tried") && line.ends_with(result)), "{result}: {text}");
+fn has_result(text: &str, result: &str) -> bool {
+    text.lines().any(|line| line.trim().starts_with("tried") && line.ends_with(result))
+}
+
+/// A check reports a running server as unreachable if it takes a few seconds to respond, so this waits for a response.
+async fn assert_result(run: impl Fn() -> (bool, String), result: &str) {
+    let is_final = |(_, text): &(bool, String)| has_result(text, result) || !has_result(text, "unreachable");
+    let (has_passed, text) = wait_until("the server responds to the check", async || run(), is_final).await;
+    assert!(has_result(&text, result), "{result}: {text}");
     assert_eq!(has_passed, result != "rejected", "{text}");
 }
 
@@ -44,9 +51,9 @@ async fn keys_are_fetched_with_the_trust_store_of_the_jvm() {
         check(command, &keys, options)
     };
 
-    assert_result(with("serve", &provider.keys_url(), &trusting(&store)), "ok");
-    assert_result(with("serve", &provider.keys_url(), &trusting(&other)), "rejected");
-    assert_result(with("serve", &format!("http://127.0.0.1:{}/keys", free_port()), ""), "unreachable");
+    assert_result(|| with("serve", &provider.keys_url(), &trusting(&store)), "ok").await;
+    assert_result(|| with("serve", &provider.keys_url(), &trusting(&other)), "rejected").await;
+    assert_result(|| with("serve", &format!("http://127.0.0.1:{}/keys", free_port()), ""), "unreachable").await;
 
     let asked = provider.asked_for_keys();
     let (has_passed, text) = with("serve --offline", &provider.keys_url(), "-Djavax.net.ssl.keyStore=/key.p12");
@@ -75,7 +82,7 @@ async fn each_service_tries_its_login_from_the_jaas_file() {
                 "catalog.uri=http://127.0.0.1:1",
             ];
             let options = format!("-Djava.security.auth.login.config={} -Dword={password}", jaas.path().display());
-            assert_result(check(&format!("{service} serve"), &keys, &options), result);
+            assert_result(|| check(&format!("{service} serve"), &keys, &options), result).await;
         }
     }
 }
@@ -105,7 +112,8 @@ async fn every_connection_of_a_service_is_tried() {
         ("connect", format!("{of_worker} admin.sasl.password=guess"), "rejected"),
     ] {
         let keys = format!("bootstrap.servers={} {keys}", broker.sasl_address());
-        assert_result(check(&format!("{service} serve"), &Vec::from_iter(keys.split_whitespace()), ""), result);
+        assert_result(|| check(&format!("{service} serve"), &Vec::from_iter(keys.split_whitespace()), ""), result)
+            .await;
     }
 }
 
@@ -139,11 +147,11 @@ async fn store_is_opened_without_a_change() {
         "vltava.store.secret.access.key=secret",
         &endpoint,
     ];
-    assert_result(check("serve", &[&node[..], &bucket].concat(), ""), "rejected");
+    assert_result(|| check("serve", &[&node[..], &bucket].concat(), ""), "rejected").await;
 
     let parent = tempfile::tempdir().unwrap();
     let directory = format!("vltava.store.url=file://{}/store", parent.path().display());
-    assert_result(check("serve", &[node[0], node[1], &directory], ""), "ok");
+    assert_result(|| check("serve", &[node[0], node[1], &directory], ""), "ok").await;
     assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), 0);
 }
 

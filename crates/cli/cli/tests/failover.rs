@@ -112,6 +112,7 @@ async fn a_restart_logs_summaries_instead_of_a_line_for_each_partition() {
     // With these timeouts, a busy machine fences no broker and shrinks no ISR.
     let set = [
         ("vltava.failure.detection.timeout.ms", "0"),
+        ("vltava.fitness.timeout.ms", "600000"),
         ("broker.session.timeout.ms", "600000"),
         ("replica.lag.time.max.ms", "600000"),
     ];

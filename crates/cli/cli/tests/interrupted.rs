@@ -40,10 +40,17 @@ async fn write(client: &mut Client, values: &[&str]) {
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
 }
 
-fn committed(broker: &TestBroker, group: &str) -> i64 {
+fn committed(broker: &TestBroker, group: &str) -> Option<i64> {
     let told = run(broker, &["groups", "describe", group, "--json"]);
     let document: serde_json::Value = serde_json::from_str(&told).expect("one document");
-    document["groups"][0]["offsets"][0]["offset"].as_i64().expect("a committed offset")
+    document["groups"][0]["offsets"][0]["offset"].as_i64()
+}
+
+/// After a signal, the program waits only 3 s for a commit. With injected stalls, the signal must follow the commit.
+async fn await_commit_if_stalling(broker: &TestBroker, group: &str, offset: i64) {
+    if testkit::stall_allowance_ms() > 0 {
+        eventually("the offset is committed", async || committed(broker, group) == Some(offset)).await;
+    }
 }
 
 /// A program that prints lines, and whoever reads them.
@@ -114,18 +121,20 @@ async fn who_is_stopped_has_committed_what_he_printed() {
     write(&mut client, &["a", "b", "c"]).await;
     let mut first = Printing::start(command(&broker, &FOLLOW), usize::MAX);
     first.has_printed(&["a", "b", "c"]).await;
+    await_commit_if_stalling(&broker, "billing", 3).await;
     first.signal("-INT");
     assert_eq!(first.ended().await, Some(0));
-    assert_eq!(committed(&broker, "billing"), 3);
+    assert_eq!(committed(&broker, "billing"), Some(3));
 
     write(&mut client, &["d"]).await;
     let mut second = Printing::start(command(&broker, &FOLLOW), usize::MAX);
     second.has_printed(&["d"]).await;
     write(&mut client, &["e"]).await;
     second.has_printed(&["d", "e"]).await;
+    await_commit_if_stalling(&broker, "billing", 5).await;
     second.signal("-TERM");
     assert_eq!(second.ended().await, Some(0));
-    assert_eq!(committed(&broker, "billing"), 5);
+    assert_eq!(committed(&broker, "billing"), Some(5));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -141,7 +150,7 @@ async fn what_a_closed_pipe_did_not_take_is_not_committed() {
         reader.is_unread().await;
         write(&mut client, &["nobody has seen this"]).await;
         assert_eq!(reader.ended().await, Some(0), "{words:?}");
-        assert_eq!(committed(&broker, group), all.len() as i64);
+        assert_eq!(committed(&broker, group), Some(all.len() as i64));
         assert_eq!(run(&broker, &["consume", "orders", "--group", group]), "nobody has seen this\n");
     }
 }

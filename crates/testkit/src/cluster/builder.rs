@@ -6,15 +6,18 @@ use types::{NodeId, Uuid};
 use vltava_client::environment;
 
 use super::{Role, TestCluster};
+use crate::stalls::{extended_defaults, stall_allowance_ms};
 use crate::virtual_time::{self, is_simulated};
 
 /// The timeouts on the real clock. In virtual time, the nodes have the product's defaults.
-const REAL_TIME: [(&str, &str); 3] = [
-    ("broker.heartbeat.interval.ms", "200"),
-    // A stall of a busy machine must not move leaders. A killed node is noticed by its closed connections.
-    ("vltava.failure.detection.timeout.ms", "5000"),
-    ("vltava.fitness.timeout.ms", "30000"),
-];
+fn real_time_settings() -> [(&'static str, String); 3] {
+    [
+        ("broker.heartbeat.interval.ms", "200".to_owned()),
+        // A stall of a busy machine must not move leaders. A killed node is noticed by its closed connections.
+        ("vltava.failure.detection.timeout.ms", (5_000 + stall_allowance_ms()).to_string()),
+        ("vltava.fitness.timeout.ms", "30000".to_owned()),
+    ]
+}
 
 /// How the nodes find the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +44,11 @@ impl ClusterBuilder {
     pub(super) fn new(roles: BTreeMap<NodeId, Role>) -> ClusterBuilder {
         let brokers = roles.values().filter(|role| role.is_broker()).count().max(1);
         let (replicas, min_isr) = (brokers.min(3).to_string(), brokers.min(2).to_string());
-        let timing: &[(&str, &str)] = if is_simulated() { &virtual_time::SETTINGS } else { &REAL_TIME };
-        let set = timing.iter().map(|(key, value)| (None, (*key).to_owned(), (*value).to_owned())).collect();
+        let timing = match is_simulated() {
+            true => virtual_time::SETTINGS.map(|(key, value)| (key, value.to_owned())).to_vec(),
+            false => [&extended_defaults()[..], &real_time_settings()].concat(),
+        };
+        let set = timing.into_iter().map(|(key, value)| (None, key.to_owned(), value)).collect();
         ClusterBuilder { roles, quorum: Quorum::Static, is_on_disk: false, is_proxied: false, set }
             .set("default.replication.factor", &replicas)
             .set("offsets.topic.num.partitions", "3")

@@ -65,11 +65,12 @@ async fn quorum_role_changes_are_logged() {
     wait_for_line(&[" quorum:", "became the leader"]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failover_of_many_partitions_is_logged_in_few_lines() {
     if testkit::ran_in_own_process() {
         return;
     }
+    testkit::simulate();
     let mut cluster = brokers(2).start().await;
     let topic = Topic { name: "many".into(), num_partitions: 400, replication_factor: 2, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
@@ -82,7 +83,6 @@ async fn failover_of_many_partitions_is_logged_in_few_lines() {
     cluster.start(&[1]).await;
     let under_replicated = || cluster.metric(2, "kafka_server_replicamanager_underreplicatedpartitions");
     eventually("broker 1 is in every ISR", async || under_replicated() == Some(0.0)).await;
-    wait_for_line(&[&cluster.thread_name(2), " replication:", "expanded the ISR", "many", "follower 1 caught up"])
-        .await;
+    wait_for_line(&[" replication:", "expanded the ISR", "many", "follower 1 caught up"]).await;
     assert_eq!(count_lines(&["INFO", " metadata:", "partition=", "controlled shutdown of broker 1"]), 0);
 }

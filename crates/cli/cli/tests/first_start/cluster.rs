@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
 use serde_json::Value;
-use testkit::{TestCluster, eventually, free_port};
+use testkit::{TestCluster, eventually, free_port, stall_allowance_ms, wait_until};
 
 use super::{LAST_LINE, Node, VLTAVA, ask, log_of};
 
@@ -49,6 +49,10 @@ impl Cluster {
                 "vltava.console.listener=",
             ])
             .current_dir(directory);
+        // The defaults, unless threads are stalled on purpose.
+        for (key, ms) in [("vltava.failure.detection.timeout.ms", 800), ("vltava.fitness.timeout.ms", 2_500)] {
+            command.arg("--set").arg(format!("{key}={}", ms + stall_allowance_ms()));
+        }
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().expect("it runs");
         let mut output = BufReader::new(child.stdout.take().expect("a pipe"));
         let mut page = String::new();
@@ -101,7 +105,8 @@ async fn the_readme_kills_a_leader_and_reads_everything_back() {
     assert!(cluster.page.contains(&format!("bootstrap.servers={servers}")), "{}", cluster.page);
 
     let script = format!("set -e\nvltava() {{ \"$VLTAVA\" \"$@\" --bootstrap-server localhost:{port}; }}\n{rest}");
-    let shell = Command::new("sh").args(["-c", &script]).env("VLTAVA", VLTAVA).current_dir(directory).output();
+    let variables = [("VLTAVA", VLTAVA), ("VLTAVA_TIMEOUT_MS", "120000")];
+    let shell = Command::new("sh").args(["-c", &script]).envs(variables).current_dir(directory).output();
     let shell = shell.expect("a shell runs");
     let output = String::from_utf8_lossy(&shell.stdout);
     assert_eq!(
@@ -115,7 +120,8 @@ async fn the_readme_kills_a_leader_and_reads_everything_back() {
     eventually("the exit is reported", async || log_of(directory).contains("node 2 has exited (signal: 9")).await;
     eventually("the command is printed", async || log_of(directory).ends_with("server.properties\n")).await;
     let file = log_of(directory).rsplit_once("vltava serve ").expect("a command").1.trim().to_owned();
-    assert_eq!(ask(port, &["topics", "describe", "numbers", "--under-replicated"], "").matches("2,3,1").count(), 1);
+    let under_replicated = async || ask(port, &["topics", "describe", "numbers", "--under-replicated"], "");
+    wait_until("node 2 has left the ISR", under_replicated, |text: &String| text.matches("2,3,1").count() == 1).await;
     let second = directory.join("second-terminal");
     std::fs::create_dir(&second).expect("a directory");
     let restarted = Node::start(&second, &[&format!("../{file}")]);
@@ -137,7 +143,14 @@ async fn a_second_run_reuses_the_data_and_no_node_outlives_the_command() {
     let nodes = first["nodes"].as_array().expect("a list");
     assert_eq!(nodes.len(), 3);
     ask(port + 2, &["produce", "t"], "kept\n");
-    let topic: Value = serde_json::from_str(&ask(port, &["topics", "describe", "t", "--json"], "")).expect("JSON");
+    // The broker that responds may not have applied the topic's creation yet.
+    let describe = async || {
+        let mut command = Command::new(VLTAVA);
+        command.args(["topics", "describe", "t", "--json", "-b", &format!("localhost:{port}")]);
+        command.output().expect("it runs")
+    };
+    let described = wait_until("the topic is described", describe, |output: &Output| output.status.success()).await;
+    let topic: Value = serde_json::from_slice(&described.stdout).expect("JSON");
     let partitions = topic["topics"][0]["partitions"].as_array().expect("partitions");
     assert_eq!((partitions.len(), partitions[0]["replicas"].as_array().map(Vec::len)), (2, Some(3)), "{topic}");
     for verb in [&["cluster", "describe"][..], &["api-versions"], &["logdirs", "describe"], &["quorum", "describe"]] {

@@ -13,7 +13,8 @@ fn listeners() -> String {
 fn the_start_page_names_a_console_that_reaches_the_node_and_its_registry() {
     let directory = tempfile::tempdir().expect("a directory");
     let services = ["--set", "vltava.console.listener=localhost:0", "--set", "vltava.registry.listener=localhost:0"];
-    let node = Node::start(directory.path(), &[&["--set", &listeners()], &services[..]].concat());
+    let timeout = format!("vltava.console.page.timeout.ms={}", testkit::DEADLINE.as_millis());
+    let node = Node::start(directory.path(), &[&["--set", &listeners(), "--set", &timeout], &services[..]].concat());
     let line = node.page.lines().find(|line| line.starts_with("  console"));
     let (_, address) = line.and_then(|line| line.split_once("http://")).expect("the page has the URL");
     for (path, text) in [("/topics", "No topics yet"), ("/schemas?as=json", r#""subjects":[]"#)] {

@@ -23,7 +23,7 @@ async fn hanging_transaction_is_aborted_by_the_commands() {
     producer.write("t", 0, &["stray"]).await.unwrap();
     client.ask(9, &produce_request("t", 0, &["behind"])).await;
     let condition = operator.wait_for("transaction-hanging").await;
-    assert!(operator.run("vltava topics describe t").contains("transaction-hanging"));
+    operator.wait_for_output("vltava topics describe t", "transaction-hanging").await;
     assert!(operator.run_all_commands(&condition).lines().any(|line| line.starts_with("t ")));
     eventually("consumers go on", async || committed_values(&mut client, "t", 0).await == ["behind"]).await;
     operator.wait_until_cleared("transaction-hanging").await;

@@ -65,10 +65,10 @@ async fn topics_and_patterns_that_are_not_copied_are_named_also_without_the_sour
     pair.target.run("vltava topics create new-empty new-own new-lost && echo own | vltava produce new-own");
     pair.source.run("vltava topics create new-empty new-own && echo 2 | vltava produce new-empty");
     let name = "mirror-topic-not-copied";
-    eventually("both are raised", async || pair.target.conditions(name).is_some_and(|it| it.len() == 2)).await;
-    assert!(pair.target.run("vltava mirrors describe dr").contains("topic new-own"));
+    let conditions = pair.target.wait_for_count(name, 2).await;
+    pair.target.wait_for_output("vltava mirrors describe dr", "topic new-own").await;
     assert!(pair.target_node.log().contains(name));
-    for condition in pair.target.conditions(name).unwrap() {
+    for condition in conditions {
         pair.target.run_command(&condition);
     }
     pair.target.wait_until_cleared(name).await;
@@ -273,7 +273,7 @@ async fn rehearsal_ends_with_its_remedy_and_leaves_nothing_behind() {
     pair.source.run("echo 2 | vltava produce a.b");
     pair.remedy("mirror-rehearsal").await;
     pair.until_copied("a.b", "1\n2\n").await;
-    pair.target.run("vltava cluster health");
+    pair.target.run("vltava cluster health --wait 120");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

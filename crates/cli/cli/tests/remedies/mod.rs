@@ -79,6 +79,18 @@ impl Operator {
         cluster.await_metadata().await;
     }
 
+    /// Repeats a read-only command line until its output has this text. For example, a description omits the
+    /// conditions of a broker that does not respond within 2 s.
+    async fn wait_for_output(&self, line: &str, text: &str) {
+        wait_until(&format!("`{line}` prints {text}"), async || self.run(line), |it| it.contains(text)).await;
+    }
+
+    /// Waits until `cluster health` fails. A broker drops the conditions of a service that has not reported for 8 s.
+    async fn wait_until_unhealthy(&self) {
+        let check = async || self.try_run("vltava cluster health");
+        wait_until("the cluster is not healthy", check, |it| it.status.code() == Some(3)).await;
+    }
+
     /// Starts a command line that does not end by itself.
     fn spawn(&self, line: &str) -> Background {
         Background(self.shell(&format!("exec {line}")).stdout(Stdio::null()).spawn().unwrap())
@@ -90,6 +102,12 @@ impl Operator {
         let document: Value = serde_json::from_slice(&output.stdout).ok()?;
         let found = document["conditions"].as_array()?.clone();
         (output.status.success() || !found.is_empty()).then_some(found)
+    }
+
+    /// Waits until exactly `count` conditions have this name, and returns them.
+    async fn wait_for_count(&self, name: &str, count: usize) -> Vec<Value> {
+        let look = async || self.conditions(name).unwrap_or_default();
+        wait_until(&format!("{name} is raised {count} times"), look, |all| all.len() == count).await
     }
 
     /// Waits for a condition, and returns its JSON.
@@ -116,6 +134,13 @@ impl Operator {
     /// Runs the remedy's first command, and returns its output.
     fn run_command(&self, condition: &Value) -> String {
         self.run(condition["command"].as_str().unwrap())
+    }
+
+    /// Repeats a remedy's read-only command until it succeeds. `cluster conditions` fails if a broker does not respond
+    /// within 2 s, and `cluster health` after 5 s.
+    async fn wait_until_check_passes(&self, condition: &Value) {
+        let line = condition["command"].as_str().unwrap();
+        wait_until(&format!("`{line}` succeeds"), async || self.try_run(line), |it| it.status.success()).await;
     }
 
     /// Runs all commands of the remedy in their order, and returns their output.

@@ -38,7 +38,7 @@ async fn missing_internal_topic_appears_everywhere_and_its_command_starts_the_co
     let health: Value = serde_json::from_slice(&health.stdout).unwrap();
     let finding = health["findings"].as_array().unwrap().iter().find(|it| it["check"] == NAME).unwrap();
     assert_eq!((&finding["since_ms"], &finding["remedy"]), (&condition["since_ms"], &condition["remedy"]));
-    assert!(operator.run("vltava cluster describe").contains(condition["command"].as_str().unwrap()));
+    operator.wait_for_output("vltava cluster describe", condition["command"].as_str().unwrap()).await;
 
     operator.run_command(&condition);
     eventually("the group has a coordinator", async || client.ask(2, &find).await.error_code == 0).await;
@@ -177,7 +177,7 @@ async fn expiring_certificate_is_cleared_by_a_new_file() {
     let condition = operator.wait_for("certificate-expiring").await;
     assert!(condition["cause"].as_str().unwrap().contains(&file), "{condition}");
     write(authority.issue_until("localhost", now + 365 * 86_400));
-    operator.run_command(&condition);
+    operator.wait_until_check_passes(&condition).await;
     operator.wait_until_cleared("certificate-expiring").await;
     Client::connect_tls(node.address_of("SSL"), authority.client(None)).await.unwrap();
 }

@@ -1,6 +1,6 @@
 //! The conditions of the REST proxy.
 
-use testkit::{eventually, free_port};
+use testkit::{eventually, free_port, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -31,8 +31,12 @@ async fn proxy_reports_a_limit_and_a_group_that_it_cannot_join() {
     operator.run_command(&at_limit);
     let failing = operator.wait_for("proxy-failing").await;
     assert!(failing["cause"].as_str().expect("a cause").contains("session.timeout.ms"), "{failing}");
-    let health = operator.try_run(failing["command"].as_str().expect("a command"));
-    assert!(String::from_utf8_lossy(&health.stdout).contains("cannot find other proxies"), "{health:?}");
+    // The broker drops the conditions of a proxy that has not reported for 8 s.
+    let check = async || operator.try_run(failing["command"].as_str().expect("a command"));
+    wait_until("the command shows the condition", check, |health| {
+        String::from_utf8_lossy(&health.stdout).contains("cannot find other proxies")
+    })
+    .await;
 
     drop(proxy);
     let _proxy = operator.spawn(&serve);

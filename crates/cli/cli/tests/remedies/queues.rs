@@ -1,7 +1,7 @@
 //! The conditions of share groups and coordinators, and a redrive that meets records which its topic rejects.
 
 use serde_json::Value;
-use testkit::{BrokerProcess, TestCluster, eventually};
+use testkit::{BrokerProcess, TestCluster, eventually, wait_until};
 
 use super::{LOOK_INTERVAL, Operator, start_node};
 
@@ -55,7 +55,10 @@ async fn dead_letters_wait_without_stopping_the_queue_until_each_command_frees_t
     operator.configure("share.partition.max.record.locks=100");
     operator.reject_a_job();
     let condition = operator.wait_for("dead-letter-topic-missing").await;
-    assert_eq!(operator.describe_workers()["conditions"][0]["command"], condition["command"]);
+    // The description omits the conditions if the broker does not respond within 2 s.
+    let describe = async || operator.describe_workers();
+    let described = wait_until("the group has conditions", describe, |it| it["conditions"].is_array()).await;
+    assert_eq!(described["conditions"][0]["command"], condition["command"]);
     for _ in 0..2 {
         operator.run(&format!("seq 150 | vltava produce jobs && {WORK} --count 150"));
     }

@@ -66,11 +66,17 @@ async fn failed_task_is_named_without_its_record_and_its_command_restarts_it() {
     let condition = operator.wait_for("task-failed").await;
     assert!(condition["cause"].as_str().unwrap().contains("t-0 at offset 0"), "{condition}");
     assert!(!condition.to_string().contains("private-value"), "{condition}");
-    assert_eq!(operator.try_run("vltava cluster health").status.code(), Some(3));
+    operator.wait_until_unhealthy().await;
     let command = condition["command"].as_str().unwrap();
     eventually("the status shows it", async || worker.run("status copy").await.contains(command)).await;
 
     operator.run("echo 7 | vltava produce t");
+    // A task that cannot leave its group within 2 s stays a member until its session times out.
+    eventually("the task has left its group", async || {
+        let described = operator.try_run("vltava groups describe connect-copy --json");
+        !String::from_utf8_lossy(&described.stdout).contains("Stable")
+    })
+    .await;
     operator.run("vltava groups reset-offsets connect-copy --topic t --to-offset 1 --execute");
     operator.run_all_commands(&condition);
     has_content(&file, "7\n").await;
@@ -118,8 +124,8 @@ async fn worker_that_cannot_write_statuses_says_so_and_continues() {
     assert!(worker.run("status copy").await.contains("worker-stalled"));
     operator.run("vltava configs alter --topic connect-status --set max.message.bytes=1000000");
     operator.wait_until_cleared("worker-stalled").await;
-    operator.run_command(&condition);
-    assert!(operator.run("vltava consume connect-status").contains("RUNNING"));
+    operator.wait_until_check_passes(&condition).await;
+    operator.wait_for_output("vltava consume connect-status", "RUNNING").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -233,7 +239,7 @@ async fn open_services_in_a_cluster_with_acls_are_named_until_a_key_accepts_them
         operator.conditions(NAME).is_some_and(|all| all.len() == 3)
     })
     .await;
-    assert_eq!(operator.try_run("vltava cluster health").status.code(), Some(3));
+    operator.wait_until_unhealthy().await;
     assert!(!operator.try_run(&format!("{serve} --check")).status.success());
     operator.run(&format!("{serve} --check --set http.authentication=none"));
 
@@ -251,7 +257,7 @@ async fn open_services_in_a_cluster_with_acls_are_named_until_a_key_accepts_them
     operator.run(&check);
     node.start().await;
     operator.wait_until_cleared(NAME).await;
-    operator.run_command(&condition);
+    operator.wait_until_check_passes(&condition).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

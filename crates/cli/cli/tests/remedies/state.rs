@@ -104,7 +104,7 @@ async fn queue_and_schemas_continue_after_a_restore() {
     site.fill_queue("--config diskless.enable=true").await;
     site.shell.run(CHANGELOG);
     let condition = site.shell.wait_for("state-not-backed-up").await;
-    assert_eq!(site.shell.conditions("state-not-backed-up").map(|all| all.len()), Some(1));
+    site.shell.wait_for_count("state-not-backed-up", 1).await;
     let dry_run = format!("vltava restore {url} --dry-run");
     site.until(&dry_run, |it| it.contains("not carried: the newest records of app-counts-changelog")).await;
     site.shell.run_command(&condition);

@@ -89,7 +89,6 @@ async fn the_subcommands_manage_a_distributed_worker() {
     assert!(!run("create sink.properties --set topics=").failed_with("`topics`").err.contains("/connector-plugins"));
     run("plugins Nothing").failed_with("`vltava connect plugins`");
     run("create sink.properties --replace").succeeded();
-    assert_eq!(run("create sink.properties --replace").succeeded().out, "Updated connector copy.\n");
     copied(&user, &["a", "b"]).await;
     assert_eq!(json("list")["connectors"][1]["name"], "lines");
     assert!(run("plugins FileStreamSource").succeeded().out.contains("(required)"));
@@ -106,6 +105,8 @@ async fn the_subcommands_manage_a_distributed_worker() {
     run("resume lines").succeeded();
     copied(&user, &["a", "b", "b"]).await;
 
+    // These restart the sink, which repeats its records if its last commit times out.
+    assert_eq!(run("create sink.properties --replace").succeeded().out, "Updated connector copy.\n");
     run("restart copy --task 0").succeeded();
     assert_eq!(run("delete copy missing").failed_with("not found").out, "Deleted connector copy.\n");
     worker.terminate();

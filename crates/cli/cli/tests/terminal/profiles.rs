@@ -59,7 +59,9 @@ async fn a_known_cause_is_reported_without_waiting_for_the_timeout() {
     let closed = port.to_string();
     let user = User::with_orders(&[("auto.create.topics.enable", "false")]).await;
     assert_eq!(user.run_bare(&format!("topics list -b {closed}")).failed_with(&closed).err.lines().count(), 1);
-    let waiting = user.run_bare(&format!("topics list -b {closed} --timeout-ms 1500")).failed_with(&closed);
+    // The warning is due after 500 ms, and must come before the timeout.
+    let timeout_ms = 1_500 + testkit::stall_allowance_ms();
+    let waiting = user.run_bare(&format!("topics list -b {closed} --timeout-ms {timeout_ms}")).failed_with(&closed);
     assert!(waiting.err.starts_with("warning: ") && waiting.err.contains("(still trying)"), "{waiting:?}");
     user.write("line", "a");
     user.run("produce absent line").failed_with("create it with `vltava topics create absent`");
@@ -68,10 +70,13 @@ async fn a_known_cause_is_reported_without_waiting_for_the_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consume_and_produce_end_at_their_timeout() {
     let user = User::with_orders(&[("offsets.topic.replication.factor", "3")]).await;
-    user.run("consume orders -g billing --timeout-ms 2000").failed_with("offsets.topic.replication.factor");
+    // Both commands must get their first responses before the timeout.
+    let seconds = 2 + testkit::stall_allowance_ms() / 1_000;
+    user.run(&format!("consume orders -g billing --timeout-ms {seconds}000"))
+        .failed_with("offsets.topic.replication.factor");
     // The quota throttles the connection after the first record, so the others are not acknowledged in time.
     user.write("lines", format!("{}\n", "x".repeat(100_000)).repeat(8));
     user.run("quotas alter --client-id-default --set producer_byte_rate=1KiB").succeeded();
-    let flags = "--partition 0 --timeout-ms 2000 -X max.in.flight=1";
-    user.run(&format!("produce orders lines {flags}")).failed_with("timed out after 2.0");
+    let flags = format!("--partition 0 --timeout-ms {seconds}000 -X max.in.flight=1");
+    user.run(&format!("produce orders lines {flags}")).failed_with(&format!("timed out after {seconds}.0"));
 }

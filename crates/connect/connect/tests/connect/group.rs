@@ -38,7 +38,10 @@ async fn workers_share_tasks_and_take_over_from_a_killed_leader() {
     follower.until("/connectors/c/status", |status| running_on(status, &second) == 4).await;
     follower.expect(200, "PATCH /connectors/c/config", json!({"count": 2})).await;
     follower.until_offsets(4, 2).await;
-    assert_eq!(output(&broker).await, ["0:0", "0:1", "1:0", "1:1", "2:0", "2:1", "3:0", "3:1"]);
+    // A transaction's marker may reach the offsets topic before it reaches the output.
+    let is_complete = |values: &Vec<String>| values.len() >= 8;
+    let values = testkit::wait_until("the output is committed", async || output(&broker).await, is_complete).await;
+    assert_eq!(values, ["0:0", "0:1", "1:0", "1:1", "2:0", "2:1", "3:0", "3:1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

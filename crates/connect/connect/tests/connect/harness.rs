@@ -19,6 +19,8 @@ pub async fn broker() -> TestBroker {
 
 pub fn config(mode: Mode, broker: SocketAddr, set: &[(&str, &str)]) -> WorkerConfig {
     let address = broker.to_string();
+    // A worker that loses its session aborts its tasks, which then repeat records.
+    let session_timeout_ms = (6_000 + testkit::stall_allowance_ms()).to_string();
     let base = [
         ("bootstrap.servers", address.as_str()),
         ("listeners", "http://127.0.0.1:0"),
@@ -27,6 +29,7 @@ pub fn config(mode: Mode, broker: SocketAddr, set: &[(&str, &str)]) -> WorkerCon
         ("status.storage.partitions", "1"),
         ("offset.flush.interval.ms", "20"),
         ("heartbeat.interval.ms", "50"),
+        ("session.timeout.ms", session_timeout_ms.as_str()),
     ];
     let (config, warnings) = WorkerConfig::from_properties(mode, base.iter().chain(set).copied()).unwrap();
     assert!(warnings.is_empty(), "{warnings:?}");

@@ -10,6 +10,7 @@ async fn connector_goes_through_its_life_cycle(mode: Mode) {
     let file = directory.path().join("offsets");
     let api =
         Api::start(config(mode, broker.address(), &[("offset.storage.file.filename", file.to_str().unwrap())])).await;
+    api.until("/health", |health| health["status"] == "healthy").await;
     let request = json!({"name": " c ", "config": counter(json!({"count": 2}))});
     let info = api.expect(201, "POST /connectors/", request.clone()).await;
     assert_eq!((&info["config"], &info["type"]), (&counter(json!({"count": "2", "name": "c"})), &json!("source")));

@@ -115,6 +115,7 @@ async fn providers_read_only_allowed_files_and_never_show_their_values() {
     let mut config = config(Mode::Distributed, broker.address(), &set);
     config.denied_paths.push(path("allowed/denied").into());
     let api = Api::start(config).await;
+    api.until("/health", |health| health["status"] == "healthy").await;
     let placeholder = |file: &str, key: &str| format!("${{file:{}:{key}}}", path(file));
     for (key, value) in [
         ("count", placeholder("outside", "two")),

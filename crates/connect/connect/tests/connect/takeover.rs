@@ -46,9 +46,13 @@ async fn worker_continues_where_apaches_workers_stopped_and_after_its_own_restar
     assert!(java["connector"]["trace"].as_str().unwrap().contains("com.example.Java"));
     api.worker.stop().await;
 
-    let statuses = committed_values(&mut Client::connect(broker.address()).await, "connect-status", 0).await;
-    let last: Value = serde_json::from_str(statuses.last().unwrap()).unwrap();
-    assert!(last["state"] == "UNASSIGNED" && last["trace"].is_null() && last["generation"].is_i64(), "{last}");
+    // A stopping worker waits only briefly for the broker to append its last statuses.
+    let last_status = async || {
+        let statuses = committed_values(&mut Client::connect(broker.address()).await, "connect-status", 0).await;
+        serde_json::from_str::<Value>(statuses.last().unwrap()).unwrap()
+    };
+    let last = testkit::wait_until("the last status is written", last_status, |it| it["state"] == "UNASSIGNED").await;
+    assert!(last["trace"].is_null() && last["generation"].is_i64(), "{last}");
 
     let api = Api::joined(broker.address(), &[]).await;
     api.expect(200, "PATCH /connectors/c/config", json!({"count": 4})).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use testkit::{TestCluster, eventually};
-use vltava_client::{Admin, AdminConfig, Execution, NewTopic};
+use vltava_client::{Admin, AdminConfig, NewTopic};
 
 use crate::support::{self, Browser, Page};
 
@@ -43,8 +43,7 @@ async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
     let mut cluster = TestCluster::combined(3).start().await;
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).unwrap();
     let topic = NewTopic::assigned("t", BTreeMap::from_iter((0..3).map(|partition| (partition, vec![1]))));
-    assert!(admin.create_topics([topic.config("min.insync.replicas", "2")], Execution::Apply).await["t"].is_ok());
-    cluster.await_metadata().await;
+    support::create_in_cluster(&cluster, topic.config("min.insync.replicas", "2")).await;
     let browser = support::start(&cluster.address(1).to_string(), &[]).await;
     eventually("the topic", async || browser.get("/records/t").await.status == 200).await;
     browser.submit("/records/t/produce", &[("value", "kept")]).await;

@@ -170,6 +170,13 @@ async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     says("/", "at least 1 partition, of orders.").await;
     says("/", "Start nodes 2, 3;").await;
     says("/topics/orders", "Writes have stopped.").await;
-    let stopped = async || column(&browser.json("/topics").await["topics"], "without_writes") == [0, 1];
+    // This page can also fail with the short timeout.
+    let stopped = async || {
+        let page = browser.get("/topics?as=json").await;
+        page.status == 200 && {
+            let list: Value = serde_json::from_str(&page.text).expect("JSON");
+            column(&list["topics"], "without_writes") == [0, 1]
+        }
+    };
     eventually("only the replicated topic is marked", stopped).await;
 }

@@ -153,12 +153,13 @@ async fn a_dead_letter_does_not_link_to_another_record_at_its_offset() {
     }
     assert_eq!(shows("/records/dlq.jobs", ">deleted<").await, (true, false));
     delete_topic(&broker, &browser, "jobs").await;
-    assert_eq!(shows("/records/dlq.jobs", ">deleted<").await, (false, true));
+    // A page skips its check of a link if the broker does not respond within 1 s.
+    eventually("the original is marked", async || shows("/records/dlq.jobs", ">deleted<").await == (false, true)).await;
     create_topic(&admin(&broker), "jobs", 1).await;
     browser.submit("/records/jobs/produce", &[("value", "old")]).await;
     assert_eq!(shows("/records/dlq.jobs/0/0", "the topic was recreated").await, (false, true));
 
-    assert!(shows("/groups/workers/dead-letters", "All records of").await.1);
+    eventually("the topic is linked", async || shows("/groups/workers/dead-letters", "All records of").await.1).await;
     delete_topic(&broker, &browser, "dlq.jobs").await;
     assert!(!shows("/groups/workers/dead-letters", "All records of").await.1);
 }

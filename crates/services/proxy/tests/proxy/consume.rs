@@ -79,6 +79,7 @@ async fn job_that_reads_once_and_leaves_gets_each_record_once() {
     let mut values = 10..;
     for (reader, closer) in [(&owner, &owner), (&other, &owner), (&owner, &other), (&other, &other)] {
         let instance = owner.subscriber("g", "a", true).await;
+        other.locate(&instance).await;
         assert_eq!(reader.read(&instance, 1).await, [values.next().unwrap()]);
         closer.ok(&format!("POST {instance}/subscription"), json!({"topics": ["t"]})).await;
         assert_eq!(reader.read(&instance, 1).await, [values.next().unwrap()]);
@@ -153,6 +154,7 @@ async fn response_that_is_lost_at_a_forwarding_proxy_is_returned_again() {
     let (_second, other) = start(&broker, &[]).await;
     owner.produce(10..40, 1).await;
     let instance = owner.subscriber("g", "a", false).await;
+    other.locate(&instance).await;
     for value in 10..30 {
         other.lose_response(&format!("GET {instance}/records?timeout=60000&max_bytes=1")).await;
         assert_eq!(owner.read(&instance, 1).await, [value]);
@@ -218,6 +220,7 @@ async fn only_its_cursor_confirms_a_response_that_a_load_balancer_has_taken() {
     owner.produce(10..40, 1).await;
     for (group, api) in [("direct", &owner), ("forwarded", &other)] {
         let instance = owner.subscriber(group, "a", false).await;
+        api.locate(&instance).await;
         let (_, first) = read_after(api, &instance, "0").await;
         assert_eq!(read_after(api, &instance, &first).await.0, 12, "the load balancer loses this response");
         api.ok(&format!("POST {instance}/offsets?cursor={first}"), Null).await;
@@ -253,6 +256,9 @@ async fn run_sequence(api: &Api, other: &Api, admin: &Admin, seed: u64, total: i
     let group = format!("g{seed}");
     let commits = seed.is_multiple_of(2);
     let paths = [api.subscriber(&group, "0", commits).await, api.subscriber(&group, "1", commits).await];
+    for path in &paths {
+        other.locate(path).await;
+    }
     let mut received = BTreeSet::new();
     let mut history = Vec::new();
     // The short reads below are often empty, so they might never lose a record.
@@ -432,6 +438,7 @@ async fn any_proxy_serves_an_instance_until_its_own_proxy_dies() {
     api.produce(10..40, 1).await;
     let instance = owner.subscriber("g", "a", false).await;
     api.fails("POST /consumers/g", r#"{"name": "a"}"#, 40902).await;
+    api.locate(&instance).await;
     assert_eq!(api.read(&instance, 4).await, [10, 11]);
     assert_eq!(owner.read(&instance, 4).await, [12, 13]);
     api.with("accept", "application/vnd.kafka.avro.v2+json").fails(&format!("GET {instance}/records"), "", 40601).await;

@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proxy::{Proxy, ProxyConfig};
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use vltava_client::{Admin, AdminConfig, ConfigChange, ConfigResource, Execution, NewTopic};
@@ -39,12 +39,15 @@ pub async fn configure_queue(admin: &Admin, more: &[(&str, &str)]) {
 
 pub async fn start(broker: &TestBroker, set: &[(&str, &str)]) -> (Proxy, Api) {
     let servers = broker.address().to_string();
+    // The first record waits for the producer's connection and metadata. The default is 5 s.
+    let max_block_ms = (5_000 + testkit::stall_allowance_ms()).to_string();
     let usual = [
         ("listeners", "http://127.0.0.1:0"),
         ("bootstrap.servers", &servers),
         ("consumer.auto.offset.reset", "earliest"),
         ("consumer.heartbeat.interval.ms", "50"),
         ("consumer.fetch.max.wait.ms", "20"),
+        ("producer.max.block.ms", &max_block_ms),
     ];
     // An empty value removes a usual key.
     let keys = usual.iter().chain(set).copied().filter(|(key, _)| !set.contains(&(key, "")));
@@ -148,6 +151,14 @@ impl Api {
         let path = format!("/consumers/{group}/instances/{name}");
         self.ok(&format!("POST {path}/subscription"), json!({"topics": ["t"]})).await;
         path
+    }
+
+    /// Waits until this proxy has found an instance of another proxy, whose location it then caches. A lookup fails
+    /// with 40403 if the other proxy does not respond within 2 s.
+    pub async fn locate(&self, instance: &str) {
+        let request = format!("GET {instance}/subscription");
+        let query = async || self.call(&request, "").await;
+        wait_until("the proxy finds the instance", query, |reply: &Reply| reply.status == 200).await;
     }
 
     /// The values of one read, which waits until there is a record.

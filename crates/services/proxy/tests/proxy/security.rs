@@ -120,6 +120,7 @@ async fn caller_with_a_certificate_gets_only_its_own_permissions_at_any_proxy() 
     until_allowed(&alice, "POST /consumers/g", "").await;
     alice.fails("POST /topics/absent", r#"{"records": [{}]}"#, 40401).await;
     let instance = alice.subscriber("g", "a", false).await;
+    alice_elsewhere.locate(&instance).await;
     assert_eq!(alice_elsewhere.read(&instance, 1).await, [0]);
     admin_elsewhere.fails(&format!("GET {instance}/records"), "", 40403).await;
     for body in [r#"{"topics": ["secret"]}"#, r#"{"topic_pattern": ".*"}"#] {
@@ -136,6 +137,7 @@ async fn forwarded_request_stays_on_its_route() {
     let cluster = owner.get("/v3/clusters").await["data"][0]["cluster_id"].as_str().unwrap().to_owned();
     let name = format!(r"a\..\..\..\..\v3\clusters\{cluster}\topics\t");
     owner.ok("POST /consumers/g", json!({"name": name})).await;
+    other.locate(&format!("/consumers/g/instances/{}", vltava_http::encode_segment(&name))).await;
     read_until(&mut other.raw("DELETE /consumers/../instances/..", "\r\n").await, r#""error_code":400"#).await;
     read_until(&mut other.raw(&format!("DELETE /consumers/g/instances/{name}"), "\r\n").await, "HTTP/1.1 204").await;
     assert_eq!(owner.metric("instances").await, 0.0);
@@ -240,6 +242,7 @@ async fn instance_and_jobs_outlive_the_token_that_got_them() {
     let results = renewed.ok("POST /queues/q/acknowledge", json!({"receipts": [receipt]})).await;
     assert_eq!(results["results"][0]["error"], Null);
     writer.produce(1..2, 1).await;
+    renewed.locate(&instance).await;
     assert_eq!(renewed.read(&instance, 100).await, [1]);
 }
 
@@ -329,6 +332,9 @@ async fn proxies_trust_only_peers_with_their_secret() {
     let instance = owner.user("admin").subscriber("g", "a", false).await;
     for (secret, status) in [("one", 200), ("other", 404), ("", 404)] {
         let (_proxy, api) = start_secured(&broker, &[("peer.secret", secret)]).await;
+        if status == 200 {
+            api.user("admin").locate(&instance).await;
+        }
         assert_eq!(api.user("admin").call(&format!("GET {instance}/subscription"), "").await.status, status);
     }
 }
@@ -394,6 +400,7 @@ async fn instance_belongs_to_the_groups_of_its_token() {
         api.with("authorization", &format!("Bearer {}", provider.key().sign(&claims.to_string())))
     };
     with_groups(&owner, &["billing", "staff"]).ok("POST /consumers/g", json!({"name": "a"})).await;
+    with_groups(&other, &["staff", "billing"]).locate("/consumers/g/instances/a").await;
     let request = "GET /consumers/g/instances/a/subscription";
     for api in [&owner, &other] {
         with_groups(api, &["staff", "billing"]).ok(request, Null).await;

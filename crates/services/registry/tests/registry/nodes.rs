@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use testkit::TestBroker;
+use testkit::{TestBroker, wait_until};
 use tokio::sync::{mpsc, watch};
 
 use crate::harness::{Api, record, start};
@@ -53,10 +53,15 @@ async fn register_while_killing(count: usize, set: &[(&str, &str)]) {
     }
     assert_eq!(subjects.len(), CLIENTS * count);
     for registry in &registries {
-        let listed = Api::of(registry).get("/schemas").await;
+        let api = Api::of(registry);
         let entry =
             |it: &Value| (it["id"].as_i64().expect("an id"), it["subject"].as_str().expect("a name").to_owned());
-        assert_eq!(listed.as_array().expect("a list").iter().map(entry).collect::<BTreeMap<_, _>>(), subjects);
+        let listed = async || {
+            let schemas = api.get("/schemas").await;
+            schemas.as_array().expect("a list").iter().map(entry).collect::<BTreeMap<_, _>>()
+        };
+        // A registry responds from its cache if it cannot read the end of the topic within 1 s.
+        wait_until("the registry lists every id", listed, |found: &BTreeMap<i64, String>| *found == subjects).await;
     }
 }
 
@@ -85,7 +90,9 @@ async fn an_ineligible_registry_only_forwards() {
     api.fails("POST /subjects/s/versions", record(&[]), 50004).await;
     Api::of(&writer).register("s", record(&["a"])).await;
     assert_eq!(api.register("s", record(&[])).await, 2);
-    assert_eq!(api.get("/subjects/s/versions").await, json!([1, 2]));
+    // The follower responds from its cache if it cannot read the end of the topic within 1 s.
+    let versions = async || api.get("/subjects/s/versions").await;
+    wait_until("the follower has both versions", versions, |found: &Value| *found == json!([1, 2])).await;
     writer.stop().await;
     api.fails("DELETE /subjects/s", Value::Null, 50003).await;
 }

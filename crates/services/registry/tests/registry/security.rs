@@ -85,6 +85,8 @@ async fn subjects_follow_their_topics_acls_also_through_the_writer() {
     until_allowed(&bob, "/subjects/orders-key/versions").await;
     assert_eq!(alice.register("orders-key", json!({"schema": "\"int\""})).await, 2);
     bob.fails("POST /subjects/orders-key/versions", json!({"schema": "\"long\""}), 40301).await;
+    // The follower responds from its cache if it cannot read the end of the topic within 1 s.
+    eventually("the follower has the subject", async || bob.get("/subjects").await != json!([])).await;
     assert_eq!(bob.get("/subjects").await, json!(["orders-key"]));
     assert_eq!(bob.get("/schemas/ids/2").await["schema"], "\"int\"");
 

@@ -19,6 +19,13 @@ fn sink(more: &[(&str, &str)]) -> Properties {
     properties(&[&[("connector.class", "sink"), ("topics", "in")], more].concat())
 }
 
+/// A stopping task waits only briefly for its LeaveGroup response, and only an empty group's offsets can be changed.
+async fn until_group_is_empty(rig: &Rig) {
+    let admin = rig.admin();
+    let members = async || admin.describe_groups(["connect-c"]).await.remove("connect-c").unwrap().unwrap().members;
+    testkit::wait_until("the tasks have left their group", members, Vec::is_empty).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rebalance_waits_until_the_task_has_flushed_and_committed() {
     let rig = Rig::new(&[("offset.flush.interval.ms", "600000")]).await;
@@ -45,6 +52,7 @@ async fn a_rebalance_waits_until_the_task_has_flushed_and_committed() {
     let entry =
         |number, offset| json!({ "partition": { "kafka_topic": "in", "kafka_partition": number }, "offset": offset });
     let body = json!({ "offsets": [entry(0, json!({ "kafka_offset": 0 })), entry(1, json!(null))] });
+    until_group_is_empty(&rig).await;
     offset_admin::alter(&rig.environment, "c", &config, &body).await.unwrap();
     assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 0 }]));
     offset_admin::reset(&rig.environment, "c", &config).await.unwrap();
@@ -272,6 +280,7 @@ async fn topic_that_was_recreated_under_a_stopped_sink_is_a_difference_unless_it
     for (count, resets, expected) in [(1, false, vec![]), (2, true, vec![]), (3, false, vec!["in (recreated)"])] {
         let before = ids.all();
         if resets {
+            until_group_is_empty(&rig).await;
             offset_admin::reset(&rig.environment, "c", &config).await.unwrap();
         }
         rig.admin().delete_topics(["in"]).await;

@@ -134,6 +134,13 @@ impl Fixture {
         self.db.rows(&sql).await.concat()
     }
 
+    /// Waits until the database has only the slot `name`, or none if it is empty. The server drops a snapshot's
+    /// temporary slot only when it notices the closed connection.
+    async fn await_only_slot(&self, name: &str) {
+        let names = async || self.slot("slot_name").await;
+        testkit::wait_until("the other slots are dropped", names, |names: &String| names == name).await;
+    }
+
     /// Drops the task, and waits until the server has noticed.
     async fn crash(&mut self) {
         self.task = None;

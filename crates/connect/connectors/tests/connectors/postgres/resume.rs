@@ -76,7 +76,7 @@ async fn interrupted_snapshot(key_type: &str, is_exact: bool) {
     let mut expected = fixture.db.rows(&for_all("SELECT 'TBL', id, v FROM TBL".to_owned())).await;
     expected.sort();
     assert_eq!(replay(&records, is_exact), expected);
-    assert_eq!(fixture.slot("slot_name").await, fixture.db.name);
+    fixture.await_only_slot(&fixture.db.name).await;
 }
 
 #[tokio::test]
@@ -123,6 +123,8 @@ async fn transaction_resumes_between_rows_with_the_same_position() {
     let config = [("max.batch.size", "70"), ("provide.transaction.metadata", "true")];
     let Some(mut fixture) = Fixture::new(TABLE, &config).await else { return };
     fixture.stream().await;
+    // A late START_REPLICATION of this task could take the slot from the next one.
+    fixture.crash().await;
     // This transaction has the lower positions but commits later.
     let other = fixture.db.connect().await;
     other.batch_execute("BEGIN; INSERT INTO t VALUES (0)").await.unwrap();

@@ -77,7 +77,7 @@ async fn always_streams_the_backlog_before_a_snapshot_with_the_users_query() {
     assert_eq!(lines(&fixture.take(2).await), ["c {id=2} null {id=2}", "r {id=1} null {id=1}"]);
     fixture.drain().await;
     fixture.task.take().unwrap().stop().await;
-    assert_eq!(fixture.slot("slot_name").await, "");
+    fixture.await_only_slot("").await;
 }
 
 #[tokio::test]
