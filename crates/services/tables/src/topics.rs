@@ -8,7 +8,7 @@ use conditions::table::tables::TABLE_WRITER_STALLED;
 use types::{Backoff, ErrorCode, TopicPartition, Uuid};
 use vltava_client::{
     Admin, AdminError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, IsolationLevel, OffsetSpec,
-    TopicDescription,
+    RequestError, TopicDescription,
 };
 use wire::MirrorRequest;
 
@@ -265,7 +265,12 @@ pub(crate) async fn is_standby(admin: &Admin, topic: &str) -> Result<bool> {
         ClusterAuthorizationFailed, InvalidRequest, PolicyViolation, ResourceNotFound, UnsupportedVersion,
     };
     let request = MirrorRequest { action: "owner".into(), name: topic.into(), ..Default::default() };
-    match health::mirrors::request(admin, &request).await {
+    let outcome = match health::mirrors::request(admin, &request).await {
+        // The client does not repeat this request, and the timeout of any other one closes the connection.
+        Err(AdminError::Request(RequestError::Disconnected { .. })) => health::mirrors::request(admin, &request).await,
+        outcome => outcome,
+    };
+    match outcome {
         Ok(response) => Ok(!response.mirrors.is_empty()),
         Err(error) => match error.code() {
             // Apache Kafka, and earlier versions of Vltava.
@@ -275,5 +280,33 @@ pub(crate) async fn is_standby(admin: &Admin, topic: &str) -> Result<bool> {
             Some(PolicyViolation) => Ok(true),
             _ => Err(Error::Unavailable(format!("cannot find out whether the topic is mirrored: {error}"))),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::TestBroker;
+    use vltava_client::AdminConfig;
+    use wire::DescribeActivityRequest;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn mirror_check_outlasts_the_timeout_of_another_request() {
+        testkit::simulate();
+        let broker = TestBroker::in_memory().await;
+        let admin = Admin::new(AdminConfig::new(broker.address().to_string())).unwrap();
+        // The other request times out only if it meets one of the few slow frames of the simulated network.
+        for round in 0..200 {
+            let impatient = async {
+                tokio::time::sleep(Duration::from_millis(round % 4)).await;
+                admin
+                    .within(Duration::from_micros(1))
+                    .describe_activity(&[1], &DescribeActivityRequest::default())
+                    .await
+            };
+            let (standby, _) = tokio::join!(is_standby(&admin, "orders"), impatient);
+            assert!(matches!(standby, Ok(false)), "round {round}: {standby:?}");
+        }
     }
 }
