@@ -256,6 +256,7 @@ async fn a_streamed_response_outlives_the_idle_timeout() {
 
     let mut stream = send(&server, "GET /stream HTTP/1.1\r\nConnection: close\r\n\r\n").await;
     let mut response = String::new();
-    stream.read_to_string(&mut response).await.unwrap();
+    let deadline = DEADLINE + Duration::from_secs(152);
+    tokio::time::timeout(deadline, stream.read_to_string(&mut response)).await.unwrap().unwrap();
     assert!(response.contains("part 74;"), "{response}");
 }

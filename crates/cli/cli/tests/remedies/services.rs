@@ -72,11 +72,7 @@ async fn failed_task_is_named_without_its_record_and_its_command_restarts_it() {
 
     operator.run("echo 7 | vltava produce t");
     // A task that cannot leave its group within 2 s stays a member until its session times out.
-    eventually("the task has left its group", async || {
-        let described = operator.try_run("vltava groups describe connect-copy --json");
-        !String::from_utf8_lossy(&described.stdout).contains("Stable")
-    })
-    .await;
+    operator.wait_for_output("vltava groups describe connect-copy", "Empty").await;
     operator.run("vltava groups reset-offsets connect-copy --topic t --to-offset 1 --execute");
     operator.run_all_commands(&condition);
     has_content(&file, "7\n").await;

@@ -98,16 +98,19 @@ async fn read(mut consumer: Consumer, wanted: u64) -> Result<Read, Failure> {
     let mut last_read = Instant::now();
     while read.records < wanted {
         let records = consumer.poll(SILENCE).await?;
-        if !records.is_empty() {
-            last_read = Instant::now();
-        } else if consumer.assignment().iter().all(|partition| consumer.current_lag(partition) == Some(0)) {
-            break;
-        } else if last_read.elapsed() >= MAX_SILENCE {
-            return Err(Failure::new(format!(
-                "no record has arrived for {MAX_SILENCE:?}, before the end of the topic; run `vltava cluster health`"
-            )));
+        if records.is_empty() {
+            let unfinished = consumer.assignment().into_iter().find(|it| consumer.current_lag(it) != Some(0));
+            let Some(partition) = unfinished else { break };
+            if last_read.elapsed() >= MAX_SILENCE {
+                return Err(Failure::new(format!(
+                    "no record has arrived for {MAX_SILENCE:?}, and {partition} is not read to its end; run `vltava \
+                     cluster health`"
+                )));
+            }
+            continue;
         }
 
+        last_read = Instant::now();
         read.records += records.len() as u64;
         let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         read.bytes += records.iter().map(|record| length(&record.key) + length(&record.value)).sum::<u64>();

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn change_outlasts_a_slow_commit() {
+    async fn change_is_repeated_while_a_commit_is_pending() {
         let reasons = ["the change was not committed in time", "the previous voter change is not yet committed"];
         let mut results = reasons.map(timed_out).into_iter().chain([Ok(())]);
         assert!(change_until_timeout(TIMEOUT, || ready(results.next().unwrap())).await.is_ok());

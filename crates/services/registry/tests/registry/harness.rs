@@ -113,3 +113,13 @@ impl Api {
         }
     }
 }
+
+/// Asserts that a read sees all acknowledged writes. A registry responds from its cache if it cannot read the end of the
+/// topic within 1 s, so under injected stalls this waits for the result.
+pub async fn assert_fresh<T: std::fmt::Debug + PartialEq>(mut read: impl AsyncFnMut() -> T, expected: &T) {
+    if testkit::stall_allowance_ms() == 0 {
+        assert_eq!(read().await, *expected);
+    } else {
+        testkit::wait_until("the registry has all writes", read, |found| found == expected).await;
+    }
+}

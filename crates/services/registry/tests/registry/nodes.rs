@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use testkit::{TestBroker, wait_until};
+use testkit::TestBroker;
 use tokio::sync::{mpsc, watch};
 
-use crate::harness::{Api, record, start};
+use crate::harness::{Api, assert_fresh, record, start};
 
 const CLIENTS: usize = 4;
 
@@ -60,8 +60,7 @@ async fn register_while_killing(count: usize, set: &[(&str, &str)]) {
             let schemas = api.get("/schemas").await;
             schemas.as_array().expect("a list").iter().map(entry).collect::<BTreeMap<_, _>>()
         };
-        // A registry responds from its cache if it cannot read the end of the topic within 1 s.
-        wait_until("the registry lists every id", listed, |found: &BTreeMap<i64, String>| *found == subjects).await;
+        assert_fresh(listed, &subjects).await;
     }
 }
 
@@ -90,9 +89,7 @@ async fn an_ineligible_registry_only_forwards() {
     api.fails("POST /subjects/s/versions", record(&[]), 50004).await;
     Api::of(&writer).register("s", record(&["a"])).await;
     assert_eq!(api.register("s", record(&[])).await, 2);
-    // The follower responds from its cache if it cannot read the end of the topic within 1 s.
-    let versions = async || api.get("/subjects/s/versions").await;
-    wait_until("the follower has both versions", versions, |found: &Value| *found == json!([1, 2])).await;
+    assert_fresh(async || api.get("/subjects/s/versions").await, &json!([1, 2])).await;
     writer.stop().await;
     api.fails("DELETE /subjects/s", Value::Null, 50003).await;
 }

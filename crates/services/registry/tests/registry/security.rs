@@ -8,7 +8,7 @@ use serde_json::Value::Null;
 use serde_json::json;
 use testkit::{Authority, TestBroker, eventually};
 
-use crate::harness::{Api, record, start};
+use crate::harness::{Api, assert_fresh, record, start};
 
 async fn start_as(broker: &TestBroker, user: &str, set: &[(&str, &str)]) -> Registry {
     let (servers, password) = (broker.sasl_address().to_string(), format!("{user}-secret"));
@@ -85,9 +85,7 @@ async fn subjects_follow_their_topics_acls_also_through_the_writer() {
     until_allowed(&bob, "/subjects/orders-key/versions").await;
     assert_eq!(alice.register("orders-key", json!({"schema": "\"int\""})).await, 2);
     bob.fails("POST /subjects/orders-key/versions", json!({"schema": "\"long\""}), 40301).await;
-    // The follower responds from its cache if it cannot read the end of the topic within 1 s.
-    eventually("the follower has the subject", async || bob.get("/subjects").await != json!([])).await;
-    assert_eq!(bob.get("/subjects").await, json!(["orders-key"]));
+    assert_fresh(async || bob.get("/subjects").await, &json!(["orders-key"])).await;
     assert_eq!(bob.get("/schemas/ids/2").await["schema"], "\"int\"");
 
     alice.fails("POST /subjects/orders-value/versions", referring.clone(), 40301).await;

@@ -15,8 +15,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 use testkit::{DEADLINE, TestBroker, TestCluster, eventually, in_time};
 use vltava_client::{
-    Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, ErrorCode, Execution, IsolationLevel, NewTopic,
-    OffsetReset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
+    Admin, AdminConfig, AdminError, Consumer, ConsumerConfig, ConsumerRecord, ErrorCode, Execution, IsolationLevel,
+    NewTopic, OffsetReset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
 
 use vltava_streams::codec::{I64, Ignore, Str};
@@ -81,19 +81,26 @@ impl App {
     }
 
     async fn create(&self, topics: &[(&str, i32)]) {
-        let topics = topics
-            .iter()
-            .map(|(name, count)| NewTopic { partitions: Some(*count), ..NewTopic::with_defaults(self.topic(name)) });
-        for error in self.admin().create_topics(topics, Execution::Apply).await.into_values().filter_map(Result::err) {
-            // During a change of the controller, the request may be repeated after it has taken effect.
-            assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists), "{error}");
+        for outcome in self.try_create(topics).await {
+            outcome.unwrap();
         }
     }
 
     /// Returns when every broker serves the topics.
     async fn create_in_cluster(&self, cluster: &TestCluster, topics: &[(&str, i32)]) {
-        self.create(topics).await;
+        for error in self.try_create(topics).await.into_iter().filter_map(Result::err) {
+            // During a change of the controller, the request may be repeated after it has taken effect.
+            assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists), "{error}");
+        }
         cluster.await_metadata().await;
+    }
+
+    async fn try_create(&self, topics: &[(&str, i32)]) -> Vec<Result<(), AdminError>> {
+        let topics = topics
+            .iter()
+            .map(|(name, count)| NewTopic { partitions: Some(*count), ..NewTopic::with_defaults(self.topic(name)) });
+        let outcomes = self.admin().create_topics(topics, Execution::Apply).await;
+        outcomes.into_values().map(|outcome| outcome.map(drop)).collect()
     }
 
     /// The configuration of the instance with this name.
