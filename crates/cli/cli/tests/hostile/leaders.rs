@@ -57,7 +57,9 @@ impl Pair {
     async fn wait(&self, what: &str, holds: impl Fn(&mut State) -> bool) {
         eventually(what, async || {
             let log = self.broker.log();
-            assert!(!log.contains("panicked") && !log.contains("ERROR"), "{what}: {log}");
+            // The broker rightly reports a replica that has been offered only invalid batches for 10 s.
+            let has_error = log.lines().any(|line| line.contains("ERROR") && !line.contains("replica-stuck"));
+            assert!(!log.contains("panicked") && !has_error, "{what}: {log}");
             holds(&mut self.leader.state())
         })
         .await;

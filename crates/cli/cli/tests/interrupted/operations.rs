@@ -211,6 +211,8 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     let lengths = ["resumed", "moves"].map(|field| planned[field].as_array().unwrap().len());
     assert_eq!((lengths, &planned["throttle"]), ([1, 2], &json!(2 << 20)));
     let resumed = operator.spawn("drain 1");
+    // If the move ended earlier, the command could plan from a broker that still has its old and new replicas.
+    eventually("the command has made its plan", async || operator.moving().await > 1).await;
     cluster.replication_proxy(1).resume();
     assert!(finish(resumed, 0).await.contains("node 1 is drained"));
     let own: BTreeMap<String, String> = [(LEADERS.to_owned(), "*".to_owned())].into();
