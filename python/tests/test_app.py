@@ -12,6 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 import vltava_streams as vs
+
 from waiting import TIMEOUT_SECONDS, wait_until
 
 

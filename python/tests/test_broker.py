@@ -11,6 +11,7 @@ import confluent_kafka
 import kafka
 import pytest
 from vltava_streams import KafkaBroker
+
 from waiting import wait_until
 
 

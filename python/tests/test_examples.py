@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from waiting import TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]

@@ -10,6 +10,7 @@ from collections import Counter
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+
 from waiting import TIMEOUT_SECONDS, outlasting
 
 KILLS = 30 if os.environ.get("LONG") else 3

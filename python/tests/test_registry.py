@@ -19,6 +19,7 @@ from confluent_kafka.serialization import SerializationContext
 from google.protobuf.duration_pb2 import Duration
 from vltava_streams import App, Avro, JsonSchema, Protobuf, SchemaRegistry
 from vltava_streams.testing import TestDriver
+
 from waiting import TIMEOUT_SECONDS
 
 MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2}

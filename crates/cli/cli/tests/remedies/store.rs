@@ -160,13 +160,16 @@ async fn segments_are_copied_again_after_a_restart_with_a_higher_limit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_finds_an_owner_by_its_listener_and_a_node_without_the_url_says_what_it_lacks() {
     let bucket = tempfile::tempdir().unwrap();
-    let mut node = start_with(bucket.path(), &[("offsets.topic.num.partitions", "1")]).await;
+    let set = [("offsets.topic.num.partitions", "1"), ("vltava.backup.offsets.interval.ms", "100")];
+    let mut node = start_with(bucket.path(), &set).await;
     let operator = Operator::of(node.address());
     operator.run("vltava topics create events && echo one | vltava produce events");
     operator.run("vltava consume events --group readers --from earliest -n 1");
     let url = format!("file://{}", bucket.path().display());
-    eventually("the backup has the metadata", async || {
-        operator.try_run(&format!("vltava restore {url} --dry-run")).status.success()
+    // A node that stops gives its last backup only 3 s.
+    eventually("the backup has the metadata and the group's offset", async || {
+        let planned = operator.try_run(&format!("vltava restore {url} --dry-run --json")).stdout;
+        serde_json::from_slice::<serde_json::Value>(&planned).is_ok_and(|it| it["group_offsets"] == 1)
     })
     .await;
 
