@@ -88,22 +88,32 @@ async fn a_token_opens_a_connection_for_as_long_as_it_is_valid() {
     assert_eq!((answer.error_code, answer.auth_bytes.len()), (0, 0));
     assert!((3_500_000..=3_600_000).contains(&answer.session_lifetime_ms), "{}", answer.session_lifetime_ms);
     assert!(can_ask(&mut client).await);
+}
 
-    provider.set_lifetime(Duration::from_millis(1_500));
-    let issued = tokio::time::Instant::now();
-    let (mut client, answer) = login(&broker, &provider.token("alice")).await;
-    // A token that has expired during a stall is valid for the rest of the allowed clock skew.
-    let max_ms = if issued.elapsed() < Duration::from_millis(1_490) { 1_500 } else { 30_000 };
-    assert!((1..=max_ms).contains(&answer.session_lifetime_ms), "{}", answer.session_lifetime_ms);
-    eventually("the session ends", async || !can_ask(&mut client).await).await;
+#[tokio::test(start_paused = true)]
+async fn session_ends_with_its_token_unless_the_same_user_renews_it() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[
+        ("sasl.enabled.mechanisms", "PLAIN,OAUTHBEARER"),
+        ("listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class", UNSECURED),
+    ])
+    .await;
+    let token = |user: &str, seconds: &str| {
+        let options = [("unsecuredLoginStringClaim_sub", user), ("unsecuredLoginLifetimeSeconds", seconds)];
+        let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        unsecured_token(&options, testkit::now_ms()).expect("a token")
+    };
 
-    // Renewed with the next token of the same user, and with nobody else's.
+    let (mut client, answer) = login(&broker, &token("alice", "2")).await;
+    assert!((1..=2_000).contains(&answer.session_lifetime_ms), "{}", answer.session_lifetime_ms);
+    assert!(can_ask(&mut client).await);
+    tokio::time::sleep(Duration::from_millis(2_001)).await;
+    assert!(!can_ask(&mut client).await);
+
     for (user, code) in [("alice", ErrorCode::None), ("bob", ErrorCode::SaslAuthenticationFailed)] {
-        provider.set_lifetime(Duration::from_millis(1_500));
-        let (mut client, _) = login(&broker, &provider.token("alice")).await;
-        provider.set_lifetime(Duration::from_hours(1));
+        let (mut client, _) = login(&broker, &token("alice", "2")).await;
         eventually("it may be renewed", async || handshake(&mut client).await != ErrorCode::IllegalSaslState).await;
-        let answer = say(&mut client, &bearer_token(&provider.token(user), &[].into()).expect("it can be sent")).await;
+        let answer = say(&mut client, &bearer_token(&token(user, "3600"), &[].into()).expect("it can be sent")).await;
         assert_eq!(ErrorCode::from_code(answer.error_code), code, "{user}");
         assert_eq!(can_ask(&mut client).await, code == ErrorCode::None);
     }

@@ -304,7 +304,8 @@ fn command_line_modules_import_from_lower_layers_only() {
 
 const CLIENT: Layers = &[
     &["group", "isolation", "long_wait", "stream", "together", "watch"],
-    &["config", "environment"],
+    &["environment"],
+    &["config"],
     &["connection"],
     &["cluster"],
     &["admin", "coordinator_link"],

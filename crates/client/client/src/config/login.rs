@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oauth::{ClientCredentials, Endpoint, EndpointTimes, Grant, Location, RenewalTimes, Source, Tokens, shown};
-use runtime::{Clock, Disk, Random};
+use runtime::Disk;
 use security::jaas::LoginModule;
 use security::sasl::{Mechanism, bearer_token};
 use security::strimzi;
@@ -151,7 +151,7 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
         tokens.map_err(|error| format!("`sasl.jaas.config`: {error}"))?
     } else {
         let grant = if is_unsecured { Grant::Unsecured(options) } else { grant(config, &options)? };
-        Tokens::new(grant, times, Clock::system(), Random::system())
+        Tokens::new(grant, times, crate::environment::clock(), crate::environment::random())
     };
     Ok(Credential::Bearer { tokens: Box::new(tokens), extensions })
 }

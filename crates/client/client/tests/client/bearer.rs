@@ -83,28 +83,48 @@ async fn a_refused_token_is_told_as_the_broker_says_it() {
 }
 
 /// The connection stays; what is renewed is the token and the session.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_session_is_renewed_on_its_connection() {
+    testkit::simulate();
+    let validator = format!("{UNSECURED}.OAuthBearerUnsecuredValidatorCallbackHandler");
+    let broker = TestBroker::secured_with(&[
+        ("sasl.enabled.mechanisms", "PLAIN,OAUTHBEARER"),
+        ("listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class", &validator),
+    ])
+    .await;
+    let handler = format!("{UNSECURED}.OAuthBearerUnsecuredLoginCallbackHandler");
+    let login = format!("{MODULE} unsecuredLoginStringClaim_sub=\"admin\" unsecuredLoginLifetimeSeconds=\"5\";");
+    let set = [("sasl.login.callback.handler.class", handler.as_str()), ("sasl.jaas.config", login.as_str())];
+    let admin = configured(&broker, &set).expect("it fits");
+    admin.describe_cluster(false).await.expect("let in");
+    let connections = answered(&broker, "ApiVersions");
+    let logins = answered(&broker, "SaslHandshake");
+
+    // This outlasts four tokens.
+    for _ in 0..200 {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        admin.describe_cluster(false).await.expect("the session continues");
+    }
+    assert!(answered(&broker, "SaslHandshake") >= logins + 3);
+    assert_eq!(answered(&broker, "ApiVersions"), connections, "the client has reconnected");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_succeed_while_the_providers_tokens_are_replaced() {
     let provider = IdentityProvider::start().await;
-    // So long that a busy machine does not miss the moment of a renewal.
     provider.set_lifetime(Duration::from_secs(5));
     let broker = provider.broker(&[]).await;
     let url = provider.tokens_url();
     let login = format!("{MODULE} clientId=\"admin\" clientSecret=\"admin-secret\";");
     let set = [("sasl.oauthbearer.token.endpoint.url", url.as_str()), ("sasl.jaas.config", login.as_str())];
     let admin = configured(&broker, &set).expect("it fits");
-    admin.describe_cluster(false).await.expect("let in");
-    let (connections, logins) = (answered(&broker, "ApiVersions"), answered(&broker, "SaslHandshake"));
-    let mut slowest = Duration::ZERO;
-    while answered(&broker, "SaslHandshake") < logins + 3 {
-        let sent = tokio::time::Instant::now();
-        admin.describe_cluster(false).await.expect("the session goes on");
-        slowest = slowest.max(sent.elapsed());
-    }
-    // A stall through the last 15 % of a session makes the broker close the connection.
-    let has_stalled = slowest >= Duration::from_millis(700);
-    assert!(answered(&broker, "ApiVersions") == connections || has_stalled, "the client has reconnected");
-    assert!(provider.asked_for_tokens() > 2);
+
+    let counts = async || {
+        admin.describe_cluster(false).await.expect("the session continues");
+        (provider.asked_for_tokens(), answered(&broker, "SaslHandshake"))
+    };
+    let has_renewed = |&(tokens, logins): &(usize, u64)| tokens > 2 && logins > 3;
+    testkit::wait_until("the client has authenticated with new tokens", counts, has_renewed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
