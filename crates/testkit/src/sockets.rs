@@ -60,10 +60,7 @@ impl Listener {
                 let _ = stream.set_nodelay(true);
                 Ok(Box::new(stream))
             }
-            Kind::Simulated(listener) => match listener.accepted.recv().await {
-                Some(stream) => Ok(Box::new(stream)),
-                None => Err(io::ErrorKind::NotConnected.into()),
-            },
+            Kind::Simulated(listener) => listener.accepted.recv().await.ok_or(io::ErrorKind::NotConnected.into()),
         }
     }
 }

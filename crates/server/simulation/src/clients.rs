@@ -8,14 +8,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use runtime::{Clock, Random};
 use tasks::executor::{CLIENTS, Executor};
-use tokio::io::DuplexStream;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use types::NodeId;
 use vltava_client::environment::{self, Connecting, Entered, Environment};
 use vltava_client::raw::Stream;
 
-use crate::network::Network;
+use crate::network::{End, Network};
 use crate::stream::FrameStream;
 
 /// The resolution of tokio's timers.
@@ -51,16 +50,16 @@ struct Shared {
     clock: Clock,
     turn: Arc<Turn>,
     hosts: Mutex<BTreeMap<String, NodeId>>,
-    listeners: Mutex<BTreeMap<u16, mpsc::UnboundedSender<DuplexStream>>>,
+    listeners: Mutex<BTreeMap<u16, mpsc::UnboundedSender<Box<dyn Stream>>>>,
 }
 
-/// A server that a test runs beside its clients, such as a proxy. Nodes cannot connect to it.
+/// A server that a test runs beside its clients, such as a proxy. Connections from nodes carry only whole frames.
 #[derive(Debug)]
 pub struct TestListener {
     /// Its port of `127.0.0.1`.
     pub port: u16,
     /// The server's ends of new connections.
-    pub accepted: mpsc::UnboundedReceiver<DuplexStream>,
+    pub accepted: mpsc::UnboundedReceiver<Box<dyn Stream>>,
 }
 
 impl Clients {
@@ -106,7 +105,14 @@ impl Clients {
     pub fn listen(&self) -> TestListener {
         let port = self.0.network.free_port();
         let (sender, accepted) = mpsc::unbounded_channel();
-        self.0.listeners.lock().insert(port, sender);
+        self.0.listeners.lock().insert(port, sender.clone());
+
+        let turn = self.0.turn.clone();
+        let accept_node = move |network: &Network, end: End| {
+            let stream = FrameStream::new(network.clone(), turn.clone(), end);
+            sender.send(Box::new(stream)).is_ok()
+        };
+        self.0.network.serve_test(port, Arc::new(accept_node));
         TestListener { port, accepted }
     }
 
@@ -138,7 +144,7 @@ impl Clients {
         let port: u16 = port.parse().ok()?;
         if let Some(listener) = self.0.listeners.lock().get(&port) {
             let (own_end, server_end) = tokio::io::duplex(BUFFER_SIZE);
-            listener.send(server_end).ok()?;
+            listener.send(Box::new(server_end)).ok()?;
             return Some(Box::new(own_end));
         }
 

@@ -54,7 +54,12 @@ struct State {
     /// The hosts behind the ports of `127.0.0.1`, where the nodes of ordinary tests listen.
     loopback: BTreeMap<u16, NodeId>,
     given_ports: u16,
+    /// The servers that a test runs itself, on [`CLIENT_HOST`].
+    test_servers: BTreeMap<(NodeId, u16), TestServer>,
 }
+
+/// Takes the server's end of a new connection. Returns false if the server has stopped.
+type TestServer = Arc<dyn Fn(&Network, End) -> bool + Send + Sync>;
 
 /// What both directions of a connection share.
 struct Wire {
@@ -132,6 +137,12 @@ impl Network {
         self.0.state.lock().ports.insert(address, Some(listener));
     }
 
+    /// Lets nodes connect to a test's own server at this port of `127.0.0.1`.
+    pub(crate) fn serve_test(&self, port: u16, server: TestServer) {
+        self.forward(port, CLIENT_HOST);
+        self.0.state.lock().test_servers.insert((CLIENT_HOST, port), server);
+    }
+
     /// Closes the ports that pass the test.
     pub fn unbind(&self, is_closed: impl Fn((NodeId, u16)) -> bool) {
         let closed: Vec<_> = self.0.state.lock().ports.extract_if(.., |address, _| is_closed(*address)).collect();
@@ -203,6 +214,13 @@ impl Network {
         self.passable(from, address.0).await;
         tasks::sleep(self.latency()).await;
         self.passable(address.0, from).await;
+
+        let test_server = self.0.state.lock().test_servers.get(&address).cloned();
+        if let Some(accept) = test_server {
+            let (own_end, server_end) = self.open(from, address.0);
+            return accept(self, server_end).then_some(own_end);
+        }
+
         while self.is_bound(address) {
             match self.connect(from, address) {
                 Some(end) => return Some(end),
@@ -216,11 +234,6 @@ impl Network {
     pub fn connect(&self, from: NodeId, (to, port): (NodeId, u16)) -> Option<End> {
         let mut state = self.0.state.lock();
         let listener = state.ports.get(&(to, port))?.clone()?;
-        let wire = Arc::new(Wire { hosts: [from, to], silent_until: Mutex::default(), reset: Default::default() });
-        if from != CLIENT_HOST {
-            state.wires.retain(|wire| wire.strong_count() > 0);
-            state.wires.push(Arc::downgrade(&wire));
-        }
         state.connections += 1;
         let is_loopback = state.loopback.contains_key(&port);
         let ip = |host: NodeId| if is_loopback { Ipv4Addr::LOCALHOST } else { Ipv4Addr::new(127, 0, 1, host as u8) };
@@ -233,10 +246,27 @@ impl Network {
             certificate: None,
         };
         drop(state);
-        let (there, back) = (self.direction(&wire, from, to), self.direction(&wire, to, from));
+        let (own_end, server_end) = self.open(from, to);
         let _node = self.0.executor.enter(listener.owner);
-        listener.accept(info, End { outbound: back.outbound, inbound: there.inbound });
-        Some(End { outbound: there.outbound, inbound: back.inbound })
+        listener.accept(info, server_end);
+        Some(own_end)
+    }
+
+    /// The ends of a new connection: that of `from`, and that of `to`.
+    fn open(&self, from: NodeId, to: NodeId) -> (End, End) {
+        let wire = Arc::new(Wire { hosts: [from, to], silent_until: Mutex::default(), reset: Default::default() });
+        if from != CLIENT_HOST {
+            let mut state = self.0.state.lock();
+            state.wires.retain(|wire| wire.strong_count() > 0);
+            state.wires.push(Arc::downgrade(&wire));
+        }
+
+        let there = self.direction(&wire, from, to);
+        let back = self.direction(&wire, to, from);
+        (
+            End { outbound: there.outbound, inbound: back.inbound },
+            End { outbound: back.outbound, inbound: there.inbound },
+        )
     }
 
     /// Starts the task that carries the frames of one direction, also after their sender has ended. The close follows

@@ -1,4 +1,4 @@
-//! A real client's end of a connection: bytes on its side, and frames on the network's.
+//! The end of a connection at a real client or a test's server: bytes on its side, and frames on the network's.
 
 use std::io;
 use std::pin::Pin;

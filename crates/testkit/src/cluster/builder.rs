@@ -80,7 +80,6 @@ impl ClusterBuilder {
     /// Puts a proxy in front of every `REPLICATION` listener; see [`TestCluster::replication_proxy`]. Failure
     /// detection is off, so that a leader behind a paused proxy keeps its partitions.
     pub fn proxied(self) -> ClusterBuilder {
-        assert!(!is_simulated(), "a simulated node cannot connect to a proxy");
         ClusterBuilder { is_proxied: true, ..self }.set("vltava.failure.detection.timeout.ms", "0")
     }
 

@@ -111,8 +111,9 @@ async fn records_arrive_once_and_in_order_through_a_kill_and_a_rolling_restart()
     assert_eq!(values, (0..count).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deposed_leader_does_not_rewind_a_group() {
+    testkit::simulate();
     let mut cluster = brokers(2).set("offsets.topic.num.partitions", "1").format().await;
     // Broker 1 knows the controller only through the proxy.
     let (proxy, direct) = (Proxy::start().await, cluster.controller_address(FIRST_CONTROLLER));

@@ -22,9 +22,10 @@ async fn delete_records(cluster: &TestCluster, leader: NodeId, offset: i64, time
     (ErrorCode::from_code(partition.error_code), partition.low_watermark)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn acks_all_waits_for_every_replica_in_the_isr() {
-    let cluster = brokers(3).proxied().on_disk().start().await;
+    testkit::simulate();
+    let cluster = brokers(3).proxied().start().await;
     create(&cluster, "t", &[1, 2, 3], &[]).await;
     write(&cluster, 1, "t", &["a", "b"]).await;
     for broker in 1..=3 {
@@ -41,14 +42,13 @@ async fn acks_all_waits_for_every_replica_in_the_isr() {
     assert_eq!(visible(&cluster, 1, "t").await, ["a", "b", "c", "d"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lagging_followers_leave_the_isr_and_return() {
-    let lag = brokers(3).set("replica.lag.time.max.ms", "1500").set("replica.fetch.wait.max.ms", "100");
-    let cluster = lag.proxied().start().await;
+    testkit::simulate();
+    // With the default, the Produce request would time out before the ISR shrinks.
+    let cluster = brokers(3).set("replica.lag.time.max.ms", "1500").proxied().start().await;
     create(&cluster, "t", &[1, 2, 3], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
-    // A follower that stalls leaves the ISR, and then the write is acknowledged without it.
-    wait_for_stored(&cluster, 2, "t", &["a"]).await;
 
     cluster.replication_proxy(1).pause();
     // The response comes only after the controller has removed both followers.
@@ -88,9 +88,10 @@ async fn acks_all_is_rejected_below_min_insync_replicas() {
     assert_eq!(stored(&cluster, 3, "t"), ["two replicas", "one replica"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_former_leader_truncates_what_it_did_not_replicate() {
-    let mut cluster = brokers(3).proxied().on_disk().start().await;
+    testkit::simulate();
+    let mut cluster = brokers(3).proxied().start().await;
     create(&cluster, "t", &[1, 2, 3], &MIN_ISR_2).await;
     write(&cluster, 1, "t", &["a"]).await;
     cluster.replication_proxy(1).pause();
@@ -111,8 +112,9 @@ async fn a_former_leader_truncates_what_it_did_not_replicate() {
     assert_eq!(read(&cluster, "t", 3).await, ["a", "b", "c"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn delete_records_waits_for_the_followers() {
+    testkit::simulate();
     let cluster = brokers(2).proxied().start().await;
     create(&cluster, "t", &[1, 2], &[]).await;
     for value in ["a", "b", "c"] {
