@@ -7,8 +7,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use conditions::{Condition, Conditions, Raiser};
-use runtime::Clock;
 use tokio::time::{Instant, sleep, timeout};
+use vltava_client::environment::{clock, random};
 
 /// A request to Kafka that takes longer is stalled. A change of the leader takes less.
 pub(crate) const KAFKA_PATIENCE: Duration = Duration::from_secs(7);
@@ -67,8 +67,7 @@ struct Series {
 impl Stall {
     /// Counts a failure. Returns whether the condition is raised.
     pub fn failed(&mut self, conditions: &Conditions, condition: impl FnOnce() -> Condition) -> bool {
-        let begin =
-            || Series { first: Instant::now(), first_ms: Clock::system().now_ms(), raiser: conditions.raiser() };
+        let begin = || Series { first: Instant::now(), first_ms: clock().now_ms(), raiser: conditions.raiser() };
         let series = self.0.get_or_insert_with(begin);
         let is_stalled = series.first.elapsed() >= RETRY_PATIENCE;
         if is_stalled {
@@ -87,12 +86,12 @@ impl Stall {
 }
 
 fn ms_before_now(time: Duration) -> i64 {
-    Clock::system().now_ms() - time.as_millis() as i64
+    clock().now_ms() - time.as_millis() as i64
 }
 
 /// The conditions of a worker.
 pub(crate) fn new_conditions(url: &str) -> Conditions {
-    let conditions = Conditions::new(&format!("Connect worker {url}"), Clock::system(), runtime::Random::system());
+    let conditions = Conditions::new(&format!("Connect worker {url}"), clock(), random());
     conditions.set_value("url", url);
     conditions
 }

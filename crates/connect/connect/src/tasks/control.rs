@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use observe::Seldom;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
+use vltava_client::watch;
 
 use super::monitor::Monitor;
 use super::{Target, TaskOwner, TaskState, TaskStatus};
@@ -61,7 +62,7 @@ impl Control {
     }
 
     async fn wait_for(&self, condition: impl Fn(&Target) -> bool) -> Target {
-        self.targets.clone().wait_for(condition).await.map_or(Target::Stop, |target| *target)
+        self.targets.clone().wait_for(condition).await.unwrap_or(Target::Stop)
     }
 
     /// Waits for a target other than `current`.

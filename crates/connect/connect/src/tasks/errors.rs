@@ -11,7 +11,7 @@ use std::time::Duration;
 use connect_api::{ConsumerRecord, Error, ErrorKind, Record, Result, Value};
 use observe::Seldom;
 use parking_lot::Mutex;
-use runtime::{Clock, Random};
+use runtime::Clock;
 use tokio::time::Instant;
 use types::Backoff;
 use vltava_client::{Delivery, NewTopic, Producer, ProducerRecord, SendError};
@@ -53,7 +53,7 @@ pub(super) struct Attempts {
 impl Attempts {
     fn next_delay(&mut self, max: Duration) -> Duration {
         self.count = self.count.saturating_add(1);
-        Backoff::new(FIRST_RETRY_DELAY, max).delay(self.count, Random::system().next_u64())
+        Backoff::new(FIRST_RETRY_DELAY, max).delay(self.count, vltava_client::environment::random().next_u64())
     }
 }
 
@@ -113,7 +113,7 @@ impl ErrorHandler {
             limited_log: Seldom::new(),
             skip_log: Seldom::new(),
             filter_log: Seldom::new(),
-            clock: Clock::system(),
+            clock: vltava_client::environment::clock(),
             queue,
         }))
     }

@@ -38,8 +38,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use conditions::Conditions;
 use connect_api::{FileAccess, Properties, Result};
-use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
+use vltava_client::watch;
 
 pub(crate) use keys::{check_credentials, check_pipeline, common_keys, find_connector, joined};
 pub(crate) use restart::catch_panic;

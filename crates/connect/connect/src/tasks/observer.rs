@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use conditions::table::services::TASK_DEGRADED;
 use connect_api::{Observer, RetryListener};
-use runtime::Clock;
+use vltava_client::environment::clock;
 
 use super::MAX_WARNING_BYTES;
 use super::control::Control;
@@ -64,8 +64,8 @@ impl Observer for Control {
     fn copy_differs(&self, key: &str, table: Option<&str>, message: &str) {
         let shorten = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
         let (key, message) = (shorten(key), shorten(&self.owner.scrub(message)));
-        let (connector, task, now_ms) = (&self.monitor.connector, self.monitor.task, Clock::system().now_ms());
-        self.difference_log.say(Clock::system().monotonic(), |left_out| {
+        let (connector, task, now_ms) = (&self.monitor.connector, self.monitor.task, clock().now_ms());
+        self.difference_log.say(clock().monotonic(), |left_out| {
             tracing::warn!(connector, task, key, warning = message, left_out, "the copy differs from its source");
         });
         let new = Difference { table: table.map(shorten), message, task, since_ms: now_ms, last_ms: now_ms };

@@ -8,10 +8,10 @@ use conditions::Raiser;
 use conditions::table::services::{TASK_FAILED, TASK_STALLED};
 use connect_api::{Config, ConnectorContext, ConnectorType, Error, ErrorKind, Result};
 use futures_util::FutureExt;
-use runtime::Clock;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use types::Backoff;
+use vltava_client::environment::clock;
+use vltava_client::watch;
 
 use super::control::Control;
 use super::host::Start;
@@ -70,9 +70,11 @@ pub(super) async fn supervise(
         let _ = tokio::time::timeout(STORE_TIMEOUT, control.monitor.store_differences()).await;
     };
     tokio::select! {
-        () = running => {}
+        // A busy task uses up the budget of its poll, so it comes last.
+        biased;
         () = control.report_details() => {}
         () = control.monitor.keep_storing_differences() => {}
+        () = running => {}
     }
 }
 
@@ -100,8 +102,9 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
         }
         let started = Instant::now();
         let outcome = tokio::select! {
-            outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
+            biased;
             never = clear_after_recovery(control, &failure, needs_progress), if is_restart => match never {},
+            outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
         };
         let Err(mut error) = outcome else { return };
         if started.elapsed() >= HEALTHY_AFTER {
@@ -171,7 +174,7 @@ fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Opti
     }
     control.update(|status| {
         (status.state, status.trace) = (TaskState::Failed, Some(error.clone()));
-        status.next_restart_ms = delay.map(|delay| Clock::system().now_ms() + delay.as_millis() as i64);
+        status.next_restart_ms = delay.map(|delay| clock().now_ms() + delay.as_millis() as i64);
         status.details.retain(|name, _| matches!(&**name, "warnings" | "skipped_records" | "filtered_records"));
         // This remains when the task runs again.
         status.details.extend(delay.map(|_| ("last_failure".to_owned(), error.clone().into())));
@@ -192,6 +195,7 @@ async fn run_once(
     };
     let starting = Box::pin(start(environment, spec, control, caution));
     let started = tokio::select! {
+        biased;
         started = stall::watch(&environment.conditions, PLUGIN_PATIENCE, is_slow, starting) => started,
         () = control.stopped() => return Ok(()),
     };

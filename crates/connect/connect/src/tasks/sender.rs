@@ -72,7 +72,7 @@ impl Sender {
             is_transactional: start.environment.settings.exactly_once,
             routes_by_content: start.context.config.routes_by_content(),
             bytes: 0,
-            clock: Clock::system(),
+            clock: vltava_client::environment::clock(),
             broadcast_id: 0,
         })
     }

@@ -230,6 +230,7 @@ impl Source {
         }
         self.interrupt.send_replace(true);
         let outcome = tokio::select! {
+            biased;
             batch = polling => Some(batch),
             () = async { self.control.stopped().await; tokio::time::sleep(POLL_STOP_TIMEOUT).await } => None,
         };

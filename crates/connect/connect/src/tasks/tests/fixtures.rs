@@ -15,7 +15,6 @@ use connect_api::{
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use testkit::{Proxy, TestBroker, eventually};
-use tokio::sync::watch;
 use vltava_client::{
     Admin, Consumer, ConsumerConfig, Execution, IsolationLevel, NewTopic, OffsetReset, OffsetSpec, Producer,
     ProducerConfig, ProducerRecord,
@@ -35,7 +34,8 @@ pub fn properties(pairs: &[(&str, &str)]) -> Properties {
 #[derive(Default)]
 pub struct World {
     /// What the source reads, in batches of up to two lines.
-    pub input: watch::Sender<Vec<String>>,
+    /// Only one task waits for it, so the random order of tokio's wake-ups has no effect.
+    pub input: tokio::sync::watch::Sender<Vec<String>>,
     pub delivered: Mutex<Vec<Option<Delivered>>>,
     pub stored: AtomicU32,
     /// What the sink has flushed.
@@ -130,6 +130,7 @@ impl SourceTask for LineSource {
     async fn poll(&mut self) -> Result<SourceBatch> {
         let mut input = self.world.input.subscribe();
         let lines: Vec<String> = tokio::select! {
+            biased;
             lines = input.wait_for(|it| it.len() > self.position) => lines.unwrap()[self.position..].iter().take(2).cloned().collect(),
             () = self.host.interrupted() => return Ok(SourceBatch::default()),
         };

@@ -26,8 +26,9 @@ async fn until_group_is_empty(rig: &Rig) {
     testkit::wait_until("the tasks have left their group", members, Vec::is_empty).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_rebalance_waits_until_the_task_has_flushed_and_committed() {
+    testkit::simulate();
     let rig = Rig::new(&[("offset.flush.interval.ms", "600000")]).await;
     let config = sink(&[
         ("transforms", "r"),
@@ -59,8 +60,9 @@ async fn a_rebalance_waits_until_the_task_has_flushed_and_committed() {
     assert_eq!(rig.offsets(&config).await, json!([]));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn retries_failures_and_panics_lose_no_record() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     let config = sink(&[("errors.retry.delay.max.ms", "10")]);
     *rig.world.put_errors.lock() =
@@ -83,8 +85,9 @@ async fn retries_failures_and_panics_lose_no_record() {
     assert_eq!(rig.world.has_output(3).await, ["a", "b", "c"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn restarts_at_a_bad_record_do_not_repeat_the_records_before_it() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     rig.produce(1, &["1", "2", "{", "3"]).await;
     let task = rig.spawn(0, &sink(&PLAIN_JSON));
@@ -95,8 +98,9 @@ async fn restarts_at_a_bad_record_do_not_repeat_the_records_before_it() {
     assert_eq!(rig.offsets(&sink(&[])).await, json!([{ "kafka_offset": 2 }]));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn tolerated_records_reach_the_dead_letter_queue_with_their_context() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     let errors = [
         ("errors.tolerance", "all"),
@@ -154,8 +158,9 @@ async fn overrides_cannot_send_the_workers_identity_to_unlisted_servers() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_mistake_in_the_pipeline_names_its_key() {
+    testkit::simulate();
     let rig = Rig::new(&[("connector.client.config.override.policy", "Principal")]).await;
     let TaskEnvironment { settings, plugins, files, .. } = &*rig.environment;
     let (source, filter) = (("connector.class", "source"), ("transforms.f.type", "Filter"));
@@ -183,8 +188,9 @@ async fn each_mistake_in_the_pipeline_names_its_key() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn restarts_stop_repeating_what_a_failed_put_has_written() {
+    testkit::simulate();
     for (bad, tolerance) in [(r#""reject""#, "none"), (r#""fail""#, "all")] {
         let rig = Rig::new(&[]).await;
         let errors = [("errors.tolerance", tolerance), ("errors.deadletterqueue.topic.name", "dead")];
@@ -199,8 +205,9 @@ async fn restarts_stop_repeating_what_a_failed_put_has_written() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     let detail = |name: &str| rig.world.statuses.lock().last().and_then(|it| it.details.get(name).cloned());
     rig.produce(1, &["a", "b", "c", "skip"]).await;
@@ -234,8 +241,9 @@ async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
     assert!(detail("warnings").unwrap()["transforms.c.spec"].is_string());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn topic_is_reported_again_by_the_first_record_after_a_reset() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     rig.produce(1, &[]).await;
     let _task = rig.spawn(0, &sink(&[]));
@@ -246,8 +254,9 @@ async fn topic_is_reported_again_by_the_first_record_after_a_reset() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn status_names_a_missing_topic_until_it_exists_and_a_recreated_one() {
+    testkit::simulate();
     let rig = Rig::new(&[("consumer.metadata.max.age.ms", "100")]).await;
     let warns = |key: &str| {
         rig.world
@@ -273,8 +282,9 @@ fn differences(rig: &Rig) -> Vec<String> {
     Differences::of(&rig.environment.offsets, "c").all().into_keys().collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn topic_that_was_recreated_under_a_stopped_sink_is_a_difference_unless_it_was_reset() {
+    testkit::simulate();
     let (rig, config) = (Rig::new(&[]).await, sink(&[]));
     let ids = TopicIds::of(&rig.environment.offsets, "c");
     for (count, resets, expected) in [(1, false, vec![]), (2, true, vec![]), (3, false, vec!["in (recreated)"])] {
@@ -294,8 +304,9 @@ async fn topic_that_was_recreated_under_a_stopped_sink_is_a_difference_unless_it
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn records_that_expired_before_the_sink_read_them_are_a_difference() {
+    testkit::simulate();
     let (rig, config) = (Rig::new(&[]).await, sink(&[]));
     rig.produce(1, &["read", "expired", "kept"]).await;
     let partition = TopicPartition::new("in", 0);

@@ -27,8 +27,9 @@ async fn produced(rig: &Rig, count: u32) {
     eventually("the records are in flight", async || rig.registry.print().contains(&line)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_source_resumes_at_its_stored_offsets_and_rest_changes_them() {
+    testkit::simulate();
     let (rig, config) = (Rig::new(&[]).await, source(&[("offsets.storage.topic", "own")]));
     rig.world.append(&["a", "b", "c"]);
     let task = rig.spawn(0, &config);
@@ -55,20 +56,22 @@ async fn a_source_resumes_at_its_stored_offsets_and_rest_changes_them() {
     assert_eq!(rig.offsets(&config).await, json!([]));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn offsets_are_not_stored_before_the_records_are_acknowledged() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     let config = source(&[("producer.override.linger.ms", "600000")]);
     rig.world.append(&["a", "b", "c"]);
     let task = rig.spawn(0, &config);
     produced(&rig, 3).await;
-    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     drop(task);
     assert_eq!(rig.offsets(&config).await, json!([]));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_source_fails_if_its_offsets_cannot_be_stored_at_a_pause() {
+    testkit::simulate();
     let rig = Rig::new(&[("offset.flush.interval.ms", "600000")]).await;
     let own = NewTopic::new("own", 1, 1).config("cleanup.policy", "compact").config("max.message.bytes", "1");
     rig.admin().create_topics([own], Execution::Apply).await;
@@ -79,8 +82,9 @@ async fn a_source_fails_if_its_offsets_cannot_be_stored_at_a_pause() {
     rig.world.status(TaskState::Failed).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_source_survives_a_restart_of_the_broker() {
+    testkit::simulate();
     let mut rig = Rig::new(&[]).await;
     rig.world.append(&["a"]);
     let task = rig.spawn(0, &source(&[]));
@@ -94,8 +98,9 @@ async fn a_source_survives_a_restart_of_the_broker() {
     assert_eq!(rig.values("lines").await, ["a", "b"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn bad_records_of_a_source_go_to_the_dead_letter_queue() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     let config = source(&[
         ("errors.tolerance", "all"),
@@ -121,8 +126,9 @@ async fn bad_records_of_a_source_go_to_the_dead_letter_queue() {
     assert!(rig.registry.print().contains("total_records_skipped{connector=\"c\",task=\"0\"} 2\n"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_bad_record_within_a_batch_fails_the_source_without_repeating_the_batch() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     let config = source(&[("value.converter", "IntegerConverter")]);
     rig.world.append(&["int", "int", "int", "text"]);
@@ -140,16 +146,18 @@ async fn waits_for_a_user_after_one_repeat(rig: &Rig) {
     assert_eq!(rig.values("lines").await, ["a", "a"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_lasting_send_error_repeats_the_earlier_records_only_once() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     rig.world.append(&["a", "far"]);
     let _task = rig.spawn(0, &source(&[("producer.override.max.block.ms", "300")]));
     waits_for_a_user_after_one_repeat(&rig).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_dead_letter_queue_that_rejects_writes_repeats_records_only_once() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     rig.admin().create_topics([NewTopic::new("dead", 1, 1).config("max.message.bytes", "1")], Execution::Apply).await;
     rig.world.append(&["a", &"x".repeat(1 << 20)]);
@@ -157,8 +165,9 @@ async fn a_dead_letter_queue_that_rejects_writes_repeats_records_only_once() {
     waits_for_a_user_after_one_repeat(&rig).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_exactly_once_source_that_is_killed_in_a_transaction_writes_nothing_twice() {
+    testkit::simulate();
     let (rig, config) = (Rig::new(&[EXACTLY_ONCE]).await, source(&[("transaction.boundary", "connector")]));
     rig.world.append(&["a", "end", "b", "c"]);
     let task = rig.spawn(0, &config);
@@ -180,8 +189,9 @@ async fn an_exactly_once_source_that_is_killed_in_a_transaction_writes_nothing_t
     assert_eq!(rig.offsets(&config).await, json!([{ "position": 5 }]));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn poll_and_interval_boundaries_commit_while_the_source_is_idle() {
+    testkit::simulate();
     let rig = Rig::new(&[EXACTLY_ONCE]).await;
     for (position, boundary) in [(1, "poll"), (2, "interval")] {
         rig.world.append(&[boundary]);
@@ -206,8 +216,9 @@ async fn the_offsets_file_keeps_offsets_across_a_restart() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn invalid_topics_and_timestamps_follow_the_error_tolerance() {
+    testkit::simulate();
     let rig = Rig::new(&[]).await;
     let config = source(&[
         ("errors.tolerance", "all"),
