@@ -2,9 +2,11 @@
 //! is told (`interop/histories/client.py`).
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::Arc;
 
 use runtime::Random;
 use serde_json::{Value, json};
@@ -25,6 +27,13 @@ pub fn python() -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../interop/.cache/python/bin/python");
     let found = Command::new(&path).args(["-c", "import confluent_kafka"]).stderr(Stdio::null()).status();
     found.is_ok_and(|status| status.success()).then_some(path)
+}
+
+/// Creates the file to which all clients of a run log. It stays after the test.
+pub fn create_log(seed: u64) -> Arc<File> {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("histories-{seed}-librdkafka.log"));
+    println!("librdkafka logs to {}", path.display());
+    Arc::new(File::create(path).expect("a file can be created"))
 }
 
 /// A client of librdkafka.
@@ -50,9 +59,10 @@ impl Drop for Client {
 }
 
 impl Client {
-    fn start(python: &Path) -> Client {
+    fn start(python: &Path, log: &File) -> Client {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../interop/histories/client.py");
-        let started = Command::new(python).arg(script).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let log = log.try_clone().expect("a file descriptor is free");
+        let started = Command::new(python).arg(script).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn();
         let mut process = started.expect("Python runs");
         let answers = BufReader::new(process.stdout.take().expect("it is piped"));
         Client { process, answers }
@@ -105,6 +115,7 @@ pub struct Work {
     pub load: Load,
     pub random: Random,
     pub python: PathBuf,
+    pub log: Arc<File>,
 }
 
 /// What a poll gave.
@@ -229,12 +240,12 @@ impl Work {
     }
 
     fn producer(&self, more: &[(&str, &str)]) -> Option<Client> {
-        let mut client = Client::start(&self.python);
+        let mut client = Client::start(&self.python, &self.log);
         client.call("producer", json!([self.config(more)])).is_ok().then_some(client)
     }
 
     fn consumer(&self, group: &str) -> Client {
-        let mut client = Client::start(&self.python);
+        let mut client = Client::start(&self.python, &self.log);
         let session_ms = session_timeout().as_millis().to_string();
         let config = self.config(&[
             ("group.id", group),
@@ -244,6 +255,10 @@ impl Work {
             ("enable.auto.commit", if group == COPIERS { "false" } else { "true" }),
             ("auto.commit.interval.ms", "300"),
             ("enable.partition.eof", "true"),
+            // Only the client logs why it does not join its group.
+            ("client.id", group),
+            ("debug", "cgrp,broker"),
+            ("log_level", "7"),
         ]);
         client.call("consumer", json!([config, TOPIC])).map_err(drop).expect("a consumer can be made");
         client

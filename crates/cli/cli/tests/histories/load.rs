@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::histories::PATIENCE;
 use crate::histories::clients::{Clients, READERS};
-use crate::histories::librdkafka::Work;
+use crate::histories::librdkafka::{Work, create_log};
 use crate::histories::state;
 
 /// What the clients know of the end. Clones are the same.
@@ -103,9 +103,10 @@ impl Load {
             followers.push(Worker::transactional(&id, copying));
         }
         if let Some(python) = python {
+            let log = create_log(seed);
             let work = |number| {
                 let (clients, load, python) = (clients.clone(), load.clone(), python.to_owned());
-                Work { clients, load, random: random(number), python }
+                Work { clients, load, random: random(number), python, log: log.clone() }
             };
             let [writing, transacting, sharing, copying] = [30, 31, 32, 33].map(work);
             writers.push(Worker::blocking("librdkafka-idempotent", || writing.write()));
