@@ -255,6 +255,8 @@ impl Work {
             ("enable.auto.commit", if group == COPIERS { "false" } else { "true" }),
             ("auto.commit.interval.ms", "300"),
             ("enable.partition.eof", "true"),
+            // If a fault hits the Metadata request before a join, librdkafka joins only after its next refresh.
+            ("topic.metadata.refresh.interval.ms", "5000"),
             // Only the client logs why it does not join its group.
             ("client.id", group),
             ("debug", "cgrp,broker"),
