@@ -16,13 +16,14 @@ from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer,
 from harness.expectations import CheckError, expect_equal
 from harness.metadata import await_metadata
 from harness.node import Node
-from harness.waiting import TIMEOUT_SECONDS, eventually
+from harness.waiting import TIMEOUT_SECONDS, eventually, outlasting
 from mixed.members import vltava
 
 GROUP, TOPIC, DEAD_LETTERS = "workers", "jobs", "dlq.jobs"
 PARTITIONS = 3
 RELEASE_EVERY, REJECT_EVERY = 5, 7
 ROUND_SECONDS = 0.1
+COMMIT_SECONDS = outlasting(10_000) // 1000
 DROPPED = b"Failed to write to DLQ, proceeding to ARCHIVED"
 # A partition and an offset.
 Position = tuple[int, int]
@@ -92,7 +93,7 @@ class ShareLoad:
                 final.add(position)
                 self.finished.add(message.value())
             self.delivered.add(position)
-        committed = {it.partition for it, error in consumer.commit_sync(10).items() if error is None}
+        committed = {it.partition for it, error in consumer.commit_sync(COMMIT_SECONDS).items() if error is None}
         self.confirmed |= {position for position in final if position[0] in committed}
 
     def expect_progress(self) -> None:

@@ -42,8 +42,9 @@ async fn of_users(client: &mut Client) -> Vec<f64> {
     answer.entries.iter().flatten().flat_map(|entry| entry.values.iter()).map(|value| value.value).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn quotas_are_altered_described_and_kept() {
+    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     quota(&mut client, &[("user", Some("alice"))], "producer_byte_rate", Some(1000.0)).await;
@@ -57,8 +58,9 @@ async fn quotas_are_altered_described_and_kept() {
     assert_eq!(of_users(&mut client).await, [1000.0]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn who_may_not_alter_configurations_alters_no_quota() {
+    testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut client = Client::connect(broker.address()).await;
     let alice = entry(&[("user", Some("alice"))], "producer_byte_rate", Some(1.0));
@@ -93,18 +95,17 @@ fn fetch(offset: i64) -> FetchRequest {
     FetchRequest { max_bytes: 1 << 20, session_epoch: -1, topics: vec![topic], ..FetchRequest::default() }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn who_produces_too_much_is_answered_at_once_and_not_heard_for_a_while() {
+    testkit::simulate();
     // A request of 1,200 bytes at 100 a second: 200 more than may come at once.
     let broker = limited("producer_byte_rate", 100.0).await;
     let mut client = Client::connect(broker.address()).await;
     assert_eq!(create(&mut client, 7, "t", 1).await, (ErrorCode::None, 0));
-    // Each further byte adds 10 ms to the throttle time, which must outlast the other connection's request.
-    let allowance_ms = testkit::stall_allowance_ms() as i32;
-    let value = "x".repeat(1_100 + allowance_ms as usize / 10);
+    let value = "x".repeat(1_100);
     let answer = client.ask(9, &produce_request("t", 0, &[&value])).await;
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
-    assert!((1_000..3_000).contains(&(answer.throttle_time_ms - allowance_ms)), "{}", answer.throttle_time_ms);
+    assert!((1_000..3_000).contains(&answer.throttle_time_ms), "{}", answer.throttle_time_ms);
 
     let asked = client.send(9, &MetadataRequest::default()).await;
     let mut heard = std::pin::pin!(client.receive::<MetadataRequest>(9, asked));
@@ -151,8 +152,9 @@ async fn client_over_its_request_quota_gets_one_produce_for_each_throttle_time()
     assert!(appended_after_first_response(&broker, &mut client, "x").await < 3.0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_fetch_over_the_quota_is_answered_without_records() {
+    testkit::simulate();
     let broker = limited("consumer_byte_rate", 100.0).await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, 7, "t", 1).await;
@@ -197,15 +199,15 @@ async fn an_address_that_connects_too_often_is_sent_away() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     quota(&mut client, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;
-    let mut clients = Vec::new();
-    for _ in 0..11 {
-        clients.push(Client::connect(broker.address()).await);
+    let is_served = async || {
+        let mut client = Client::connect(broker.address()).await;
+        client.try_ask(9, &MetadataRequest::default()).await.is_ok()
+    };
+    for _ in 0..10 {
+        assert!(is_served().await, "the quota allows a burst of ten");
     }
-    let mut late = clients.pop().expect("eleven");
-    for client in &mut clients {
-        client.ask(9, &MetadataRequest::default()).await;
-    }
-    assert!(late.try_ask(9, &MetadataRequest::default()).await.is_err());
+    // Each second that a stall takes allows one more connection.
+    testkit::eventually("a connection is closed", async || !is_served().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

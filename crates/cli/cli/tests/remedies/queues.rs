@@ -150,15 +150,15 @@ async fn jobs_deleted_from_an_added_partition_are_reported_without_a_worker() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_window_moves_after_the_command() {
     let (_node, operator) = queue().await;
-    let lock_ms = 1_000 + testkit::stall_allowance_ms();
-    operator.configure(&format!(
-        "share.partition.max.record.locks=100 --set share.record.lock.duration.ms={lock_ms} \
-         --set vltava.share.retry.backoff.ms=3600000"
-    ));
+    operator.configure("share.partition.max.record.locks=100 --set vltava.share.retry.backoff.ms=3600000");
     operator.run("seq 100 | vltava produce jobs && echo last | vltava produce jobs");
     operator.run(&format!("{WORK} --count 100 --ack release"));
+    // The condition is due only after the duration of a lock. No lock is held while that is short.
+    operator.configure("share.record.lock.duration.ms=1000");
     let _worker = operator.spawn(WORK);
-    operator.run_command(&operator.wait_for("share-window-blocked").await);
+    let condition = operator.wait_for("share-window-blocked").await;
+    operator.configure("share.record.lock.duration.ms=30000");
+    operator.run_command(&condition);
     operator.wait_until_cleared("share-window-blocked").await;
     eventually("the last job is done", async || operator.describe_workers()["groups"][0]["offsets"][0]["lag"] == 100)
         .await;
