@@ -172,6 +172,29 @@ fn no_crate_has_too_much_product_code() {
 }
 
 /// With `autotests = false`, cargo silently ignores a file that `tests/main.rs` does not declare.
+/// Whether rustdoc finds a Rust example in this file, or could find one in a page that it includes.
+fn has_doc_example(path: &Path) -> bool {
+    let text = std::fs::read_to_string(path).expect("a source file");
+    let lines = text.lines().map(str::trim_start);
+    let comments = lines.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+    let fences = comments.filter_map(|line| line.trim_start().strip_prefix("```"));
+    let is_rust = |word: &str| ["", "rust", "no_run", "compile_fail", "should_panic"].contains(&word);
+    fences.step_by(2).flat_map(|opening| opening.split(',')).any(is_rust) || text.contains("doc = include_str!")
+}
+
+/// rustdoc takes a second or two to find that a crate has no example, so such a crate sets `doctest = false`.
+#[test]
+fn crates_with_doc_examples_test_them() {
+    for (name, folder) in crates() {
+        let manifest = std::fs::read_to_string(folder.join("Cargo.toml")).expect("a manifest");
+        if manifest.contains("doctest = false") {
+            let example = sources(&folder.join("src")).into_iter().find(|path| has_doc_example(path));
+            assert_eq!(example, None, "remove `doctest = false` from the manifest of {name}");
+        }
+    }
+    assert!(has_doc_example(&crates()["client"].join("src/admin/mod.rs")));
+}
+
 #[test]
 fn each_crate_has_one_test_binary_with_all_its_test_files() {
     let is_source = |path: &Path| {
