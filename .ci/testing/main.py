@@ -95,7 +95,7 @@ def run_steps(steps: Sequence[Step], run: Run) -> list[Result]:
             if not step.overlaps_linters or needs_cargo(step, run):
                 wait_for("linters")
             if step.name in ("build", "unit") and not jobs and shutil.which("cargo"):
-                jobs = {"downloads": Background(downloads(run)), "linters": Background(linters(run))}
+                jobs = {"downloads": Background(lambda: downloads(run)), "linters": Background(lambda: linters(run))}
                 jobs["downloads"].start()
                 run.on_compiled = jobs["linters"].start
             results.append(run_step(step, run))

@@ -78,13 +78,14 @@ class Terminal:
 class Background:
     """Commands that run in order at the lowest priority, without output. Later steps repeat them and report errors."""
 
-    def __init__(self, commands: Sequence[Command]) -> None:
-        self.commands = commands
+    def __init__(self, plan: Callable[[], Sequence[Command]]) -> None:
+        # `start` calls it, when the earlier steps have shown what is left to do.
+        self.plan = plan
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        if self.commands and not self.process:
-            script = "; ".join(shlex.join(map(str, command)) for command in self.commands)
+        if not self.process and (commands := self.plan()):
+            script = "; ".join(shlex.join(map(str, command)) for command in commands)
             self.process = start(["nice", "-n", "19", "sh", "-c", script], subprocess.DEVNULL, subprocess.DEVNULL)
 
     def wait(self, what: str) -> tuple[float, float] | None:

@@ -15,7 +15,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from typing import Any
 
+import first_build
 from options import ROOT, Options
 from results import Result
 from tools import with_remedy
@@ -23,6 +25,8 @@ from tools import with_remedy
 WORKSPACE = ["--locked", "--workspace"]
 # Its tests share their database servers, which nextest would start again for each test.
 SHARED_SERVERS = "connectors"
+# They mostly wait for those servers, so the number does not depend on the cores.
+SHARED_SERVERS_THREADS = 6
 
 
 @dataclass(frozen=True)
@@ -36,11 +40,15 @@ class Artifact:
 
 
 @cache
+def metadata() -> Any:
+    command = ["cargo", "metadata", "--locked", "--no-deps", "--format-version", "1"]
+    return json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
+
+
+@cache
 def packages() -> dict[Path, str]:
     """The name of each package, by its folder."""
-    command = ["cargo", "metadata", "--locked", "--no-deps", "--format-version", "1"]
-    metadata = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
-    return {Path(it["manifest_path"]).parent: it["name"] for it in metadata["packages"]}
+    return {Path(it["manifest_path"]).parent: it["name"] for it in metadata()["packages"]}
 
 
 def selection(options: Options, everything: str) -> list[str]:
@@ -50,18 +58,25 @@ def selection(options: Options, everything: str) -> list[str]:
     return [word for folder, name in packages().items() if options.includes(folder) for word in ("-p", name)]
 
 
-def compile_targets(arguments: Sequence[str], scratch: Path, result: Result) -> list[Artifact] | None:
-    """Runs a cargo command that compiles. Returns None if it fails."""
+def compile_targets(arguments: Sequence[str], scratch: Path, result: Result,
+                    lints: first_build.Lints | None = None) -> list[Artifact] | None:
+    """Runs a cargo command that compiles, and with `lints` also lints. Returns None if it fails."""
     output = scratch / "cargo.json"
-    code = result.terminal.run(["cargo", *arguments, "--message-format", "json-render-diagnostics"], stdout=output)
+    wrapper = first_build.CARGO_ARGUMENTS if lints else []
+    command = ["cargo", *arguments, *wrapper, "--message-format", "json-render-diagnostics"]
+    code = result.terminal.run(command, stdout=output, on_line=lints.read_line if lints else None)
     if code != 0:
         result.fail(f"`cargo {' '.join(arguments)}` exited with {code}")
         return None
     messages = [json.loads(line) for line in output.read_text().splitlines() if line.startswith("{")]
+    artifacts = [it for it in messages if it["reason"] == "compiler-artifact"]
+    if lints:
+        for artifact in artifacts:
+            lints.read_artifact(artifact)
     return [
         Artifact(Path(it["manifest_path"]).parent, it["target"]["name"], Path(it["executable"] or it["filenames"][0]),
                  it["profile"]["test"])
-        for it in messages if it["reason"] == "compiler-artifact" and Path(it["manifest_path"]).parent in packages()
+        for it in artifacts if Path(it["manifest_path"]).parent in packages()
     ]
 
 
@@ -101,6 +116,11 @@ class Tests:
                 self.libtest(binary)
         read_skips(skipped, self.result)
 
+    def threads(self) -> str:
+        """Many tests of the short form wait for timers or servers, so three run on each core."""
+        cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 2
+        return str(cores * (3 if "VLTAVA_SHORT" in self.env else 1))
+
     def nextest(self, binaries: Sequence[Artifact], on_compiled: Callable[[], None]) -> None:
         profile = "long" if self.includes_ignored else "default"
         report = ROOT / "target/nextest" / profile / "junit.xml"
@@ -110,9 +130,7 @@ class Tests:
             command += ["--run-ignored", "all"]
         for binary in binaries:
             command += ["-E", f"package(={packages()[binary.package]}) & binary(={binary.name})"]
-        # Many tests of the short form wait for timers, so two run on each core.
-        cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 2
-        threads = os.environ.get("NEXTEST_TEST_THREADS", str(cores * (2 if "VLTAVA_SHORT" in self.env else 1)))
+        threads = os.environ.get("NEXTEST_TEST_THREADS", self.threads())
 
         def watch(line: str) -> None:
             if line.lstrip().startswith("Starting "):
@@ -131,6 +149,8 @@ class Tests:
             command.append("--include-ignored")
         # The harness writes JUnit XML only with RUSTC_BOOTSTRAP, which no compiler sees here.
         env = {**self.env, "RUSTC_BOOTSTRAP": "1", "CARGO_MANIFEST_DIR": str(binary.package)}
+        if binary.name == SHARED_SERVERS:
+            env["RUST_TEST_THREADS"] = os.environ.get("RUST_TEST_THREADS", str(SHARED_SERVERS_THREADS))
         # The tests' servers inherit standard error. A pipe would make this step wait until they have cleaned up.
         errors = report.with_suffix(".log")
         redirected = ["sh", "-c", 'exec "$@" 2>"$0"', str(errors), *command]

@@ -11,6 +11,7 @@ from enum import Enum, auto
 from pathlib import Path
 
 import budget
+import first_build
 import install
 import rust
 from options import AREAS, SUITE_AREAS, Options
@@ -26,8 +27,8 @@ SKIPPED = 77
 CHECK_DEFAULT = ["cargo", "check", "--locked"]
 # With the services' packages selected too, the dependencies keep their features from CHECK_DEFAULT, and only the
 # crates of the command line are checked again.
-CHECK_PLAIN = [*CHECK_DEFAULT, "--no-default-features",
-               *(f"--package={it}" for it in ("vltava", "vltava-connect", "vltava-connectors", "registry", "console"))]
+SERVICES = ("vltava-connect", "vltava-connectors", "registry", "console", "proxy", "tables")
+CHECK_PLAIN = [*CHECK_DEFAULT, "--no-default-features", *(f"--package={it}" for it in ("vltava", *SERVICES))]
 
 
 @dataclass
@@ -38,6 +39,8 @@ class Run:
     scratch: Path
     selected: list[str] = field(default_factory=list)
     has_failed_build: bool = False
+    # The build has already done the work of the step `lint`, and found nothing.
+    is_linted: bool = False
     python_library: Path | None = None
     suite_programs: dict[str, str] = field(default_factory=dict)
     # Lets the linters start, which lock the build directory.
@@ -81,16 +84,21 @@ def formatting(run: Run, result: Result) -> None:
 def build(run: Run, result: Result) -> None:
     # The tests' binary has all connectors. One command for all tests keeps the cores busy.
     targets = [] if "unit" in run.selected else ["--test", "cli"]
-    tests = rust.compile_targets(["test", *WORKSPACE, "--no-run", *targets], run.scratch, result)
+    is_whole = {"unit", "lint"} <= set(run.selected)
+    is_linting = is_whole and first_build.can_lint(Path(rust.metadata()["target_directory"]))
+    lints = first_build.Lints() if is_linting else None
+    tests = rust.compile_targets(["test", *WORKSPACE, "--no-run", *targets], run.scratch, result, lints)
     if tests is None:
         return
     run.suite_programs = {SUITE_PROGRAMS[it.name]: str(it.file) for it in tests if it.name in SUITE_PROGRAMS}
-    if "python" in run.selected:
+    if "python" in run.selected or lints:
         # With a test among the targets, cargo selects the same features as above.
-        artifacts = rust.compile_targets(["build", *WORKSPACE, "--lib", "--test", "cli"], run.scratch, result)
+        others = ["--lib", "--test", "cli", *(["--bins", "--examples"] if lints else [])]
+        artifacts = rust.compile_targets(["build", *WORKSPACE, *others], run.scratch, result, lints)
         if artifacts is None:
             return
         run.python_library = next(it.file for it in artifacts if it.name == "vltava_python")
+    run.is_linted = lints is not None and lints.are_clean(rust.metadata()["packages"])
     result.passed += 1
 
 
@@ -116,6 +124,14 @@ def threads(run: Run, result: Result) -> None:
 def clippy(options: Options) -> Command:
     packages = rust.selection(options, "--workspace")
     return ["cargo", "clippy", "--locked", *packages, "--all-targets", "--", "-D", "warnings"]
+
+
+def lint(run: Run, result: Result) -> None:
+    if run.is_linted:
+        result.terminal.print("clippy has compiled all targets in the step `build`, without a warning")
+        result.passed += 1
+    else:
+        result.check(clippy(run.options))
 
 
 def features(run: Run, result: Result) -> None:
@@ -249,7 +265,7 @@ STEPS = (
     Step("upgrade", "a rolling upgrade from an earlier commit", deployment, SERVER, When.LONG, needs_build=True),
     Step("interop", "third-party clients and servers", interop, SUITE_AREAS, needs_build=True, is_slow=True,
          overlaps_linters=True),
-    Step("lint", "cargo clippy, warnings are errors", lambda run, result: result.check(clippy(run.options))),
+    Step("lint", "cargo clippy, warnings are errors", lint),
     Step("features", "the builds with the default features and with none", features, ("cli",)),
     Step("scripts", "ruff, mypy, shellcheck and the tests of ./test", scripts, SUITE_AREAS),
     Step("peer", "Vltava's client against Apache Kafka", peer, ("client",), needs_build=True, is_slow=True),
@@ -285,6 +301,6 @@ def linters(run: Run) -> list[Command]:
     if "features" in run.selected:
         commands += [CHECK_DEFAULT, CHECK_PLAIN]
     # It comes last, because only its many test targets can use all cores after the tests have ended.
-    if "lint" in run.selected:
+    if "lint" in run.selected and not run.is_linted:
         commands.append(clippy(run.options))
     return commands

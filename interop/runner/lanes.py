@@ -16,8 +16,8 @@ from runner.junit import Case, Result, Status
 
 # A container may be limited to a few of the machine's cores.
 CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-# Suites wait about as much as they compute, so two run on each core. Each may need a gigabyte of memory.
-LANES = min(max(2 * CORES, 3), 6)
+# Suites wait longer than they compute, so two run on each core, and one more. Each may need a gigabyte of memory.
+LANES = min(2 * CORES + 1, 6)
 
 
 @dataclass
