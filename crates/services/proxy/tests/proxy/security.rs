@@ -11,6 +11,10 @@ use crate::harness::{Api, BROKER_KEYS, configure_queue, list, read_until, start}
 use crate::produce::start_registry;
 use crate::routes::{Sample, samples};
 
+/// Makes a changed password take effect soon. The sessions of the test's own clients, which use PLAIN, never expire.
+const SHORT_SCRAM_SESSIONS: (&str, &str) =
+    ("listener.name.sasl_plaintext.scram-sha-256.connections.max.reauth.ms", "1000");
+
 /// The keys of a client that is the super user.
 fn client_keys(broker: &TestBroker, prefix: &str) -> Vec<(String, String)> {
     let keys = [
@@ -147,7 +151,7 @@ async fn forwarded_request_stays_on_its_route() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_takes_its_callers_new_password() {
-    let broker = TestBroker::secured_with(&[&BROKER_KEYS[..], &[("connections.max.reauth.ms", "1000")]].concat()).await;
+    let broker = TestBroker::secured_with(&[&BROKER_KEYS[..], &[SHORT_SCRAM_SESSIONS]].concat()).await;
     let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
     admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
     broker.allow("carol", Operation::Read, ResourceType::Topic, "t").await;
@@ -173,7 +177,7 @@ async fn instance_takes_its_callers_new_password() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_that_keeps_its_credentials_recovers_from_a_rejection() {
     let provider = IdentityProvider::start().await;
-    let keys = [("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,OAUTHBEARER"), ("connections.max.reauth.ms", "1000")];
+    let keys = [("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,OAUTHBEARER"), SHORT_SCRAM_SESSIONS];
     let broker = provider.broker(&[&BROKER_KEYS[..], &keys].concat()).await;
     let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
     admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
@@ -248,7 +252,7 @@ async fn instance_and_jobs_outlive_the_token_that_got_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_that_the_group_has_dropped_continues_unless_the_offsets_have_moved() {
-    let keys = [("connections.max.reauth.ms", "1000"), ("group.min.session.timeout.ms", "100")];
+    let keys = [SHORT_SCRAM_SESSIONS, ("group.min.session.timeout.ms", "100")];
     let broker = TestBroker::secured_with(&[&BROKER_KEYS[..], &keys].concat()).await;
     let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
     admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
