@@ -171,15 +171,29 @@ fn no_crate_has_too_much_product_code() {
     }
 }
 
-/// With `autotests = false`, cargo silently ignores a file that `tests/main.rs` does not declare.
+/// Without `biased`, tokio picks among the ready branches at random, and a seed would not repeat a run.
+#[test]
+fn simulated_libraries_select_in_a_fixed_order() {
+    let crates = crates();
+    for (name, folder) in [("client", "src"), ("streams", "src"), ("connect", "src/tasks"), ("connect", "src/stores")] {
+        for path in sources(&crates[name].join(folder)) {
+            let text = std::fs::read_to_string(&path).expect("a source file");
+            for body in text.split("select! {").skip(1) {
+                let first = body.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with("//"));
+                assert_eq!(first, Some("biased;"), "a `select!` in {}", path.display());
+            }
+        }
+    }
+}
+
 /// Whether rustdoc finds a Rust example in this file, or could find one in a page that it includes.
 fn has_doc_example(path: &Path) -> bool {
     let text = std::fs::read_to_string(path).expect("a source file");
     let lines = text.lines().map(str::trim_start);
     let comments = lines.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
     let fences = comments.filter_map(|line| line.trim_start().strip_prefix("```"));
-    let is_rust = |word: &str| ["", "rust", "no_run", "compile_fail", "should_panic"].contains(&word);
-    fences.step_by(2).flat_map(|opening| opening.split(',')).any(is_rust) || text.contains("doc = include_str!")
+    let is_rust = |language: &str| !["text", "sh", "json", "toml"].contains(&language);
+    fences.step_by(2).any(is_rust) || text.contains("doc = include_str!")
 }
 
 /// rustdoc takes a second or two to find that a crate has no example, so such a crate sets `doctest = false`.
@@ -195,6 +209,7 @@ fn crates_with_doc_examples_test_them() {
     assert!(has_doc_example(&crates()["client"].join("src/admin/mod.rs")));
 }
 
+/// With `autotests = false`, cargo silently ignores a file that `tests/main.rs` does not declare.
 #[test]
 fn each_crate_has_one_test_binary_with_all_its_test_files() {
     let is_source = |path: &Path| {

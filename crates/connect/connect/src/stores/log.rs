@@ -309,6 +309,8 @@ async fn follow(
         let idle_poll = if retry.failures() > 0 { RECOVERY_POLL } else { IDLE_POLL };
         let timeout = if waiting.is_empty() { idle_poll } else { CATCH_UP_INTERVAL };
         tokio::select! {
+            // Each reader first asks the brokers for the end offsets, so reads cannot starve the poll.
+            biased;
             Some(read) = requests.recv() => waiting.push(read),
             polled = consumer.poll(timeout) => match polled {
                 Ok(records) => {
