@@ -227,7 +227,7 @@ def fuzz(_: Run, result: Result) -> None:
 def canaries(run: Run, result: Result) -> None:
     skipped = run.scratch / "canaries.skipped"
     tests = ["env", f"VLTAVA_SKIPPED={skipped}",
-             "cargo", "test", "--locked", "-p", "vltava", "--features", "canaries", "--test", "cli"]
+             "cargo", "test", *WORKSPACE, "--features", "vltava/canaries", "--test", "cli"]
     if result.check([*tests, "canaries::", "--", "--nocapture"]):
         result.check([*tests, "--", "--ignored", "while_the_clock_jumps"])
     rust.read_skips(skipped, result)

@@ -7,7 +7,7 @@
 //! Each bug must be found by one of them, beside the tests of its own crate.
 //!
 //! ```text
-//! cargo test -p vltava --features canaries --test cli canaries:: -- --nocapture
+//! ./test --only canaries
 //! ```
 #![allow(clippy::disallowed_methods, reason = "the test runs other tests")]
 
@@ -156,12 +156,9 @@ type Target = (String, String);
 
 /// Builds the checks; gives back where each is.
 fn build() -> BTreeMap<Target, PathBuf> {
-    let packages: BTreeSet<&str> = CANARIES.iter().map(|&(_, package, ..)| package).collect();
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["test", "--no-run", "--message-format=json", "--features", "vltava/canaries", "-p", "vltava"]);
-    for package in packages.into_iter().filter(|&package| package != "vltava") {
-        cargo.args(["-p", package]);
-    }
+    // Another selection of packages would change the dependencies' features, and compile them again.
+    cargo.args(["test", "--no-run", "--message-format=json", "--workspace", "--features", "vltava/canaries"]);
     let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).stderr(Stdio::inherit()).output();
     let output = output.expect("cargo runs");
     assert!(output.status.success(), "the checks cannot be built");
