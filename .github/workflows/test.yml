@@ -15,9 +15,14 @@ jobs:
     # The tests install Debian's packages as root, mount small disks, and create network namespaces.
     container:
       image: rust:bookworm
-      options: --privileged --init
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
     timeout-minutes: 120
     steps:
+      - name: Free the disk space of the runner's unused SDKs
+        run: find /unused -mindepth 2 -delete && df -h .
       - uses: actions/checkout@v4
         with:
           # Some checks build or read earlier commits.
@@ -36,4 +41,5 @@ jobs:
           path: |
             interop/.cache/logs/**/*.log
             target/nextest/*/junit.xml
+            target/tmp/histories-*
           include-hidden-files: true
