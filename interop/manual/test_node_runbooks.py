@@ -14,7 +14,7 @@ import pytest
 
 from harness.environment import VLTAVA
 from harness.pages import Step, steps
-from harness.waiting import wait_for
+from harness.waiting import outlasting, wait_for
 from manual.incidents import read_orders, write_orders
 from manual.machines import NODES, WORKSTATION, Machines
 
@@ -152,8 +152,8 @@ def test_rotate_certificates(production):
                     "check-the-result", "3-stop-trusting-the-old-ca"):
         production.follow(f"{page}#{section}")
 
-    old_key = "vltava topics list --profile node -X ssl.keystore.location=$HOME/old-node.pem --timeout-ms 5s"
-    production.run(Step(f"{old_key} || echo rejected\n", "…UnknownCA…\nrejected"))
+    old_key = "vltava topics list --profile node -X ssl.keystore.location=$HOME/old-node.pem"
+    production.run(Step(f"{old_key} --timeout-ms {outlasting(5000)} || echo rejected\n", "…UnknownCA…\nrejected"))
     assert running_programs(production) == before
 
     # Open connections keep their certificates. This makes the other two nodes connect with their new files.

@@ -44,7 +44,17 @@ pub async fn wait_until<T: Debug>(what: &str, mut query: impl AsyncFnMut() -> T,
     })
 }
 
-/// Repeats a check until it holds. [`wait_until`] says more when it fails.
+/// Repeats a query until its result equals `expected`.
+///
+/// # Panics
+///
+/// At the [`DEADLINE`], with the last result.
+pub async fn eventually_eq<T: Debug + PartialEq<U>, U: Debug>(what: &str, query: impl AsyncFnMut() -> T, expected: U) {
+    let what = format!("{what} (expected {expected:?})");
+    wait_until(&what, query, |result| *result == expected).await;
+}
+
+/// Repeats a check until it holds. If the check looks at a value, use [`eventually_eq`] or [`wait_until`], which print it.
 ///
 /// # Panics
 ///

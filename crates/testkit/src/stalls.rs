@@ -18,6 +18,12 @@ pub fn stall_allowance_ms() -> u64 {
     std::env::var("MAX_DELAY_MS").map_or(0, |ms| 4 * ms.parse::<u64>().expect("MAX_DELAY_MS is an integer"))
 }
 
+/// The timeout for a test on the real clock that waits for this timeout to expire, and so cannot use the deadline. It
+/// is a whole number of seconds.
+pub fn short_timeout_ms() -> u64 {
+    (5_000 + stall_allowance_ms()).next_multiple_of(1_000)
+}
+
 /// The short defaults with the allowance, for a node on the real clock. Without stalls, the list is empty.
 pub(crate) fn extended_defaults() -> Vec<(&'static str, String)> {
     match stall_allowance_ms() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use security::sasl::{ScramClient, ScramHash, plain_token};
-use testkit::{Client, ClientError, TestBroker, eventually};
+use testkit::{Client, ClientError, TestBroker, wait_until};
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::alter_user_scram_credentials_request::{Deletion, Upsertion};
@@ -362,7 +362,7 @@ async fn strangers_take_no_memory_from_those_who_are_known() {
         stranger.send_raw(&[0; 200_000]).await;
         crowd.push(stranger);
     }
-    eventually("what they have sent is somewhere", async || used("unauthenticated") > 0.0).await;
+    wait_until("what they have sent is somewhere", async || used("unauthenticated"), |it| *it > 0.0).await;
     assert_eq!(used("requests"), 0.0);
 }
 

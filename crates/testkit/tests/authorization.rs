@@ -1,7 +1,7 @@
 //! Without a rule nothing is allowed: every API says so with its own code, and nothing shows what exists.
 
 use security::{Operation, ResourceType};
-use testkit::{Client, TestBroker, eventually, produce_request};
+use testkit::{Client, TestBroker, eventually_eq, produce_request};
 use types::ErrorCode;
 
 fn code(number: i16) -> ErrorCode {
@@ -107,7 +107,7 @@ async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
     let find = wire::FindCoordinatorRequest { key: "g".into(), ..Default::default() };
-    eventually("there is a coordinator", async || admin.ask(3, &find).await.error_code == 0).await;
+    eventually_eq("there is a coordinator", async || admin.ask(3, &find).await.error_code, 0).await;
     let joins = wire::ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: "m".into(),
@@ -116,7 +116,7 @@ async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    eventually("it has joined", async || admin.ask(1, &joins).await.error_code == 0).await;
+    eventually_eq("it has joined", async || admin.ask(1, &joins).await.error_code, 0).await;
     broker.allow("ANONYMOUS", Operation::Describe, ResourceType::Group, "g").await;
     let mut client = Client::connect(broker.address()).await;
     let asked = wire::ConsumerGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use security::jwt::unsecured_token;
 use security::sasl::{BEARER_NOTED, bearer_token};
-use testkit::{Client, IdentityProvider, SigningKey, TestBroker, eventually};
+use testkit::{Client, IdentityProvider, SigningKey, TestBroker, eventually, wait_until};
 use types::ErrorCode;
 use wire::{MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 
@@ -69,13 +69,13 @@ async fn token_is_not_rejected_for_a_key_that_cannot_be_loaded() {
 
     provider.answer_instead(None);
     let asked = provider.asked_for_keys();
-    eventually("the keys are loaded", async || provider.asked_for_keys() > asked + 1).await;
+    wait_until("the keys are loaded", async || provider.asked_for_keys(), |it| *it > asked + 1).await;
     let unknown = SigningKey::ec("second").sign("{}");
     is_refused(&broker, &unknown).await;
 
     provider.answer_instead(Some("down"));
     let asked = provider.asked_for_keys();
-    eventually("a refresh has failed", async || provider.asked_for_keys() > asked + 1).await;
+    wait_until("a refresh has failed", async || provider.asked_for_keys(), |it| *it > asked + 1).await;
     is_undecided(&broker, &unknown).await;
     assert!(can_ask(&mut login(&broker, &first).await.0).await);
 }
@@ -112,7 +112,8 @@ async fn session_ends_with_its_token_unless_the_same_user_renews_it() {
 
     for (user, code) in [("alice", ErrorCode::None), ("bob", ErrorCode::SaslAuthenticationFailed)] {
         let (mut client, _) = login(&broker, &token("alice", "2")).await;
-        eventually("it may be renewed", async || handshake(&mut client).await != ErrorCode::IllegalSaslState).await;
+        wait_until("it may be renewed", async || handshake(&mut client).await, |it| *it != ErrorCode::IllegalSaslState)
+            .await;
         let answer = say(&mut client, &bearer_token(&token(user, "3600"), &[].into()).expect("it can be sent")).await;
         assert_eq!(ErrorCode::from_code(answer.error_code), code, "{user}");
         assert_eq!(can_ask(&mut client).await, code == ErrorCode::None);

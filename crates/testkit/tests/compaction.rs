@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use batch::BatchBuilder;
 use runtime::SimulatedDisk;
-use testkit::{Client, TestBroker, eventually, records_of};
+use testkit::{Client, TestBroker, records_of, wait_until};
 use wire::create_topics_request::{Config, Topic as NewTopic};
 use wire::offset_commit_request::{Partition as CommitPartition, Topic as CommitTopic};
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
@@ -88,7 +88,8 @@ async fn offsets_topic_shrinks_and_keeps_every_group() {
         commit(&mut client, "busy", offset).await;
     }
     // Five segments were written; one, the active one, stays as it is.
-    eventually("the offsets topic is compacted", async || size(&broker, "__consumer_offsets-0") < 1_300_000).await;
+    wait_until("the offsets topic is compacted", async || size(&broker, "__consumer_offsets-0"), |it| *it < 1_300_000)
+        .await;
     assert_eq!((committed(&mut client, "quiet").await, committed(&mut client, "busy").await), (7, 1199));
     let broker = broker.restart().await;
     let mut client = Client::connect(broker.address()).await;
@@ -151,7 +152,7 @@ async fn last_value_of_every_key_survives_compaction_and_a_power_cut() {
         put(&mut client, key, &value).await;
         expected.insert(format!("key {key}"), value);
     }
-    eventually("the topic is compacted", async || size(&broker, "c-0") < 60_000).await;
+    wait_until("the topic is compacted", async || size(&broker, "c-0"), |it| *it < 60_000).await;
     let (values, count) = read(&mut client).await;
     assert_eq!(values, expected);
     assert!(count < 120, "{count} of 400 records are left");

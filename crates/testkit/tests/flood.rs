@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use testkit::{Authority, Client, TestBroker, committed_values, eventually, produce_request};
+use testkit::{Authority, Client, TestBroker, committed_values, produce_request, wait_until};
 use tls::rustls::ClientConnection;
 use tls::rustls::pki_types::ServerName;
 use tokio::task::JoinSet;
@@ -91,7 +91,7 @@ async fn who_has_logged_in_is_served_in_the_middle_of_a_flood_and_memory_keeps_i
         endless.spawn(never_ends(door));
     }
     let held = || broker.metric("vltava_memory_used_bytes{for=\"unauthenticated\"}").expect("it is printed");
-    eventually("strangers have taken what they may", async || held() > STRANGER_MEMORY as f64 / 4.0).await;
+    wait_until("strangers have taken what they may", async || held(), |it| *it > STRANGER_MEMORY as f64 / 4.0).await;
 
     let mut client = Client::login(door, "admin").await;
     let mut written = Vec::new();

@@ -1,6 +1,6 @@
 //! Bytes from nowhere: the connection that sends them ends, everybody else is served.
 
-use testkit::{Client, ClientError, TestBroker, eventually, in_time, produce_request};
+use testkit::{Client, ClientError, TestBroker, eventually_eq, in_time, produce_request, wait_until};
 use wire::fetch_request::{Partition, Topic};
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
 use wire::{CreateTopicsRequest, FetchRequest, OffsetFetchRequest, ProduceRequest, create_topics_request as topics};
@@ -79,7 +79,7 @@ async fn send_fetches_without_reading(limit: &str) -> (TestBroker, Client) {
     let frame = |id| wire::frame::request_frame(id, None, 11, &all_records(1, 0)).and_then(wire::Encoded::into_bytes);
     let frames: Vec<_> = (0..UNREAD_FETCHES).map(|id| frame(id).expect("a valid request")).collect();
     client.send_raw(&frames.concat()).await;
-    eventually("the broker has started on them", async || broker.metric(FETCHED) >= Some(1.0)).await;
+    wait_until("the broker has started on them", async || broker.metric(FETCHED), |it| *it >= Some(1.0)).await;
     (broker, client)
 }
 
@@ -89,7 +89,7 @@ async fn one_who_asks_and_never_reads_stops_itself() {
     let (limited, mut client) = send_fetches_without_reading("1048576").await;
     // A broker with a high limit starts later and handles them all, so the first one has had the time too.
     let (unlimited, _client) = send_fetches_without_reading("1073741824").await;
-    eventually("nothing else stops the client", async || unlimited.metric(FETCHED) == all).await;
+    eventually_eq("nothing else stops the client", async || unlimited.metric(FETCHED), all).await;
     still_serves(&limited).await;
     let handled = limited.metric(FETCHED).expect("the metric exists");
     assert!(handled < f64::from(UNREAD_FETCHES / 2), "the broker handled {handled} fetches");
@@ -114,10 +114,10 @@ async fn answers_that_nobody_reads_are_counted() {
         }
     });
     let waiting = || broker.metric("vltava_memory_used_bytes{for=\"answers\"}").expect("it is printed");
-    eventually("they are somewhere", async || waiting() > 0.0).await;
+    wait_until("they are somewhere", async || waiting(), |it| *it > 0.0).await;
     still_serves(&broker).await;
     asking.abort();
-    eventually("they go with the connection", async || waiting() == 0.0).await;
+    eventually_eq("they go with the connection", async || waiting(), 0.0).await;
 }
 
 /// Fetches that were answered.
@@ -165,7 +165,7 @@ fn all_records(min_bytes: i32, max_wait_ms: i32) -> FetchRequest {
 async fn hold_most(broker: &TestBroker, client: &mut Client) {
     client.send_raw(&[&(MOST as i32).to_be_bytes()[..], &vec![0; MOST - 1]].concat()).await;
     let held = || broker.metric("vltava_memory_used_bytes{for=\"requests\"}").expect("it is printed");
-    eventually("somebody has the memory", async || held() >= MOST as f64).await;
+    wait_until("somebody has the memory", async || held(), |it| *it >= MOST as f64).await;
 }
 
 /// A connection that has a place among those who wait for memory, and stops itself, must give it up.
@@ -181,7 +181,7 @@ async fn who_does_not_read_its_answers_keeps_nobody_from_memory() {
         deaf.send(9, &much()).await;
         std::future::pending::<()>().await;
     });
-    eventually("it is answered", async || broker.metric(FETCHED) == Some(1.0)).await;
+    eventually_eq("it is answered", async || broker.metric(FETCHED), Some(1.0)).await;
     drop(holder);
     assert_eq!(in_time("no request waits before this one", write_much(&mut client)).await, 0);
     deaf.abort();
@@ -195,10 +195,14 @@ async fn who_holds_memory_and_does_not_read_its_answers_is_cut() {
     deaf.send(11, &all_records(4 * 900_000 + 1_000, 300_000)).await;
     hold_most(&broker, &mut deaf).await;
     let small = produce_request("t", 0, &["x"]);
-    eventually("it is answered", async || {
-        client.ask(9, &small).await;
-        broker.metric(FETCHED) == Some(1.0)
-    })
+    eventually_eq(
+        "it is answered",
+        async || {
+            client.ask(9, &small).await;
+            broker.metric(FETCHED)
+        },
+        Some(1.0),
+    )
     .await;
     assert_eq!(in_time("the memory is given back", write_much(&mut client)).await, 0);
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use batch::{BatchBuilder, Codec, Compression};
-use testkit::{Client, TestBroker, committed_values, eventually, produce_request};
+use testkit::{Client, TestBroker, committed_values, eventually, eventually_eq, produce_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -117,7 +117,7 @@ async fn requests_keep_their_order_when_large_ones_wait_for_their_turn() {
 async fn groups_get_their_topic_in_a_cluster_that_is_full() {
     let (_broker, mut client) = with_topic(&[("vltava.max.partitions", "1")]).await;
     let request = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
-    eventually("there is a coordinator", async || client.ask(2, &request).await.error_code == 0).await;
+    eventually_eq("there is a coordinator", async || client.ask(2, &request).await.error_code, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

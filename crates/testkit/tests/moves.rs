@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use runtime::Disk;
-use testkit::{Client, TestBroker, committed_values, eventually, produce_request};
+use testkit::{Client, TestBroker, committed_values, eventually, eventually_eq, produce_request, wait_until};
 use types::ErrorCode;
 use wire::alter_replica_log_dirs_request::{Dir, Topic as Moved};
 use wire::create_topics_request::Topic as NewTopic;
@@ -151,13 +151,13 @@ async fn move_under_way_is_told_replaced_and_begun_anew_after_a_restart() {
     // The present directory ends the move, and nothing is left of it.
     assert_eq!(move_to(&mut client, &here).await, ErrorCode::None);
     eventually("the move ends", async || is_in(&mut client, &here).await).await;
-    eventually("the copy is gone", async || directories(&disk, there).is_empty()).await;
+    wait_until("the copy is gone", async || directories(&disk, there), |it| it.is_empty()).await;
     assert_eq!(move_to(&mut client, there).await, ErrorCode::None);
-    eventually("the copy has begun", async || !directories(&disk, there).is_empty()).await;
+    wait_until("the copy has begun", async || directories(&disk, there), |it| !it.is_empty()).await;
     let broker = broker.restart().await;
     let mut client = Client::connect(broker.address()).await;
     let both = (vec![here.clone()], vec![there.to_owned()]);
-    eventually("the move begins anew", async || places(&mut client).await == both).await;
+    eventually_eq("the move begins anew", async || places(&mut client).await, both).await;
     throttle(&mut client, "1000000000").await;
     // The copy that waits under the old limit would wait long.
     assert_eq!(move_to(&mut client, &here).await, ErrorCode::None);
@@ -180,10 +180,10 @@ async fn deleted_topic_leaves_no_copy() {
     let there = if here == "/a" { "/b" } else { "/a" };
     throttle(&mut client, "2000000").await;
     assert_eq!(move_to(&mut client, there).await, ErrorCode::None);
-    eventually("the copy has begun", async || !directories(&disk, there).is_empty()).await;
+    wait_until("the copy has begun", async || directories(&disk, there), |it| !it.is_empty()).await;
     let request = DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 60_000, ..Default::default() };
     assert_eq!(client.ask(4, &request).await.responses[0].error_code, 0);
-    eventually("the copy goes", async || directories(&disk, there).is_empty()).await;
+    wait_until("the copy goes", async || directories(&disk, there), |it| it.is_empty()).await;
     create(&mut client).await;
     produce(&mut client, 0).await;
     check(&mut client, 1).await;
@@ -252,7 +252,7 @@ async fn kill_in_the_middle_of_a_move_loses_nothing() {
         let found = committed_values(&mut after, TOPIC, 0).await.len();
         assert!(found >= 60, "{found} of 60 are left in round {round}");
         check(&mut after, found).await;
-        eventually("the move ends there, too", async || places(&mut after).await.1.is_empty()).await;
+        wait_until("the move ends there, too", async || places(&mut after).await.1, |it| it.is_empty()).await;
         again.stop().await;
         eventually("the move ends", async || is_in(&mut client, there).await).await;
         check(&mut client, 60 + round).await;

@@ -143,9 +143,9 @@ async fn pipelined_requests_wait_behind_a_throttled_produce() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_over_its_request_quota_gets_one_produce_for_each_throttle_time() {
     // The throttle time of this quota is at most one window.
-    let seconds = 1 + testkit::stall_allowance_ms() as i32 / 1_000;
+    let seconds = testkit::short_timeout_ms() as i32 / 1_000;
     let window = seconds.to_string();
-    let broker = limited_with(&[("quota.window.size.seconds", window.as_str())], "request_percentage", 1e-6).await;
+    let broker = limited_with(&[("quota.window.size.seconds", window.as_str())], "request_percentage", 1e-9).await;
     let mut client = Client::connect(broker.address()).await;
     assert_eq!(create(&mut client, 7, "t", 1).await, (ErrorCode::None, seconds * 1_000));
     // The second request starts one window after the first response.

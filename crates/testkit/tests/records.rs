@@ -209,7 +209,7 @@ async fn old_segments_keep_no_files_open() {
         let names = names.map(|name| name.display().to_string());
         names.filter(|name| name.contains("/segmented-0/") && name.ends_with(".log")).count()
     };
-    testkit::eventually("only the last segment is open", async || open() == 1).await;
+    testkit::eventually_eq("only the last segment is open", async || open(), 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -226,7 +226,10 @@ async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
     // The node learns that writes to this partition take long.
     disk.hold_writes_to("/busy-0/");
     let sent = client.send(9, &produce_request("busy", 0, &["second"])).await;
+    // The write blocks a thread of this runtime, whose timers may then not fire.
+    let deadline = tokio::time::Instant::now() + testkit::DEADLINE;
     while disk.blocked_threads() == 0 {
+        assert!(tokio::time::Instant::now() < deadline, "the write does not reach the disk");
         std::thread::sleep(Duration::from_millis(1));
     }
     std::thread::sleep(Duration::from_millis(50));

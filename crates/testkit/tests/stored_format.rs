@@ -11,7 +11,7 @@ use std::path::Path;
 use bytes::Bytes;
 use runtime::Disk;
 use testkit::{
-    Client, TestBroker, TransactionalProducer, Versions, committed_values, eventually, produce_request, records_of,
+    Client, TestBroker, TransactionalProducer, Versions, committed_values, eventually_eq, produce_request, records_of,
 };
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
 use wire::{FetchRequest, OffsetFetchRequest, fetch_request};
@@ -80,7 +80,7 @@ async fn check_committed_offset(client: &mut Client) {
     let topic = OffsetFetchRequestTopic { name: "stored".into(), partition_indexes: vec![0], ..Default::default() };
     let request =
         OffsetFetchRequest { group_id: "stored-group".into(), topics: Some(vec![topic]), ..Default::default() };
-    eventually("the coordinator has loaded", async || client.ask(7, &request).await.error_code == 0).await;
+    eventually_eq("the coordinator has loaded", async || client.ask(7, &request).await.error_code, 0).await;
     let response = client.ask(7, &request).await;
     let committed = &response.topics[0].partitions[0];
     // The client that committed the offset sent the terminating zero too.

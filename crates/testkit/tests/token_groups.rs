@@ -3,7 +3,9 @@
 use security::sasl::bearer_token;
 use security::{Operation, PatternType, Permission, ResourceType};
 use serde_json::{Value, json};
-use testkit::{AUDIENCE, Authority, Client, ISSUER, IdentityProvider, TestBroker, TestCluster, eventually};
+use testkit::{
+    AUDIENCE, Authority, Client, ISSUER, IdentityProvider, TestBroker, TestCluster, eventually, eventually_eq,
+};
 use types::ErrorCode;
 use wire::create_acls_request::Creation;
 use wire::{CreateAclsRequest, CreateDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -25,7 +27,7 @@ fn token(provider: &IdentityProvider, groups: Value) -> String {
 /// Authenticates, or re-authenticates as soon as the broker allows it. Returns whether the token is accepted.
 async fn authenticates(client: &mut Client, token: &str) -> bool {
     let handshake = SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() };
-    eventually("the handshake succeeds", async || client.ask(1, &handshake).await.error_code == 0).await;
+    eventually_eq("the handshake succeeds", async || client.ask(1, &handshake).await.error_code, 0).await;
     let auth_bytes = bearer_token(token, &[].into()).expect("no extensions").into();
     let response = client.try_ask(2, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).await;
     response.is_ok_and(|response| response.error_code == 0 && response.auth_bytes.is_empty())

@@ -102,7 +102,7 @@ async fn a_port_that_expects_tls_is_recognised() {
     ];
     let broker = TestBroker::in_memory_with(&set).await;
     let address = broker.address_of("SSL").to_string();
-    let timeout = (2_000 + testkit::stall_allowance_ms()).to_string();
+    let timeout = testkit::DEADLINE.as_millis().to_string();
     let output = run(Path::new(VLTAVA), &["topics", "list", "--timeout-ms", &timeout, "--bootstrap-server", &address]);
     let words = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && words.contains("TLS") && words.contains(&address), "{words}");

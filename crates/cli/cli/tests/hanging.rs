@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use testkit::{Client, TestBroker, TransactionalProducer, Versions, committed_values, eventually, produce_request};
+use testkit::{Client, TestBroker, TransactionalProducer, Versions, committed_values, eventually_eq, produce_request};
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
 
@@ -56,11 +56,15 @@ async fn a_transaction_that_hangs_is_found_and_aborted() {
         assert!(rows[0].contains(&producer.producer.0.to_string().as_str()), "{found}");
         run(&broker, &abort.replace("START", &start.to_string())).await;
         read.push(id.to_owned());
-        eventually("the records behind it are read", async || committed_values(&mut client, "t", 0).await == read)
-            .await;
+        eventually_eq(
+            "the records behind it are read",
+            async || committed_values(&mut client, "t", 0).await,
+            read.clone(),
+        )
+        .await;
         let found = run(&broker, find).await;
         assert!(!found.lines().any(|line| line.starts_with("t ")), "{found}");
     }
     alive.end(true).await.expect("nobody has touched it");
-    eventually("it is read", async || committed_values(&mut client, "t", 1).await == ["alive"]).await;
+    eventually_eq("it is read", async || committed_values(&mut client, "t", 1).await, ["alive"]).await;
 }

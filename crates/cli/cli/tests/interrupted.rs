@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
-use testkit::{Client, TestBroker, eventually, produce_request};
+use testkit::{Client, TestBroker, eventually, eventually_eq, produce_request};
 use tokio::net::TcpListener;
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
@@ -49,7 +49,7 @@ fn committed(broker: &TestBroker, group: &str) -> Option<i64> {
 /// After a signal, the program waits only 3 s for a commit. With injected stalls, the signal must follow the commit.
 async fn await_commit_if_stalling(broker: &TestBroker, group: &str, offset: i64) {
     if testkit::stall_allowance_ms() > 0 {
-        eventually("the offset is committed", async || committed(broker, group) == Some(offset)).await;
+        eventually_eq("the offset is committed", async || committed(broker, group), Some(offset)).await;
     }
 }
 
@@ -183,7 +183,8 @@ async fn a_writer_who_is_stopped_ends_well() {
         // The pipe stays open: only the signal ends it.
         let mut input = writer.child.stdin.take().expect("a pipe");
         input.write_all(b"x\ny\n").expect("it reads");
-        eventually("both are written", async || run(&broker, &["consume", "orders"]).lines().count() == 2 * turn).await;
+        eventually_eq("both are written", async || run(&broker, &["consume", "orders"]).lines().count(), 2 * turn)
+            .await;
         writer.signal("-INT");
         assert_eq!(writer.ended().await, Some(0), "{words:?}");
         writer.has_printed(said).await;

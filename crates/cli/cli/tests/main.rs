@@ -26,5 +26,6 @@ mod proxied;
 mod remedies;
 mod restart;
 mod restore;
+mod retrying;
 mod terminal;
 mod transcripts;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use batch::BatchBuilder;
-use testkit::{BrokerProcess, Client, eventually, produce_request};
+use testkit::{BrokerProcess, Client, eventually, eventually_eq, produce_request};
 use tokio::net::TcpStream;
 use types::ErrorCode;
 use wire::create_topics_request::Topic;
@@ -142,7 +142,7 @@ async fn idle_logs_make_room_for_others_and_for_retention() {
     let often = [("log.flush.offset.checkpoint.interval.ms", "100"), ("log.retention.check.interval.ms", "100")];
     let (process, mut client) = start(&often).await;
     for partition in 0..LIMIT + LIMIT / 8 {
-        eventually("there is room", async || write(&mut client, partition, 0).await == ErrorCode::None).await;
+        eventually_eq("there is room", async || write(&mut client, partition, 0).await, ErrorCode::None).await;
     }
     stop(process);
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use records::MetadataRecord;
-use testkit::{BrokerProcess, Client, eventually, produce_request, records_of};
+use testkit::{BrokerProcess, Client, produce_request, records_of, wait_until};
 use wire::{CreateTopicsRequest, DeleteRecordsRequest, ListOffsetsRequest};
 
 const EARLIEST: i64 = -2;
@@ -114,7 +114,7 @@ async fn whatever_is_no_request_is_worth_one_line() {
             assert!(client.receive_raw().await.is_some(), "what came before the garbage is answered");
         }
         drop(client);
-        eventually("it is told", async || told(&process).len() > count).await;
+        wait_until("it is told", async || told(&process).len(), |it| *it > count).await;
         assert!(told(&process)[count].contains(reason), "{reason}: {:?}", told(&process));
     }
     process.stop();

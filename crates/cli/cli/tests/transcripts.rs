@@ -38,7 +38,7 @@ async fn plays(name: &str) {
         if let Some(words) = line.strip_prefix("$ ") {
             played.push_str(&format!("{line}\n"));
             // A command that runs into its timeout must get its responses first, also if threads stall.
-            let seconds = 2 + testkit::stall_allowance_ms() / 1_000;
+            let seconds = testkit::short_timeout_ms() / 1_000;
             let words = words.replace("--timeout-ms 2000 ", &format!("--timeout-ms {seconds}000 "));
             let output = run(&split(&words), &broker, files.path()).await;
             let text = said(&output, &broker, files.path());

@@ -1,7 +1,7 @@
 //! DescribeActivity: what brokers report about topics, groups, clients, denials and elections, and to whom.
 
 use security::{Operation, ResourceType};
-use testkit::{Client, TestBroker, TestCluster, eventually, produce_request};
+use testkit::{Client, TestBroker, TestCluster, eventually, eventually_eq, produce_request, wait_until};
 use types::{ErrorCode, NodeId};
 use vltava_client::{Execution, QuotaEntity, QuotaEntityKind};
 use wire::{
@@ -20,7 +20,7 @@ async fn activity(cluster: &TestCluster, broker: NodeId, request: &Request) -> D
 /// Commits offset 1 of partition 0 of each topic.
 async fn commit(client: &mut Client, group: &str, topics: &[&str]) {
     let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-    eventually("there is a coordinator", async || client.ask(3, &find).await.error_code == 0).await;
+    eventually_eq("there is a coordinator", async || client.ask(3, &find).await.error_code, 0).await;
     let partitions = vec![offset_commit_request::Partition { committed_offset: 1, ..Default::default() }];
     let topic = |name: &&str| offset_commit_request::Topic {
         name: (*name).into(),
@@ -93,7 +93,7 @@ async fn a_client_is_listed_with_its_throttle_time_until_it_disconnects() {
         assert!(apis.iter().all(|it| it.api_key != ApiKey::DescribeActivity.code()), "only Vltava's client sees it");
     }
     let (large, [producer, _]) = (produce_request("t", 0, &[&"x".repeat(5_000)]), &mut connections);
-    eventually("the quota applies", async || producer.ask(PRODUCE, &large).await.throttle_time_ms > 0).await;
+    wait_until("the quota applies", async || producer.ask(PRODUCE, &large).await.throttle_time_ms, |it| *it > 0).await;
 
     let request = Request { include_clients: true, filter: "shop".into(), ..Request::default() };
     let clients = activity(&cluster, 1, &request).await.clients;

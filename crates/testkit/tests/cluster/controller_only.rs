@@ -54,7 +54,8 @@ async fn no_request_and_no_gauge_panics_on_a_controller() {
                     if seed == 0 { (probe.default)(version) } else { (probe.sample)(&mut Sampler::new(seed), version) };
                 let mut client = Client::connect(address).await;
                 client.send_raw(&frame(api, version, &body.expect("the request is encoded"))).await;
-                let response = tokio::time::timeout(WAIT, client.receive_raw()).await;
+                let wait = if seed == 0 || range.is_none() { testkit::DEADLINE } else { WAIT };
+                let response = tokio::time::timeout(wait, client.receive_raw()).await;
                 if response.is_ok_and(|response| response.is_some() != range.is_some()) {
                     wrong.push(format!("{api} v{version}, seed {seed}, node {id}"));
                 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testkit::{Client, TestCluster, eventually};
+use testkit::{Client, TestCluster, eventually, eventually_eq};
 use types::NodeId;
 use vltava_client::{
     CommittedOffset, Consumer, ConsumerGroupMetadata, Execution, GroupProtocol, NewTopic, Producer, ProducerConfig,
@@ -79,10 +79,14 @@ async fn group_survives_its_coordinator(protocol: GroupProtocol) {
     // The first coordinator must load the later commit when it takes over again.
     cluster.start(&[old]).await;
     let admin = admin(&cluster);
-    eventually("the first coordinator is back", async || {
-        admin.elect_leaders(vltava_client::ElectionType::Preferred, None).await.expect("the election runs");
-        coordinator(&cluster, GROUP, "g").await == old
-    })
+    eventually_eq(
+        "the first coordinator is back",
+        async || {
+            admin.elect_leaders(vltava_client::ElectionType::Preferred, None).await.expect("the election runs");
+            coordinator(&cluster, GROUP, "g").await
+        },
+        old,
+    )
     .await;
     assert_eq!(committed(&cluster, "g", "t").await, Some(3));
 }
@@ -119,7 +123,7 @@ async fn transactions_span_all_brokers() {
         assert_eq!(read(&cluster, topic, 2).await, ["first", "second"], "{topic}");
     }
     for group in ["a", "b", "c"] {
-        eventually("the committed offset is visible", async || committed(&cluster, group, "on-1").await == Some(3))
+        eventually_eq("the committed offset is visible", async || committed(&cluster, group, "on-1").await, Some(3))
             .await;
     }
 }

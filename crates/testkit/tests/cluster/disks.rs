@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use runtime::Open;
-use testkit::{Client, TestCluster, eventually};
+use testkit::{Client, TestCluster, eventually, eventually_eq};
 use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, fetch_request};
 
@@ -73,7 +73,7 @@ async fn corrupt_replica_is_not_elected_and_is_fetched_when_a_leader_appears() {
     force_recovery(&cluster, 1);
     cluster.start(&[1]).await;
     let unreported = "kafka_server_assignmentsmanager_queuedreplicatodirassignments";
-    eventually("the controller knows", async || cluster.metric(1, unreported) == Some(0.0)).await;
+    eventually_eq("the controller knows", async || cluster.metric(1, unreported), Some(0.0)).await;
     assert_eq!(state(&cluster, 1, "t").await.expect("the topic is known").leader, -1);
     assert_eq!(cluster.metric(1, "vltava_log_damaged"), Some(1.0));
 
@@ -95,7 +95,7 @@ async fn last_replica_with_a_corrupt_batch_keeps_leading_and_is_repaired_when_an
     assert_eq!(state(&cluster, 1, "t").await.expect("the topic is known").leader, 1);
 
     cluster.start(&[2]).await;
-    eventually("the segment is repaired", async || cluster.metric(1, "vltava_log_damaged") == Some(0.0)).await;
+    eventually_eq("the segment is repaired", async || cluster.metric(1, "vltava_log_damaged"), Some(0.0)).await;
     assert_eq!(state(&cluster, 1, "t").await.expect("the topic is known").leader, 1);
     assert_eq!(read(&cluster, "t", 3).await, VALUES);
 }

@@ -1,6 +1,6 @@
 //! Partition leaders: failover, eligible leader replicas, preferred and unclean elections.
 
-use testkit::eventually;
+use testkit::eventually_eq;
 use vltava_client::ElectionType;
 
 use crate::cluster::support::*;
@@ -109,7 +109,7 @@ async fn an_unclean_election_happens_only_on_request_or_by_configuration() {
         assert_eq!(stored(&cluster, 1, topic), ["a", "b"], "{topic}");
     }
     let counter = "kafka_controller_controllerstats_uncleanleaderelections_total";
-    eventually(counter, async || cluster.metric(testkit::FIRST_CONTROLLER, counter) == Some(2.0)).await;
+    eventually_eq(counter, async || cluster.metric(testkit::FIRST_CONTROLLER, counter), Some(2.0)).await;
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use testkit::{Client, TestCluster, eventually};
+use testkit::{Client, TestCluster, eventually, eventually_eq};
 use types::{ErrorCode, NodeId};
 use wire::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest, DescribeQuorumRequest,
@@ -75,9 +75,9 @@ async fn administer_through(cluster: &TestCluster, broker: NodeId) {
 
     let request = DeleteTopicsRequest { topic_names: vec![(&name).into()], timeout_ms: 30_000, ..Default::default() };
     assert_eq!(client.ask(5, &request).await.responses[0].error_code, 0);
-    eventually("the topic is deleted", async || partitions(&mut other, &name, false).await == 0).await;
+    eventually_eq("the topic is deleted", async || partitions(&mut other, &name, false).await, 0).await;
     let automatic = format!("automatic-{broker}");
-    eventually("Metadata creates a topic", async || partitions(&mut client, &automatic, true).await == 1).await;
+    eventually_eq("Metadata creates a topic", async || partitions(&mut client, &automatic, true).await, 1).await;
 
     let topic = describe_quorum_request::Topic {
         topic_name: types::CLUSTER_METADATA.into(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use testkit::{Client, eventually, produce_request};
+use testkit::{Client, eventually_eq, produce_request};
 use vltava_client::{Execution, NewTopic};
 use wire::ApiVersionsRequest;
 
@@ -14,17 +14,25 @@ async fn follower_connects_while_clients_have_all_connections() {
     create(&cluster, "t", &[1, 2], &[("min.insync.replicas", "2")]).await;
     cluster.stop(2).await;
     let mut clients = Vec::new();
-    eventually("the clients have all connections", async || {
-        let mut client = Client::connect(cluster.address(1)).await;
-        clients.extend(client.try_ask(0, &ApiVersionsRequest::default()).await.is_ok().then_some(client));
-        clients.len() == 16
-    })
+    eventually_eq(
+        "the clients have all connections",
+        async || {
+            let mut client = Client::connect(cluster.address(1)).await;
+            clients.extend(client.try_ask(0, &ApiVersionsRequest::default()).await.is_ok().then_some(client));
+            clients.len()
+        },
+        16,
+    )
     .await;
     cluster.start(&[2]).await;
-    eventually("the follower acknowledges a record", async || {
-        let response = clients[0].ask(PRODUCE, &produce_request("t", 0, &["a"])).await;
-        response.responses[0].partition_responses[0].error_code == 0
-    })
+    eventually_eq(
+        "the follower acknowledges a record",
+        async || {
+            let response = clients[0].ask(PRODUCE, &produce_request("t", 0, &["a"])).await;
+            response.responses[0].partition_responses[0].error_code
+        },
+        0,
+    )
     .await;
 }
 

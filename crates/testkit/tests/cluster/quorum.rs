@@ -1,6 +1,6 @@
 //! The controller quorum: failover, snapshots and changes of the voters.
 
-use testkit::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster, eventually};
+use testkit::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster, eventually, eventually_eq};
 use types::{CLUSTER_METADATA, NodeId};
 use vltava_client::{Admin, AdminConfig, ConfigChange, ConfigResource, Execution, QuorumDescription, VoterEndpoint};
 
@@ -17,7 +17,7 @@ async fn voters(cluster: &TestCluster) -> Vec<NodeId> {
 /// Waits until a controller has applied the creation of so many topics.
 async fn wait_for_topics(cluster: &TestCluster, controller: NodeId, count: usize) {
     let known = || cluster.metric(controller, "kafka_controller_kafkacontroller_globaltopiccount");
-    eventually(&format!("controller {controller} has {count} topics"), async || known() == Some(count as f64)).await;
+    eventually_eq(&format!("controller {controller} has {count} topics"), async || known(), Some(count as f64)).await;
 }
 
 fn metadata_files(cluster: &TestCluster, id: NodeId) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! Rebalances, elections, fencing and ISR changes are logged with their reasons, each under its logger.
 
-use testkit::{Client, eventually};
+use testkit::{Client, eventually, eventually_eq};
 use wire::create_topics_request::Topic;
 use wire::leave_group_request::Member;
 use wire::{
@@ -23,7 +23,7 @@ async fn rebalances_of_both_protocols_are_logged() {
     let cluster = combined(1).set("group.initial.rebalance.delay.ms", "0").start().await;
     let mut client = Client::connect(cluster.address(1)).await;
     let find = FindCoordinatorRequest { key: "any".into(), ..Default::default() };
-    eventually("there is a coordinator", async || client.ask(3, &find).await.error_code == 0).await;
+    eventually_eq("there is a coordinator", async || client.ask(3, &find).await.error_code, 0).await;
 
     let heartbeat = ConsumerGroupHeartbeatRequest {
         group_id: "two\nlines".into(),
@@ -82,7 +82,7 @@ async fn failover_of_many_partitions_is_logged_in_few_lines() {
     wait_for_line(&[" metadata:", "changed ISRs", "many (", "controlled shutdown of broker 1"]).await;
     cluster.start(&[1]).await;
     let under_replicated = || cluster.metric(2, "kafka_server_replicamanager_underreplicatedpartitions");
-    eventually("broker 1 is in every ISR", async || under_replicated() == Some(0.0)).await;
+    eventually_eq("broker 1 is in every ISR", async || under_replicated(), Some(0.0)).await;
     wait_for_line(&[" replication:", "expanded the ISR", "many", "follower 1 caught up"]).await;
     assert_eq!(count_lines(&["INFO", " metadata:", "partition=", "controlled shutdown of broker 1"]), 0);
 }

@@ -1,6 +1,6 @@
 //! Followers, the high watermark, the ISR and truncation.
 
-use testkit::{Client, TestCluster, committed_values, eventually, produce_request};
+use testkit::{Client, TestCluster, committed_values, eventually, produce_request, wait_until};
 use types::{ErrorCode, NodeId};
 use vltava_client::Execution;
 use wire::{DeleteRecordsRequest, ProduceRequest, delete_records_request};
@@ -45,14 +45,14 @@ async fn acks_all_waits_for_every_replica_in_the_isr() {
 #[tokio::test(start_paused = true)]
 async fn lagging_followers_leave_the_isr_and_return() {
     testkit::simulate();
-    // With the default, the Produce request would time out before the ISR shrinks.
-    let cluster = brokers(3).set("replica.lag.time.max.ms", "1500").proxied().start().await;
+    let cluster = brokers(3).proxied().start().await;
     create(&cluster, "t", &[1, 2, 3], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
 
     cluster.replication_proxy(1).pause();
     // The response comes only after the controller has removed both followers.
-    write(&cluster, 1, "t", &["b"]).await;
+    let request = ProduceRequest { timeout_ms: 100_000, ..produce_request("t", 0, &["b"]) };
+    assert_eq!(produce(&cluster, 1, &request).await, ErrorCode::None);
     wait_for_isr(&cluster, "t", &[1]).await;
     assert_eq!(stored(&cluster, 2, "t"), ["a"]);
     assert_eq!(cluster.metric(1, "kafka_server_replicamanager_underreplicatedpartitions"), Some(1.0));
@@ -61,7 +61,7 @@ async fn lagging_followers_leave_the_isr_and_return() {
     wait_for_isr(&cluster, "t", &[1, 2, 3]).await;
     assert_eq!(stored(&cluster, 2, "t"), ["a", "b"]);
     for counter in ["kafka_server_replicamanager_isrshrinks_total", "kafka_server_replicamanager_isrexpands_total"] {
-        eventually(counter, async || cluster.metric(1, counter) >= Some(1.0)).await;
+        wait_until(counter, async || cluster.metric(1, counter), |it| *it >= Some(1.0)).await;
     }
 }
 

@@ -1,7 +1,9 @@
 //! TLS, SASL and ACLs between nodes, and the principal of forwarded requests.
 
 use security::{Operation, PatternType, Permission, ResourceType};
-use testkit::{Authority, Client, ClusterBuilder, FIRST_CONTROLLER, TestCluster, eventually, produce_request};
+use testkit::{
+    Authority, Client, ClusterBuilder, FIRST_CONTROLLER, TestCluster, eventually, eventually_eq, produce_request,
+};
 use types::ErrorCode;
 use vltava_client::{Acl, Admin, AdminConfig, Execution, Granted, NewTopic, ScramChange, ScramMechanism};
 use wire::{
@@ -72,10 +74,14 @@ async fn nodes_vote_and_replicate_over_tls_and_sasl() {
         assert_eq!(create_topic(&mut clients[0], "t").await, ErrorCode::None, "{protocol}");
         let request = produce_request("t", 0, &["a"]);
         let mut turns = (0..3).cycle();
-        eventually("the leader acknowledges", async || {
-            let client = &mut clients[turns.next().expect("endless")];
-            client.ask(PRODUCE, &request).await.responses[0].partition_responses[0].error_code == 0
-        })
+        eventually_eq(
+            "the leader acknowledges",
+            async || {
+                let client = &mut clients[turns.next().expect("endless")];
+                client.ask(PRODUCE, &request).await.responses[0].partition_responses[0].error_code
+            },
+            0,
+        )
         .await;
         for broker in 1..=3 {
             assert_eq!(stored(&cluster, broker, "t"), ["a"], "broker {broker} with {protocol}");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use batch::Batches;
-use testkit::{Client, ClusterBuilder, TestCluster, eventually, produce_request, values_of, wait_until};
+use testkit::{Client, ClusterBuilder, TestCluster, eventually, eventually_eq, produce_request, values_of, wait_until};
 use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{
     Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, ElectionType, Execution, IsolationLevel, NewTopic,
@@ -181,11 +181,16 @@ pub(crate) async fn read(cluster: &TestCluster, topic: &str, count: usize) -> Ve
 pub(crate) async fn poll(consumer: &mut Consumer, count: usize) -> Vec<String> {
     let text = |record: ConsumerRecord| String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned();
     let mut values = Vec::new();
-    eventually(&format!("{count} records arrive"), async || {
-        values
-            .extend(consumer.poll(Duration::from_millis(200)).await.expect("the poll succeeds").into_iter().map(text));
-        values.len() >= count
-    })
+    wait_until(
+        &format!("{count} records arrive"),
+        async || {
+            values.extend(
+                consumer.poll(Duration::from_millis(200)).await.expect("the poll succeeds").into_iter().map(text),
+            );
+            values.len()
+        },
+        |it| *it >= count,
+    )
     .await;
     values
 }
@@ -195,10 +200,14 @@ pub(crate) async fn active_controller(cluster: &TestCluster) -> NodeId {
     let is_active =
         |id: &NodeId| cluster.metric(*id, "kafka_controller_kafkacontroller_activecontrollercount") == Some(1.0);
     let mut active = Vec::new();
-    eventually("exactly one controller is active", async || {
-        active = cluster.controllers().into_iter().filter(is_active).collect();
-        active.len() == 1
-    })
+    eventually_eq(
+        "exactly one controller is active",
+        async || {
+            active = cluster.controllers().into_iter().filter(is_active).collect();
+            active.len()
+        },
+        1,
+    )
     .await;
     active[0]
 }

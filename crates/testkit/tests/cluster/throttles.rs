@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use testkit::{TestCluster, eventually, produce_request};
+use testkit::{TestCluster, eventually_eq, produce_request};
 use types::{ErrorCode, NodeId};
 use vltava_client::{ConfigChange, ConfigResource, Execution, NewTopic};
 
@@ -75,7 +75,7 @@ async fn the_number_of_fetchers_changes_without_a_restart() {
         for number in 0..4 {
             assert_eq!(produce(&cluster, 1, &produce_request("t", number, &[value])).await, ErrorCode::None);
         }
-        eventually("each fetcher has a connection", async || cluster.metric(1, connections) == Some(count.into()))
+        eventually_eq("each fetcher has a connection", async || cluster.metric(1, connections), Some(count.into()))
             .await;
     }
     wait_for_stored(&cluster, 2, "t", &VALUES[..2]).await;

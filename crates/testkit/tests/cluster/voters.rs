@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use testkit::{FIRST_CONTROLLER, Role, TestCluster, eventually};
+use testkit::{FIRST_CONTROLLER, Role, TestCluster, eventually, wait_until};
 use types::{NodeId, Uuid};
 use vltava_client::{Execution, FeatureUpdate, QuorumReplica, UpgradeType};
 
@@ -69,6 +69,6 @@ async fn static_quorum_is_upgraded_while_it_runs_and_a_controller_joins_by_itsel
     cluster.add_node(FIRST_CONTROLLER, Role::Controller).await;
     cluster.set(FIRST_CONTROLLER, "controller.quorum.auto.join.enable", "true");
     cluster.start(&[FIRST_CONTROLLER]).await;
-    eventually("the controller joins", async || voters(&cluster).await.contains_key(&FIRST_CONTROLLER)).await;
+    wait_until("the controller joins", async || voters(&cluster).await, |it| it.contains_key(&FIRST_CONTROLLER)).await;
     create(&cluster, "t", &[1, 2, 3], &[]).await;
 }

@@ -1,6 +1,6 @@
 //! Every kind of offset lookup after DeleteRecords and after compaction, with both isolation levels.
 
-use testkit::{TransactionalProducer, Versions, eventually};
+use testkit::{TransactionalProducer, Versions, eventually_eq};
 use wire::{OffsetForLeaderEpochRequest, offset_for_leader_epoch_request as epochs};
 
 use super::*;
@@ -139,7 +139,7 @@ async fn lookups_after_compaction() {
     for record in [("b", TIME + 10), ("a", TIME + 30), ("b", TIME + 20), ("c", TIME + 5)] {
         partition.append(&[record]).await;
     }
-    eventually("the first two records are compacted", async || partition.find_as(-1, 0, 0).await.0 == 2).await;
+    eventually_eq("the first two records are compacted", async || partition.find_as(-1, 0, 0).await.0, 2).await;
     for _ in 0..2 {
         let epoch = partition.find(LATEST).await.2;
         partition.assert_ends((0, 0), (5, epoch)).await;

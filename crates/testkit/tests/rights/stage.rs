@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use security::{PatternType, Permission, ResourceType};
-use testkit::{Client, TestBroker, eventually};
+use testkit::{Client, TestBroker, eventually, eventually_eq};
 use types::{ErrorCode, Str, Uuid};
 use wire::create_topics_request::Topic as NewTopic;
 use wire::{
@@ -106,18 +106,22 @@ impl Stage {
     async fn begin_transaction(&mut self) {
         for (key_type, key) in [(GROUP, &self.things.group), (TRANSACTION, &self.things.transactional_id)] {
             let request = FindCoordinatorRequest { key: key.clone(), key_type, ..FindCoordinatorRequest::default() };
-            eventually("there is a coordinator", async || self.admin.ask(3, &request).await.error_code == 0).await;
+            eventually_eq("there is a coordinator", async || self.admin.ask(3, &request).await.error_code, 0).await;
         }
         let request = InitProducerIdRequest {
             transactional_id: Some(self.things.transactional_id.clone()),
             transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
             ..InitProducerIdRequest::default()
         };
-        eventually("there is a producer", async || {
-            let answer = self.admin.ask(4, &request).await;
-            self.producer = (answer.producer_id, answer.producer_epoch);
-            answer.error_code == 0
-        })
+        eventually_eq(
+            "there is a producer",
+            async || {
+                let answer = self.admin.ask(4, &request).await;
+                self.producer = (answer.producer_id, answer.producer_epoch);
+                answer.error_code
+            },
+            0,
+        )
         .await;
     }
 
@@ -227,12 +231,16 @@ impl Stage {
             permission_type: ANY,
             ..DescribeAclsRequest::default()
         };
-        eventually("the rules hold", async || {
-            let answer = self.admin.ask(3, &request).await;
-            let known =
-                answer.resources.iter().flat_map(|it| it.acls.iter().map(|acl| (it.resource_type, acl.operation)));
-            known.collect::<BTreeSet<_>>() == wanted
-        })
+        eventually_eq(
+            "the rules hold",
+            async || {
+                let answer = self.admin.ask(3, &request).await;
+                let known =
+                    answer.resources.iter().flat_map(|it| it.acls.iter().map(|acl| (it.resource_type, acl.operation)));
+                known.collect::<BTreeSet<_>>()
+            },
+            wanted,
+        )
         .await;
     }
 }

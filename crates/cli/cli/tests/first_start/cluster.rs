@@ -117,8 +117,9 @@ async fn the_readme_kills_a_leader_and_reads_everything_back() {
     );
 
     // The printed command restarts the node.
-    eventually("the exit is reported", async || log_of(directory).contains("node 2 has exited (signal: 9")).await;
-    eventually("the command is printed", async || log_of(directory).ends_with("server.properties\n")).await;
+    wait_until("the exit is reported", async || log_of(directory), |it| it.contains("node 2 has exited (signal: 9"))
+        .await;
+    wait_until("the command is printed", async || log_of(directory), |it| it.ends_with("server.properties\n")).await;
     let file = log_of(directory).rsplit_once("vltava serve ").expect("a command").1.trim().to_owned();
     let under_replicated = async || ask(port, &["topics", "describe", "numbers", "--under-replicated"], "");
     wait_until("node 2 has left the ISR", under_replicated, |text: &String| text.matches("2,3,1").count() == 1).await;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use batch::BatchBuilder;
 use runtime::{Disk, Random};
-use testkit::{BrokerProcess, eventually};
+use testkit::{BrokerProcess, eventually, wait_until};
 use tokio::time::{sleep, timeout};
 use wire::{CreateTopicsRequest, ProduceRequest, create_topics_request, produce_request};
 
@@ -60,7 +60,8 @@ impl Nodes {
             }
             DiskFault::RemoveFiles => {
                 let directory = self.directory(node, 2);
-                eventually("a segment is closed", async || damage::segments(&disk, &directory).len() > 1).await;
+                wait_until("a segment is closed", async || damage::segments(&disk, &directory).len(), |it| *it > 1)
+                    .await;
                 self.processes.iter_mut().for_each(BrokerProcess::kill);
                 apply(Damage::RemovePartition, self.directory(node, 0));
                 apply(Damage::RemoveLastSegment, self.directory(node, 1));
@@ -69,7 +70,8 @@ impl Nodes {
             }
             DiskFault::FlipBit => {
                 let directory = self.directory(node, 0);
-                eventually("a segment is closed", async || damage::segments(&disk, &directory).len() > 1).await;
+                wait_until("a segment is closed", async || damage::segments(&disk, &directory).len(), |it| *it > 1)
+                    .await;
                 self.processes[node].stop();
                 let kinds = [Damage::FlipBit, Damage::FlipHeaderBit];
                 apply(kinds[random.next_u64() as usize % 2], directory.clone());

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use batch::BatchBuilder;
 use bytes::Bytes;
-use testkit::{BrokerProcess, Client, eventually};
+use testkit::{BrokerProcess, Client, eventually, eventually_eq};
 use wire::{Message, MetadataRequest, SnapshotFooterRecord, SnapshotHeaderRecord};
 
 use crate::hostile::batches::seal;
@@ -100,7 +100,7 @@ impl Pair {
     }
 
     async fn wait_for_valid_topic(&self) {
-        eventually("the valid topic appears", async || self.topics().await == [REPLICATED, "valid"]).await;
+        eventually_eq("the valid topic appears", async || self.topics().await, [REPLICATED, "valid"]).await;
     }
 }
 

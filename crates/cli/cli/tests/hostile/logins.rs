@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use security::sasl::{MIN_ITERATIONS, ScramClient, ScramHash};
-use testkit::{Client, eventually};
+use testkit::{Client, eventually_eq};
 use wire::alter_user_scram_credentials_request::Upsertion;
 use wire::describe_user_scram_credentials_request::User as UserName;
 use wire::{
@@ -184,7 +184,7 @@ async fn sam(it: &Stage, mut scram: ScramClient, change: impl Fn(&str) -> String
         users: Some(vec![UserName { name: "sam".into(), ..Default::default() }]),
         ..Default::default()
     };
-    eventually("sam is known", async || admin.ask(0, &request).await.results[0].error_code == 0).await;
+    eventually_eq("sam is known", async || admin.ask(0, &request).await.results[0].error_code, 0).await;
 
     let mut client = shaken(it, "SCRAM-SHA-256").await;
     let first = SaslAuthenticateRequest { auth_bytes: scram.first().into(), ..Default::default() };

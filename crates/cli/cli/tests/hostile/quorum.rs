@@ -1,6 +1,6 @@
 //! Invalid requests to the metadata quorum, from a principal that has ClusterAction. The node is the only voter.
 
-use testkit::{Client, eventually};
+use testkit::{Client, eventually_eq};
 use types::{CLUSTER_METADATA, Uuid};
 use wire::{
     AddRaftVoterRequest, AllocateProducerIdsRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRequest,
@@ -118,9 +118,11 @@ pub const ROWS: &[Row] = &[
         let client = &mut it.connect_controller().await;
         let request = vote(epoch(client).await + 1);
         let partition = &client.ask(2, &request).await.topics[0].partitions[0];
-        eventually("the node is the active controller again", async || {
-            send(client, &AllocateProducerIdsRequest::default()).await == "STALE_BROKER_EPOCH"
-        })
+        eventually_eq(
+            "the node is the active controller again",
+            async || send(client, &AllocateProducerIdsRequest::default()).await,
+            "STALE_BROKER_EPOCH",
+        )
         .await;
         format!("{}, {}", code(partition.error_code), if partition.vote_granted { "granted" } else { "denied" })
     }),

@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use security::jaas::KERBEROS_LOGIN_MODULE;
 use tempfile::TempDir;
-use testkit::{AUDIENCE, Authority, BrokerProcess, Client, ClientError, ISSUER, SigningKey, eventually, jwk_set};
+use testkit::{
+    AUDIENCE, Authority, BrokerProcess, Client, ClientError, ISSUER, SigningKey, eventually, eventually_eq, jwk_set,
+};
 use types::ErrorCode;
 use wire::create_topics_request::{Config, Topic as NewTopic};
 use wire::produce_request::{PartitionData, TopicData};
@@ -161,16 +163,16 @@ impl Stage {
             let partitions = vec![offsets::Partition { timestamp: -1, ..Default::default() }];
             let topics = vec![offsets::Topic { name: name.into(), partitions, ..Default::default() }];
             let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-            eventually("it is led", async || client.ask(7, &request).await.topics[0].partitions[0].error_code == 0)
+            eventually_eq("it is led", async || client.ask(7, &request).await.topics[0].partitions[0].error_code, 0)
                 .await;
         }
         for key_type in [GROUP, TRANSACTION] {
             let request = FindCoordinatorRequest { key: "x".into(), key_type, ..FindCoordinatorRequest::default() };
-            eventually("there is a coordinator", async || client.ask(2, &request).await.error_code == 0).await;
+            eventually_eq("there is a coordinator", async || client.ask(2, &request).await.error_code, 0).await;
         }
         // The first producer id is written into the metadata, with the next thousand.
         let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
-        eventually("there are producer ids", async || client.ask(4, &request).await.error_code == 0).await;
+        eventually_eq("there are producer ids", async || client.ask(4, &request).await.error_code, 0).await;
         stage
     }
 

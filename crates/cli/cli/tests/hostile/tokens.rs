@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use runtime::Clock;
 use security::sasl::{BEARER_NOTED, bearer_token};
 use serde_json::{Value, json};
-use testkit::{AUDIENCE, Client, ISSUER, IdentityProvider, SigningKey, eventually};
+use testkit::{AUDIENCE, Client, ISSUER, IdentityProvider, SigningKey, eventually_eq};
 use wire::SaslAuthenticateRequest;
 
 use crate::hostile::logins::{handshake, metadata, say};
@@ -167,5 +167,5 @@ async fn again(it: &Stage, user: &str) -> String {
 
 /// A session that has just begun is not renewed.
 async fn until_agreed(client: &mut Client, mechanism: &str) {
-    eventually("the session can be renewed", async || handshake(client, mechanism).await == "NONE").await;
+    eventually_eq("the session can be renewed", async || handshake(client, mechanism).await, "NONE").await;
 }

@@ -7,13 +7,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually, wait_until};
+use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually, eventually_eq, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ConfigChange, ConfigResource, ConfigSource, DescribeConfigs, Execution, IsolationLevel,
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
 
 use crate::interrupted::VLTAVA;
+use crate::retrying::until_warning;
 
 const TOPIC: &str = "orders";
 const RATE: &str = "leader.replication.throttled.rate";
@@ -91,7 +92,7 @@ impl Operator {
     /// Starts a command whose first move cannot finish, and ends it with SIGINT.
     async fn interrupt(&self, words: &str) {
         let child = self.spawn(words);
-        eventually("a move has started", async || self.moving().await > 0).await;
+        wait_until("a move has started", async || self.moving().await, |it| *it > 0).await;
         assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
         assert!(finish(child, 130).await.contains("repeat the command to resume"));
     }
@@ -162,7 +163,7 @@ async fn rebalance_spreads_over_racks_and_drain_removes_the_voter() {
     let done = operator.json("rebalance --max-moves 5", 0).await;
     assert_eq!((&done["status"], &done["moves"]), (&json!("done"), &planned["moves"]));
     let even: BTreeMap<i32, (usize, usize)> = (1..=4).map(|id| (id, (4, 2))).collect();
-    eventually("the load is even", async || operator.loads().await == even).await;
+    eventually_eq("the load is even", async || operator.loads().await, even).await;
     cluster.await_metadata().await;
     assert!(operator.text("rebalance", 0).await.ends_with("no replica needs to move\n"));
 
@@ -173,7 +174,7 @@ async fn rebalance_spreads_over_racks_and_drain_removes_the_voter() {
         drained.contains("removed node 4 from the voters") && drained.contains("cluster unregister 4"),
         "{drained}"
     );
-    eventually("node 4 is empty", async || !operator.loads().await.contains_key(&4)).await;
+    wait_until("node 4 is empty", async || operator.loads().await, |it| !it.contains_key(&4)).await;
     let voters = operator.admin.describe_quorum().await.unwrap().voters;
     assert!(voters.len() == 3 && voters.iter().all(|voter| voter.id != 4), "{voters:?}");
     let latest = (0..8).map(|partition| (TopicPartition::new(TOPIC, partition), OffsetSpec::Latest));
@@ -193,7 +194,7 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
 
     cluster.replication_proxy(1).pause();
     operator.interrupt("drain 1 --throttle 1M --max-moves 1").await;
-    eventually("the throttle is set", async || operator.throttles().await.len() == 4).await;
+    eventually_eq("the throttle is set", async || operator.throttles().await.len(), 4).await;
     cluster.await_metadata().await;
     let throttles = operator.throttles().await;
     assert_eq!([RATE, LEADERS, FOLLOWERS].map(|key| throttles[key].as_str()), ["1048576", "0:1", "0:2"]);
@@ -212,7 +213,7 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     assert_eq!((lengths, &planned["throttle"]), ([1, 2], &json!(2 << 20)));
     let resumed = operator.spawn("drain 1");
     // If the move ended earlier, the command could plan from a broker that still has its old and new replicas.
-    eventually("the command has made its plan", async || operator.moving().await > 1).await;
+    wait_until("the command has made its plan", async || operator.moving().await, |it| *it > 1).await;
     cluster.replication_proxy(1).resume();
     assert!(finish(resumed, 0).await.contains("node 1 is drained"));
     let own: BTreeMap<String, String> = [(LEADERS.to_owned(), "*".to_owned())].into();
@@ -246,20 +247,25 @@ async fn kafkas_tool_throttles_a_move_off_a_dead_broker() {
     let tool = format!("kafka-reassign-partitions --reassignment-json-file {}", file.path().display());
     let warning = stderr(&operator.servers, &format!("{tool} --execute --throttle 1000000"), 0).await;
     assert!(warning.contains("broker 3 is down"), "{warning}");
-    eventually("the throttle is set", async || operator.throttles().await.len() == 4).await;
+    eventually_eq("the throttle is set", async || operator.throttles().await.len(), 4).await;
     eventually("the replica has moved", async || operator.loads().await.keys().eq(&[1, 2])).await;
     cluster.await_metadata().await;
 
     cluster.kill(2).await;
     let warning = stderr(&operator.servers, &format!("{tool} --verify"), 0).await;
     assert!(warning.contains("broker 2 is down"), "{warning}");
-    eventually("the throttle is removed", async || operator.throttles().await.is_empty()).await;
+    wait_until("the throttle is removed", async || operator.throttles().await, |it| it.is_empty()).await;
+}
+
+fn command(servers: &str, words: &str) -> Command {
+    let mut command = Command::new(VLTAVA);
+    command.args(words.split(' ')).args(["--bootstrap-server", servers]).stdin(Stdio::null());
+    command
 }
 
 /// Runs any subcommand, checks the exit code, and returns the standard error.
 async fn stderr(servers: &str, words: &str, code: i32) -> String {
-    let mut command = Command::new(VLTAVA);
-    command.args(words.split(' ')).args(["--bootstrap-server", servers]).stdin(Stdio::null());
+    let mut command = command(servers, words);
     let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
     let err = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{words}: {err}");
@@ -300,7 +306,7 @@ async fn a_throttle_on_a_stopped_broker_is_reported_and_removed_later() {
     let operator = Operator::with_topic(&cluster, &[&[1]]).await;
     cluster.replication_proxy(1).pause();
     let mut drain = operator.spawn("drain 1 --throttle 30K");
-    eventually("a move has started", async || operator.moving().await > 0).await;
+    wait_until("a move has started", async || operator.moving().await, |it| *it > 0).await;
     cluster.stop(2).await;
     let mut lines = BufReader::new(drain.stderr.take().unwrap()).lines();
     let warning = tokio::task::spawn_blocking(move || lines.next()).await.unwrap();
@@ -326,7 +332,7 @@ async fn a_throttle_on_a_stopped_broker_is_reported_and_removed_later() {
     assert_eq!(operator.throttles().await.len(), 1);
     let rejected = operator.text("drain 1 --throttle 1M", 3).await;
     stderr(&operator.servers, rejected.split('`').nth(1).unwrap().trim_start_matches("vltava "), 0).await;
-    eventually("the suggested command removes the rate", async || operator.throttles().await.is_empty()).await;
+    wait_until("the suggested command removes the rate", async || operator.throttles().await, |it| it.is_empty()).await;
 }
 
 /// Runs `quorum add` for a controller with this id, directory id and address.
@@ -413,9 +419,8 @@ async fn a_wrong_security_protocol_is_reported_before_the_timeout() {
     for (address, flags, causes) in cases {
         let servers = address.to_string();
         // With a timeout of its own, a command keeps trying and reports the cause as a warning.
-        let timeout_ms = 1_500 + testkit::stall_allowance_ms();
-        let patient = stderr(&servers, &format!("topics list {flags} --timeout-ms {timeout_ms}"), 1).await;
-        assert!(patient.contains("(still trying)"), "{patient}");
+        let warning = until_warning(command(&servers, &format!("topics list {flags}"))).await;
+        assert!(warning.contains(causes[0]), "{warning}");
         let error = stderr(&servers, &format!("produce orders {} {flags}", roots.display()), 1).await;
         assert!(causes.iter().all(|cause| error.contains(cause)), "{error}");
     }

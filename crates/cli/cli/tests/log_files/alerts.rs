@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use serde_json::Value;
-use testkit::{Client, TestBroker, TestCluster, eventually};
+use testkit::{Client, TestBroker, TestCluster, eventually, eventually_eq, wait_until};
 use types::ErrorCode;
 use vltava_client::{Admin, AdminConfig, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
 use wire::{Message, OffsetForLeaderEpochRequest, ReplicaQuery, ReplicaReport};
@@ -62,16 +62,20 @@ async fn records_lost_in_an_unclean_election_are_reported_until_their_copy_is_de
 async fn corruption_that_no_client_reads_is_reported() {
     let cluster = TestCluster::combined(1).on_disk().set("vltava.log.scan.max.pause.ms", "100").start().await;
     create(&cluster, &[1], ("segment.ms", "1")).await;
-    eventually("a segment is scanned", async || {
-        write(&cluster, 1, "value").await;
-        cluster.metric(1, "vltava_log_scan_bytes_total") > Some(0.0)
-    })
+    wait_until(
+        "a segment is scanned",
+        async || {
+            write(&cluster, 1, "value").await;
+            cluster.metric(1, "vltava_log_scan_bytes_total")
+        },
+        |it| *it > Some(0.0),
+    )
     .await;
     assert_eq!(finding(&cluster, "corrupt-log"), None);
     let segment = cluster.data(1).join("t-0/00000000000000000000.log");
     let file = cluster.disk(1).open(&segment, runtime::Open::ReadWrite).unwrap();
     file.write_all_at(&[std::io::IoSlice::new(b"?")], 68).unwrap();
-    eventually("the scan finds it", async || cluster.metric(1, "vltava_log_damaged") == Some(1.0)).await;
+    eventually_eq("the scan finds it", async || cluster.metric(1, "vltava_log_damaged"), Some(1.0)).await;
     assert_eq!(finding(&cluster, "corrupt-log").unwrap()["nodes"][0], 1);
 }
 

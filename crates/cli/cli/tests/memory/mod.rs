@@ -8,7 +8,7 @@ mod remembered;
 
 use std::path::Path;
 
-use testkit::{BrokerProcess, Client, eventually, produce_request};
+use testkit::{BrokerProcess, Client, eventually_eq, produce_request};
 use wire::create_topics_request::{Config, Topic};
 use wire::{CreateTopicsRequest, FindCoordinatorRequest};
 
@@ -52,7 +52,7 @@ impl Watched {
         bystander.ask(5, &topics).await;
         for key_type in [0, 1] {
             let request = FindCoordinatorRequest { key: "x".into(), key_type, ..Default::default() };
-            eventually("there is a coordinator", async || bystander.ask(2, &request).await.error_code == 0).await;
+            eventually_eq("there is a coordinator", async || bystander.ask(2, &request).await.error_code, 0).await;
         }
         Watched { process, bystander }
     }

@@ -46,7 +46,7 @@ fn error_with(properties: &str) -> String {
     let address = listener.local_addr().unwrap().to_string();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), properties.replace("ADDRESS", &address)).unwrap();
-    let timeout_ms = 2_000 + testkit::stall_allowance_ms();
+    let timeout_ms = testkit::DEADLINE.as_millis();
     let output = Operator::of(&address).try_run(&format!(
         "AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=key AWS_REGION=eu-west-1 AWS_ENDPOINT_URL_STS=http://{address} \
          vltava topics list --timeout-ms {timeout_ms} --command-config {}",

@@ -2,7 +2,9 @@
 
 use std::io::Write;
 
-use testkit::{Client, TestCluster, TransactionalProducer, Versions, committed_values, eventually, produce_request};
+use testkit::{
+    Client, TestCluster, TransactionalProducer, Versions, committed_values, eventually, eventually_eq, produce_request,
+};
 
 use super::{Operator, start_node};
 
@@ -25,7 +27,7 @@ async fn hanging_transaction_is_aborted_by_the_commands() {
     let condition = operator.wait_for("transaction-hanging").await;
     operator.wait_for_output("vltava topics describe t", "transaction-hanging").await;
     assert!(operator.run_all_commands(&condition).lines().any(|line| line.starts_with("t ")));
-    eventually("consumers go on", async || committed_values(&mut client, "t", 0).await == ["behind"]).await;
+    eventually_eq("consumers go on", async || committed_values(&mut client, "t", 0).await, ["behind"]).await;
     operator.wait_until_cleared("transaction-hanging").await;
 }
 

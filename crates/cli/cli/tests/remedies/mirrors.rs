@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::Value;
-use testkit::{BrokerProcess, eventually};
+use testkit::{BrokerProcess, eventually, eventually_eq, wait_until};
 use vltava_client::{Producer, ProducerConfig, ProducerRecord};
 
 use super::{LOOK_INTERVAL, Operator, VLTAVA, start_node};
@@ -40,10 +40,14 @@ impl Pair {
     }
 
     async fn until_copied(&self, topic: &str, values: &str) {
-        eventually("the records are copied", async || {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            self.target.try_run(&format!("vltava consume {topic}")).stdout == values.as_bytes()
-        })
+        eventually_eq(
+            "the records are copied",
+            async || {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                self.target.try_run(&format!("vltava consume {topic}")).stdout
+            },
+            values.as_bytes(),
+        )
         .await;
     }
 
@@ -94,7 +98,12 @@ async fn each_step_of_a_disaster_has_a_condition_that_its_command_ends() {
     pair.until_copied("a.b", "1\n").await;
     pair.target.run("vltava mirrors pause dr");
     pair.source.run("echo lost | vltava produce a.b");
-    eventually("the lag is known", async || pair.target.run("vltava mirrors list --json").contains("\"lag\": 1")).await;
+    wait_until(
+        "the lag is known",
+        async || pair.target.run("vltava mirrors list --json"),
+        |it| it.contains("\"lag\": 1"),
+    )
+    .await;
     pair.source_node.kill();
     pair.remedy("mirror-paused").await;
     pair.target.wait_for("mirror-stalled").await;
@@ -213,7 +222,7 @@ async fn copies_of_a_split_transaction_can_be_sent_and_deleted_one_at_a_time() {
     producer.send(ProducerRecord::to("a.b").value("second")).await.unwrap().await.unwrap();
     producer.commit_transaction().await.unwrap();
     let committed = || pair.source.run("vltava consume a.b -X isolation.level=read_committed");
-    eventually("the marker is written", async || committed().ends_with("second\n")).await;
+    wait_until("the marker is written", async || committed(), |it| it.ends_with("second\n")).await;
     let file = pair.target_node.configuration().with_file_name("client.properties");
     std::fs::write(&file, format!("bootstrap.servers={}\n", pair.target_node.address())).unwrap();
     pair.source.run(&format!("vltava mirrors create back --source {} --truncate", file.display()));

@@ -5,7 +5,8 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use testkit::{
-    Authority, BrokerProcess, Client, IdentityProvider, TestCluster, eventually, free_port, produce_request,
+    Authority, BrokerProcess, Client, IdentityProvider, TestCluster, eventually, eventually_eq, free_port,
+    produce_request, wait_until,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -41,7 +42,7 @@ async fn missing_internal_topic_appears_everywhere_and_its_command_starts_the_co
     operator.wait_for_output("vltava cluster describe", condition["command"].as_str().unwrap()).await;
 
     operator.run_command(&condition);
-    eventually("the group has a coordinator", async || client.ask(2, &find).await.error_code == 0).await;
+    eventually_eq("the group has a coordinator", async || client.ask(2, &find).await.error_code, 0).await;
     operator.wait_until_cleared(NAME).await;
     assert!(metrics(port).await.contains(&format!("{series} 0\n")));
     assert!(operator.run("vltava topics describe __consumer_offsets").contains("cleanup.policy=compact"));
@@ -76,7 +77,7 @@ async fn rejected_work_names_its_key_and_passes_after_the_command() {
         ("state-too-large", format!("vltava groups reset-offsets {group} --topic small --to-earliest --execute")),
     ];
     for (name, attempt) in attempts {
-        eventually("the attempt fails", async || !operator.try_run(&attempt).status.success()).await;
+        wait_until("the attempt fails", async || operator.try_run(&attempt), |it| !it.status.success()).await;
         let condition = operator.wait_for(name).await;
         assert_eq!(condition["subject"]["key"], "max.message.bytes");
         operator.run_command(&condition);
@@ -129,7 +130,7 @@ async fn rejected_connections_are_accepted_after_the_command() {
     })
     .await;
     operator.run_command(&found.unwrap());
-    eventually("all are accepted", async || accepted().await == 16).await;
+    eventually_eq("all are accepted", async || accepted().await, 16).await;
     operator.wait_until_cleared("connections-rejected").await;
 }
 
@@ -159,7 +160,7 @@ async fn node_without_file_descriptors_restarts_with_more() {
     node.stop();
     let _restarted = operator.spawn(found.unwrap()["command"].as_str().unwrap());
     operator.wait_until_cleared("open-files-low").await;
-    eventually("all partitions are written", async || written(node.address()).await == LIMIT).await;
+    eventually_eq("all partitions are written", async || written(node.address()).await, LIMIT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -245,7 +246,7 @@ async fn broker_reports_its_absent_controller_and_its_unregistration() {
 
     operator.run("vltava cluster unregister 1");
     let series = "vltava_condition{name=\"broker-unregistered\",severity=\"error\"}";
-    eventually("the broker knows", async || cluster.metric(1, series) == Some(1.0)).await;
+    eventually_eq("the broker knows", async || cluster.metric(1, series), Some(1.0)).await;
     cluster.restart(1).await;
     operator.run("vltava topics create t");
     assert_eq!(cluster.metric(1, series), Some(0.0));

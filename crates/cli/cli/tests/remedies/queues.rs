@@ -1,7 +1,7 @@
 //! The conditions of share groups and coordinators, and a redrive that meets records which its topic rejects.
 
 use serde_json::Value;
-use testkit::{BrokerProcess, TestCluster, eventually, wait_until};
+use testkit::{BrokerProcess, TestCluster, eventually_eq, wait_until};
 
 use super::{LOOK_INTERVAL, Operator, start_node};
 
@@ -32,10 +32,14 @@ impl Operator {
     }
 
     async fn wait_for_records(&self, topic: &str, count: usize) {
-        eventually(&format!("{topic} has {count} records"), async || {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            self.run(&format!("vltava consume {topic} --format '%o\\n'")).lines().count() == count
-        })
+        eventually_eq(
+            &format!("{topic} has {count} records"),
+            async || {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                self.run(&format!("vltava consume {topic} --format '%o\\n'")).lines().count()
+            },
+            count,
+        )
         .await;
     }
 
@@ -160,8 +164,12 @@ async fn blocked_window_moves_after_the_command() {
     operator.configure("share.record.lock.duration.ms=30000");
     operator.run_command(&condition);
     operator.wait_until_cleared("share-window-blocked").await;
-    eventually("the last job is done", async || operator.describe_workers()["groups"][0]["offsets"][0]["lag"] == 100)
-        .await;
+    eventually_eq(
+        "the last job is done",
+        async || operator.describe_workers()["groups"][0]["offsets"][0]["lag"].clone(),
+        100,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use tempfile::TempDir;
-use testkit::{BrokerProcess, eventually, free_port};
+use testkit::{BrokerProcess, eventually, eventually_eq, free_port, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Background, Operator, VLTAVA, start_node};
@@ -68,7 +68,7 @@ async fn failed_task_is_named_without_its_record_and_its_command_restarts_it() {
     assert!(!condition.to_string().contains("private-value"), "{condition}");
     operator.wait_until_unhealthy().await;
     let command = condition["command"].as_str().unwrap();
-    eventually("the status shows it", async || worker.run("status copy").await.contains(command)).await;
+    wait_until("the status shows it", async || worker.run("status copy").await, |it| it.contains(command)).await;
 
     operator.run("echo 7 | vltava produce t");
     // A task that cannot leave its group within 2 s stays a member until its session times out.
@@ -106,7 +106,7 @@ async fn waiting_tasks_of_a_standalone_worker_continue_when_the_cause_is_gone() 
     std::fs::write(file, "b\n").unwrap();
     operator.wait_until_cleared("task-stalled").await;
     operator.wait_until_cleared("task-degraded").await;
-    eventually("both records are delivered", async || worker.run("offsets hook").await.contains(":2}")).await;
+    wait_until("both records are delivered", async || worker.run("offsets hook").await, |it| it.contains(":2}")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,16 +142,18 @@ async fn worker_on_a_standby_starts_its_connectors_after_the_switch_and_stops_th
     primary.run("vltava topics create t --partitions 1");
     let old = Worker::start(&first, &directory, "");
     old.create("copy", "FileStreamSink", &["topics=t", &format!("file={}", file.display())]).await;
-    eventually("the task runs", async || old.run("status copy").await.matches("RUNNING").count() == 2).await;
+    eventually_eq("the task runs", async || old.run("status copy").await.matches("RUNNING").count(), 2).await;
     standby.run(&format!("vltava mirrors create forth --source {}", source(&first)));
     let _new = Worker::start(&second, &directory, "");
     let condition = standby.wait_for(NAME).await;
     assert!(!standby.run("vltava groups list").contains("connect-cluster"));
 
     standby.run("vltava mirrors failover forth --rehearse");
-    eventually("the worker keeps waiting", async || {
-        standby.wait_for(NAME).await["cause"].to_string().contains("rehearsal")
-    })
+    wait_until(
+        "the worker keeps waiting",
+        async || standby.wait_for(NAME).await["cause"].to_string(),
+        |it| it.contains("rehearsal"),
+    )
     .await;
     standby.run("vltava mirrors rejoin forth --truncate");
 
@@ -196,7 +198,7 @@ async fn registry_that_cannot_read_or_write_its_topic_says_so() {
     .await;
     assert!(operator.run_command(&condition.unwrap()).contains("cleanup.policy=delete"));
     operator.run("vltava configs alter --topic _schemas --set cleanup.policy=compact");
-    eventually("the registry works", async || operator.try_run(&register).status.success()).await;
+    wait_until("the registry works", async || operator.try_run(&register), |it| it.status.success()).await;
     operator.wait_until_cleared(NAME).await;
 }
 
@@ -213,7 +215,7 @@ async fn node_names_a_configured_service_that_cannot_start() {
     operator.run_command(&condition);
     node.start().await;
     let list = format!("vltava schemas list --registry http://{listener}");
-    eventually("the registry runs", async || operator.try_run(&list).status.success()).await;
+    wait_until("the registry runs", async || operator.try_run(&list), |it| it.status.success()).await;
     operator.wait_until_cleared("service-stopped").await;
 }
 
@@ -263,7 +265,7 @@ async fn file_sink_whose_directory_comes_later_is_accepted_with_a_warning() {
     Operator::of(node.address()).run("vltava topics create t --partitions 1 && echo a | vltava produce t");
     let file = directory.path().join("later/out");
     worker.create("copy", "FileStreamSink", &["topics=t", &format!("file={}", file.display())]).await;
-    eventually("the status has it", async || worker.run("status copy").await.contains("does not exist")).await;
+    wait_until("the status has it", async || worker.run("status copy").await, |it| it.contains("does not exist")).await;
 
     std::fs::create_dir(directory.path().join("later")).unwrap();
     has_content(&file, "a\n").await;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use testkit::{BrokerProcess, eventually, in_time};
+use testkit::{BrokerProcess, eventually, eventually_eq, in_time, wait_until};
 use tokio::io::AsyncReadExt;
 
 use super::{Operator, start_node};
@@ -36,11 +36,15 @@ async fn write_remote(operator: &Operator, value: &str, end: usize) {
 }
 
 async fn await_local_start(operator: &Operator, offset: usize) {
-    eventually("the segment leaves the disk", async || {
-        let output = operator.try_run("vltava topics describe events --json").stdout;
-        let described: serde_json::Value = serde_json::from_slice(&output).unwrap_or_default();
-        described["topics"][0]["partitions"][0]["local_start_offset"] == offset
-    })
+    eventually_eq(
+        "the segment leaves the disk",
+        async || {
+            let output = operator.try_run("vltava topics describe events --json").stdout;
+            let described: serde_json::Value = serde_json::from_slice(&output).unwrap_or_default();
+            described["topics"][0]["partitions"][0]["local_start_offset"].clone()
+        },
+        offset,
+    )
     .await;
 }
 
@@ -71,11 +75,16 @@ async fn missing_object_is_skipped_and_a_lost_bucket_is_claimed() {
     operator.run("echo after | vltava produce logs");
     write_remote(&operator, "new", 3).await;
     let restore = format!("vltava restore file://{} --dry-run --json", bucket.display());
-    eventually("the bucket has all that the disks held", async || {
-        let report: serde_json::Value = serde_json::from_slice(&operator.try_run(&restore).stdout).unwrap_or_default();
-        let offsets = |index: usize| ["start", "end"].map(|it| report["partitions"][index][it].as_i64());
-        [offsets(0), offsets(1)] == [[Some(2), Some(3)], [Some(0), Some(2)]]
-    })
+    eventually_eq(
+        "the bucket has all that the disks held",
+        async || {
+            let report: serde_json::Value =
+                serde_json::from_slice(&operator.try_run(&restore).stdout).unwrap_or_default();
+            let offsets = |index: usize| ["start", "end"].map(|it| report["partitions"][index][it].as_i64());
+            [offsets(0), offsets(1)]
+        },
+        [[Some(2), Some(3)], [Some(0), Some(2)]],
+    )
     .await;
 }
 
@@ -191,7 +200,7 @@ async fn restore_finds_an_owner_by_its_listener_and_a_node_without_the_url_says_
     let _with_url = operator.spawn(condition["command"].as_str().unwrap());
     operator.wait_until_cleared("store-wrong-url").await;
     // The list is empty until `__consumer_offsets` has a leader.
-    eventually("the group is restored", async || operator.run("vltava groups list").contains("readers")).await;
+    wait_until("the group is restored", async || operator.run("vltava groups list"), |it| it.contains("readers")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

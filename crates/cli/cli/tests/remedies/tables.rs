@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use testkit::{BrokerProcess, Proxy, eventually, free_port};
+use testkit::{BrokerProcess, Proxy, eventually, free_port, wait_until};
 
 use super::{Background, LOOK_INTERVAL, Operator, start_node};
 
@@ -214,5 +214,10 @@ async fn unreachable_catalog_and_rejected_member_are_named() {
     assert!(lake.operator.run_command(&condition).contains("stalled: cannot reach the catalog"));
     proxy.pass_to(lake.url["http://".len()..].parse().unwrap());
     lake.operator.wait_until_cleared("table-stalled").await;
-    eventually("the row is committed", async || lake.operator.run_command(&condition).contains("Rows       1")).await;
+    wait_until(
+        "the row is committed",
+        async || lake.operator.run_command(&condition),
+        |it| it.contains("Rows       1"),
+    )
+    .await;
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
-use testkit::{BrokerProcess, ClosedPort, eventually, free_port};
+use testkit::{BrokerProcess, ClosedPort, eventually_eq, free_port, wait_until};
 
 use crate::terminal::user::{Outcome, User};
 
@@ -58,7 +58,7 @@ async fn user() -> User {
 async fn copied(user: &User, lines: &[&str]) {
     let expected: String = lines.iter().map(|line| format!("{{\"line\":\"{line}\"}}\n")).collect();
     let written = || std::fs::read_to_string(user.path("out.txt")).unwrap_or_default();
-    eventually("the sink writes the lines", async || written().len() >= expected.len()).await;
+    wait_until("the sink writes the lines", async || written().len(), |it| *it >= expected.len()).await;
     assert_eq!(written(), expected);
 }
 
@@ -94,7 +94,7 @@ async fn the_subcommands_manage_a_distributed_worker() {
     assert!(run("plugins FileStreamSource").succeeded().out.contains("(required)"));
 
     run("pause lines").succeeded();
-    eventually("the task pauses", async || json("status lines")["tasks"][0]["state"] == "PAUSED").await;
+    eventually_eq("the task pauses", async || json("status lines")["tasks"][0]["state"].clone(), "PAUSED").await;
     let mut offsets = json("offsets lines");
     assert_eq!(offsets["offsets"][0]["offset"]["position"], 4);
     run("offsets lines --reset").failed_with("`vltava connect stop lines`");
@@ -148,12 +148,13 @@ async fn a_worker_inside_a_node_cannot_read_the_nodes_files() {
             ["name=lines", "connector.class=FileStreamSource", "topic=lines", &format!("file={}", file.display())];
         run(&["create"].into_iter().chain(keys.iter().flat_map(|key| ["--set", key])).collect::<Vec<_>>())
     };
-    eventually("the worker listens", async || run(&["list"]).code == 0).await;
+    eventually_eq("the worker listens", async || run(&["list"]).code, 0).await;
     create(&node.configuration()).failed_with("connectors may not use");
     create(&node.data().join("any")).failed_with("connectors may not use");
     std::fs::write(directory.path().join("in.txt"), "a\n").unwrap();
     create(&directory.path().join("in.txt")).succeeded();
-    eventually("the line is delivered", async || run(&["offsets", "lines"]).out.contains(r#""position":2"#)).await;
+    wait_until("the line is delivered", async || run(&["offsets", "lines"]).out, |it| it.contains(r#""position":2"#))
+        .await;
     node.stop();
 }
 

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use testkit::TestBroker;
 
+use crate::retrying::until_warning;
 use crate::terminal::user::{Outcome, User};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,10 +60,10 @@ async fn a_known_cause_is_reported_without_waiting_for_the_timeout() {
     let closed = port.to_string();
     let user = User::with_orders(&[("auto.create.topics.enable", "false")]).await;
     assert_eq!(user.run_bare(&format!("topics list -b {closed}")).failed_with(&closed).err.lines().count(), 1);
-    // The warning is due after 500 ms, and must come before the timeout.
-    let timeout_ms = 1_500 + testkit::stall_allowance_ms();
-    let waiting = user.run_bare(&format!("topics list -b {closed} --timeout-ms {timeout_ms}")).failed_with(&closed);
-    assert!(waiting.err.starts_with("warning: ") && waiting.err.contains("(still trying)"), "{waiting:?}");
+    let warning = until_warning(user.bare(&format!("topics list -b {closed}"))).await;
+    assert!(warning.starts_with("warning: ") && warning.contains(&closed), "{warning}");
+    user.run_bare(&format!("topics list -b {closed} --timeout-ms {}", testkit::short_timeout_ms()))
+        .failed_with(&closed);
     user.write("line", "a");
     user.run("produce absent line").failed_with("create it with `vltava topics create absent`");
 }
@@ -71,7 +72,7 @@ async fn a_known_cause_is_reported_without_waiting_for_the_timeout() {
 async fn consume_and_produce_end_at_their_timeout() {
     let user = User::with_orders(&[("offsets.topic.replication.factor", "3")]).await;
     // Both commands must get their first responses before the timeout.
-    let seconds = 2 + testkit::stall_allowance_ms() / 1_000;
+    let seconds = testkit::short_timeout_ms() / 1_000;
     user.run(&format!("consume orders -g billing --timeout-ms {seconds}000"))
         .failed_with("offsets.topic.replication.factor");
     // The quota throttles the connection after the first record, so the others are not acknowledged in time.

@@ -123,7 +123,8 @@ async fn requests_succeed_while_the_providers_tokens_are_replaced() {
         admin.describe_cluster(false).await.expect("the session continues");
         (provider.asked_for_tokens(), answered(&broker, "SaslHandshake"))
     };
-    let has_renewed = |&(tokens, logins): &(usize, u64)| tokens > 2 && logins > 3;
+    let (_, first_logins) = counts().await;
+    let has_renewed = |&(tokens, logins): &(usize, u64)| tokens > 2 && logins >= first_logins + 3;
     testkit::wait_until("the client has authenticated with new tokens", counts, has_renewed).await;
 }
 

@@ -4,14 +4,11 @@ use std::time::Duration;
 
 use testkit::TestBroker;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig, ConnectFailure, RequestError};
 
 use crate::subject::Subject;
 
 const SHORT: Duration = Duration::from_millis(500);
-/// The error names the reason only if a connection attempt has ended within this time, also on a busy machine.
-const API_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What listing the topics fails with.
 async fn failure(config: AdminConfig) -> AdminError {
@@ -40,11 +37,11 @@ async fn port_that_says(bytes: &'static [u8]) -> String {
     address
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_address_where_nobody_listens_is_named_when_the_time_is_over() {
-    let port = testkit::ClosedPort::bind();
-    let address = port.to_string();
-    let error = failure(AdminConfig::new(address.as_str()).api_timeout(API_TIMEOUT)).await;
+    testkit::simulate();
+    let address = format!("127.0.0.1:{}", testkit::free_port());
+    let error = failure(AdminConfig::new(address.as_str())).await;
     assert_eq!(reason(&error), &ConnectFailure::Refused);
     assert!(error.to_string().contains(&address), "{error}");
 }
@@ -61,12 +58,13 @@ async fn a_port_of_something_else_is_recognised_at_once() {
     assert_eq!(reason(&error), &ConnectFailure::Tls);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_port_that_stays_silent_is_named() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-    let address = listener.local_addr().expect("bound").to_string();
+    testkit::simulate();
+    let listener = testkit::Listener::bind().await;
+    let address = listener.address().to_string();
     let client = ClientConfig::new(&address).request_timeout(SHORT);
-    let error = failure(AdminConfig::new(client).api_timeout(API_TIMEOUT)).await;
+    let error = failure(AdminConfig::new(client)).await;
     assert_eq!(reason(&error), &ConnectFailure::Silent(SHORT));
 }
 

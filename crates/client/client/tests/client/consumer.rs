@@ -10,7 +10,7 @@ use vltava_client::{
 };
 
 use crate::scripted::ScriptedBroker;
-use crate::subject::{Subject, eventually, unique};
+use crate::subject::{Subject, eventually_eq, unique};
 use crate::unreliable::Proxy;
 
 /// How long a test waits for records.
@@ -205,7 +205,7 @@ async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
     poll_records(&mut consumer, 1).await;
     assert_eq!(broker.metric(SESSIONS), Some(1.0));
     drop(consumer);
-    eventually("its session has ended", async || broker.metric(SESSIONS) == Some(0.0)).await;
+    eventually_eq("its session has ended", async || broker.metric(SESSIONS), Some(0.0)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -365,10 +365,14 @@ async fn committed_transactions_are_read_and_aborted_ones_are_not() {
         if isolation == IsolationLevel::ReadCommitted {
             assert_eq!(values, expected);
         }
-        eventually("the position goes beyond the last marker", async || {
-            assert!(consumer.poll(Duration::from_millis(1)).await.expect("polled").is_empty());
-            consumer.position(&partition).await == Ok(40)
-        })
+        eventually_eq(
+            "the position goes beyond the last marker",
+            async || {
+                assert!(consumer.poll(Duration::from_millis(1)).await.expect("polled").is_empty());
+                consumer.position(&partition).await
+            },
+            Ok(40),
+        )
         .await;
     }
 }

@@ -10,7 +10,7 @@ use vltava_client::{
 };
 
 use crate::reading::{read, values};
-use crate::subject::{Subject, eventually, unique};
+use crate::subject::{Subject, eventually, eventually_eq, unique};
 use crate::unreliable::Proxy;
 
 fn config(subject: &Subject) -> ProducerConfig {
@@ -135,9 +135,11 @@ async fn fewer_acknowledgements_write_as_well() {
         let delivery = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("taken");
         assert_eq!(delivery.await.expect("sent").offset, offset);
     }
-    eventually("the record without acknowledgement is there", async || {
-        read(&subject.servers, &topic, 0, 0).await.len() == 2
-    })
+    eventually_eq(
+        "the record without acknowledgement is there",
+        async || read(&subject.servers, &topic, 0, 0).await.len(),
+        2,
+    )
     .await;
 }
 

@@ -10,7 +10,7 @@ use vltava_client::{
     QuotaMatch, ScramChange, ScramMechanism,
 };
 
-use crate::subject::{Subject, eventually, unique};
+use crate::subject::{Subject, eventually_eq, unique};
 
 #[tokio::test(start_paused = true)]
 async fn credentials_come_change_and_go() {
@@ -26,10 +26,10 @@ async fn credentials_come_change_and_go() {
         let described = admin.describe_scram_credentials([user.as_str()]).await.expect("described");
         described[&user].as_ref().map(BTreeMap::len).map_err(|error| error.code())
     };
-    eventually("both are there", async || mechanisms().await == Ok(2)).await;
+    eventually_eq("both are there", async || mechanisms().await, Ok(2)).await;
     let gone = ScramMechanism::ALL.map(|mechanism| (user.clone(), ScramChange::Delete(mechanism)));
     admin.alter_scram_credentials(gone).await[&user].as_ref().expect("gone");
-    eventually("none is there", async || mechanisms().await == Err(Some(ErrorCode::ResourceNotFound))).await;
+    eventually_eq("none is there", async || mechanisms().await, Err(Some(ErrorCode::ResourceNotFound))).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -44,10 +44,14 @@ async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
         parts: BTreeMap::from([(QuotaEntityKind::ClientId, QuotaMatch::Exactly(id.clone()))]),
         is_strict: true,
     };
-    eventually("the quota is there", async || {
-        let known = admin.describe_client_quotas(&filter).await.expect("described");
-        known.get(&entity).and_then(|quotas| quotas.get(&key)) == Some(&2_000.0)
-    })
+    eventually_eq(
+        "the quota is there",
+        async || {
+            let known = admin.describe_client_quotas(&filter).await.expect("described");
+            known.get(&entity).and_then(|quotas| quotas.get(&key)).copied()
+        },
+        Some(2_000.0),
+    )
     .await;
     let mut config = ProducerConfig::new(
         vltava_client::ClientConfig::new(subject.servers.as_str())

@@ -5,6 +5,9 @@ use std::time::Duration;
 use testkit::{Authority, TestBroker};
 use vltava_client::{Admin, AdminConfig, AdminError, ConnectFailure, RequestError};
 
+/// A call then fails when the server closes its connection, instead of retrying until its timeout.
+const FAIL_FAST: (&str, &str) = ("bootstrap.connect.timeout.ms", "1");
+
 const LISTENERS: &str = "SSL://127.0.0.1:0,SASL_SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"admin-secret\" user_alice=\"alice-secret\";";
 
@@ -101,9 +104,7 @@ async fn who_is_not_believed_hears_why() {
     // A port that speaks something else.
     let trust = ("ssl.truststore.certificates", roots.as_str());
     let servers = broker.address_of("PLAINTEXT").to_string();
-    let timeout_ms = (3_000 + testkit::stall_allowance_ms()).to_string();
-    let soon = ("default.api.timeout.ms", timeout_ms.as_str());
-    let pairs = [("bootstrap.servers", servers.as_str()), ("security.protocol", "SSL"), trust, soon];
+    let pairs = [("bootstrap.servers", servers.as_str()), ("security.protocol", "SSL"), trust, FAIL_FAST];
     let (config, _) = AdminConfig::from_properties(pairs).expect("it fits");
     let refused = failure(&Admin::new(config).expect("valid")).await;
     assert!(matches!(refused, ConnectFailure::NoTls | ConnectFailure::ClosedInTlsHandshake), "{refused:?}");
@@ -127,9 +128,7 @@ async fn who_shows_a_certificate_that_has_expired_is_refused() {
     let subject = broker(&authority, &[]).await;
     let (key, chain) = authority.issue_until("admin", 1_577_836_800);
     let own = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str()), trust];
-    let timeout_ms = (3_000 + testkit::stall_allowance_ms()).to_string();
-    let soon = ("default.api.timeout.ms", timeout_ms.as_str());
-    let refused = failure(&admin(&subject, "SSL", &[&own[..], &[soon]].concat())).await;
+    let refused = failure(&admin(&subject, "SSL", &[&own[..], &[FAIL_FAST]].concat())).await;
     // The reason may be lost where the server closes the connection before it is read.
     assert!(matches!(refused, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{refused:?}");
 }

@@ -1,7 +1,7 @@
 //! What the tests run against, and the names they use there.
 
 use testkit::TestBroker;
-pub(crate) use testkit::{eventually, unique};
+pub(crate) use testkit::{eventually, eventually_eq, unique};
 use vltava_client::{
     Admin, AdminConfig, Execution, IsolationLevel, NewTopic, OffsetSpec, TopicDescription, TopicPartition,
 };

@@ -9,7 +9,7 @@ use vltava_client::{
 };
 
 use crate::reading::read;
-use crate::subject::{Subject, eventually, unique};
+use crate::subject::{Subject, eventually, eventually_eq, unique};
 
 fn producer(subject: &Subject, id: &str) -> Producer {
     let config = ProducerConfig::new(subject.servers.as_str()).transactional_id(id.to_owned());
@@ -46,7 +46,7 @@ async fn a_transaction_is_seen_as_a_whole_after_its_commit() {
         }
         assert_eq!(last_stable(&subject, &topic).await, 2 * round);
         producer.commit_transaction().await.expect("committed");
-        eventually("the commit is seen", async || last_stable(&subject, &topic).await == 2 * round + 2).await;
+        eventually_eq("the commit is seen", async || last_stable(&subject, &topic).await, 2 * round + 2).await;
     }
     producer.begin_transaction().expect("ready");
     producer.commit_transaction().await.expect("an empty transaction is one as well");
@@ -134,7 +134,7 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     producer.abort_transaction().await.expect("aborted");
     send(7).await;
     producer.commit_transaction().await.expect("committed");
-    eventually("the offset is seen", async || committed().await == Some(7)).await;
+    eventually_eq("the offset is seen", async || committed().await, Some(7)).await;
     send(9).await;
     producer.abort_transaction().await.expect("aborted");
     assert_eq!(committed().await, Some(7));

@@ -1,7 +1,7 @@
 //! Several workers in one group.
 
 use serde_json::{Value, json};
-use testkit::{Proxy, TestBroker, eventually, stall_allowance_ms};
+use testkit::{Proxy, TestBroker, eventually_eq, wait_until};
 use vltava_client::{Admin, AdminConfig, ErrorCode, Producer, ProducerConfig, ProducerRecord};
 use vltava_connect::Mode;
 
@@ -16,7 +16,7 @@ fn running_on(status: &Value, worker: &str) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_share_tasks_and_take_over_from_a_killed_leader() {
     let broker = broker().await;
-    let session_timeout_ms = (2_000 + stall_allowance_ms()).to_string();
+    let session_timeout_ms = testkit::short_timeout_ms().to_string();
     let set = [("exactly.once.source.support", "enabled"), ("session.timeout.ms", session_timeout_ms.as_str())];
     let leader = Api::joined(broker.address(), &set).await;
     let follower = Api::joined(broker.address(), &set).await;
@@ -40,7 +40,7 @@ async fn workers_share_tasks_and_take_over_from_a_killed_leader() {
     follower.until_offsets(4, 2).await;
     // A transaction's marker may reach the offsets topic before it reaches the output.
     let is_complete = |values: &Vec<String>| values.len() >= 8;
-    let values = testkit::wait_until("the output is committed", async || output(&broker).await, is_complete).await;
+    let values = wait_until("the output is committed", async || output(&broker).await, is_complete).await;
     assert_eq!(values, ["0:0", "0:1", "1:0", "1:1", "2:0", "2:1", "3:0", "3:1"]);
 }
 
@@ -75,7 +75,7 @@ async fn fewer_tasks_start_only_after_the_previous_ones_are_fenced() {
     zombie.send(ProducerRecord::to("out").value("zombie")).await.unwrap().await.unwrap();
 
     api.expect(200, "PATCH /connectors/c/config", json!({"tasks.max": 1, "count": 2})).await;
-    eventually("the new task writes", async || output(&broker).await.len() > 2).await;
+    wait_until("the new task writes", async || output(&broker).await.len(), |it| *it > 2).await;
     let code = zombie.commit_transaction().await.unwrap_err().code();
     assert!(matches!(code, Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)), "{code:?}");
     assert_eq!(output(&broker).await, ["0:0", "0:1", "1:0"]);
@@ -84,13 +84,13 @@ async fn fewer_tasks_start_only_after_the_previous_ones_are_fenced() {
     let admin = Admin::new(AdminConfig::new(address.as_str())).unwrap();
     assert!(admin.fence_producers(["connect-cluster-connect-cluster"]).await.values().all(Result::is_ok));
     api.send(500, "PUT /connectors/c/pause").await;
-    eventually("the leader writes", async || api.call("PUT /connectors/c/pause", Value::Null).await.0 == 202).await;
+    eventually_eq("the leader writes", async || api.call("PUT /connectors/c/pause", Value::Null).await.0, 202).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_waits_for_its_cluster_and_stops_its_tasks_without_it() {
     let proxy = Proxy::start().await;
-    let session_timeout_ms = (1_000 + stall_allowance_ms()).to_string();
+    let session_timeout_ms = testkit::short_timeout_ms().to_string();
     // A graceful stop would wait for the cluster, to store the task's offsets.
     let set = [
         ("session.timeout.ms", session_timeout_ms.as_str()),
@@ -155,7 +155,7 @@ async fn other_workers_see_a_failure_whose_message_exceeds_a_record() {
     workers[0].expect(201, "PUT /connectors/c/config", counter(json!({"pin": "wordy-pin"}))).await;
     for worker in &workers {
         let state = async || worker.call("GET /connectors/c/status", Value::Null).await.1["tasks"][0]["state"].clone();
-        testkit::wait_until("the worker shows the failure", state, |state| *state == "FAILED").await;
+        wait_until("the worker shows the failure", state, |state| *state == "FAILED").await;
     }
 }
 

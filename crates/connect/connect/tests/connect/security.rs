@@ -1,7 +1,7 @@
 //! Permissions, secrets and config providers.
 
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually_eq};
 use vltava_connect::Mode;
 use vltava_http::{Operation, Resource};
 
@@ -70,7 +70,7 @@ async fn every_route_checks_the_callers_permission() {
         api.send(403, line).await;
     }
     broker.allow("alice", Operation::Read, group.kind, group.name).await;
-    eventually("alice may pause", async || api.call("PUT /connectors/c/pause", Value::Null).await.0 == 202).await;
+    eventually_eq("alice may pause", async || api.call("PUT /connectors/c/pause", Value::Null).await.0, 202).await;
     api.expect(403, "PATCH /connectors/c/config", json!({})).await;
     api.send(403, "DELETE /connectors/c").await;
 }

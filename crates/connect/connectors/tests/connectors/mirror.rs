@@ -76,11 +76,11 @@ async fn records_are_copied_and_offsets_are_translated_exactly() {
     assert_eq!(policy().await, "compact");
     let expiring = vec![vltava_client::ConfigChange::set("cleanup.policy", "compact,delete")];
     source.alter_configs(vec![(syncs.clone(), expiring)], Execution::Apply).await;
-    testkit::eventually("the syncs can expire", async || policy().await != "compact").await;
+    testkit::wait_until("the syncs can expire", async || policy().await, |it| *it != "compact").await;
     write(&producer, &["aborted"], false).await;
     write(&producer, &["d", "e"], true).await;
     assert_eq!(copy(&host, &servers, 2).await, ["d", "e"]);
-    testkit::eventually("the task has repaired the policy", async || policy().await == "compact").await;
+    testkit::eventually_eq("the task has repaired the policy", async || policy().await, "compact").await;
 
     let configs = target.describe_configs([ConfigResource::topic("A.orders")], DescribeConfigs::default()).await;
     let own =

@@ -251,7 +251,7 @@ impl Drop for Place {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{limited, seconds};
+    use super::super::tests::{limited, seconds, with_default};
     use super::*;
     use metadata::image::QuotaKey;
 
@@ -311,5 +311,13 @@ mod tests {
         assert!(pauses[..10].iter().all(Duration::is_zero) && pauses[10] == seconds(1), "{pauses:?}");
         // A quota of all users says nothing about addresses.
         assert_eq!(slow.0.pause_of(HERE, seconds(100)), Duration::ZERO);
+    }
+
+    #[test]
+    fn address_with_one_connection_a_second_gets_a_burst_of_ten() {
+        let limited = connections(&[], with_default("ip", QuotaKey::ConnectionCreationRate, 1.0));
+        let connect = || limited.0.pause_of(HERE, seconds(100));
+        assert!((0..10).all(|_| connect().is_zero()));
+        assert_eq!(connect(), seconds(1));
     }
 }

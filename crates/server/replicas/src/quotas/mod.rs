@@ -252,10 +252,15 @@ mod tests {
 
     /// Every user is limited in this.
     pub(super) fn limited(key: QuotaKey, value: f64) -> Quotas {
+        with_default(USER, key, value)
+    }
+
+    /// Quotas with one default for all entities of this type.
+    pub(super) fn with_default(entity_type: &str, key: QuotaKey, value: f64) -> Quotas {
         let (settings, _) = Settings::from_properties(&Settings::zero_configuration_properties()).expect("valid");
         let quotas = Quotas::new(&settings);
         let (before, mut image) = (ClusterImage::new(), ClusterImage::new());
-        let entity = vec![Entity { entity_type: USER.into(), entity_name: None, ..Entity::default() }];
+        let entity = vec![Entity { entity_type: entity_type.into(), entity_name: None, ..Entity::default() }];
         let record = ClientQuotaRecord { entity, key: key.name().into(), value, ..ClientQuotaRecord::default() };
         image.apply(&MetadataRecord::ClientQuota(record)).expect("it fits");
         quotas.follow(&Changes::between(&before, &image), &image);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use testkit::{TestCluster, eventually};
+use testkit::{TestCluster, eventually, eventually_eq, wait_until};
 use vltava_client::{Admin, AdminConfig, NewTopic};
 
 use crate::support::{self, Browser, Page};
@@ -25,7 +25,7 @@ async fn run(cluster: &TestCluster, browser: &Browser, goal: &str) -> usize {
     let page = start(browser, goal, &plan).await;
     assert_eq!(page.status, 303, "{}", page.text);
     let status = async || browser.json("/operations/reassignments").await["run"].take();
-    eventually(goal, async || status().await["state"] != "running").await;
+    wait_until(goal, async || status().await["state"].clone(), |it| *it != "running").await;
     assert_eq!(status().await["state"], "done", "{}", status().await);
     cluster.await_metadata().await;
     let moves = plan["moves"].as_array().unwrap();
@@ -45,7 +45,7 @@ async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
     let topic = NewTopic::assigned("t", BTreeMap::from_iter((0..3).map(|partition| (partition, vec![1]))));
     support::create_in_cluster(&cluster, topic.config("min.insync.replicas", "2")).await;
     let browser = support::start(&cluster.address(1).to_string(), &[]).await;
-    eventually("the topic", async || browser.get("/records/t").await.status == 200).await;
+    eventually_eq("the topic", async || browser.get("/records/t").await.status, 200).await;
     browser.submit("/records/t/produce", &[("value", "kept")]).await;
     let outdated = preview(&browser, "goal=drain&broker=1").await;
     assert_eq!(run(&cluster, &browser, "goal=rebalance").await, 2);
@@ -59,10 +59,10 @@ async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
         assert_eq!((&plan["findings"][0]["check"], start(&browser, &goal, &plan).await.status), (&json!(check), 422));
     }
     assert!(run(&cluster, &browser, "goal=drain&broker=3").await > 0);
-    eventually("an empty broker", async || browser.json("/brokers/3").await["node"]["replicas"] == 0).await;
+    eventually_eq("an empty broker", async || browser.json("/brokers/3").await["node"]["replicas"].clone(), 0).await;
 
     cluster.kill(3).await;
-    eventually("a fenced broker", async || browser.json("/brokers/3").await["node"]["state"] == "Down").await;
+    eventually_eq("a fenced broker", async || browser.json("/brokers/3").await["node"]["state"].clone(), "Down").await;
     let outdated = preview(&browser, "goal=cancel").await;
     let stuck = admin.move_partitions([(types::TopicPartition::new("t", 0), vec![1, 3])]).await;
     assert!(stuck.values().all(Result::is_ok), "{stuck:?}");
@@ -83,9 +83,11 @@ async fn a_dynamic_key_is_set_for_one_broker_or_all_and_removed() {
         browser
             .submit(&format!("{path}/config"), &[("key", KEY), ("scope", scope), ("value", value), ("reset", reset)])
             .await;
-        eventually(expected, async || {
-            browser.json(&format!("{path}?q={KEY}")).await["entries"][0]["value"] == expected
-        })
+        eventually_eq(
+            expected,
+            async || browser.json(&format!("{path}?q={KEY}")).await["entries"][0]["value"].clone(),
+            expected,
+        )
         .await;
     }
     for (key, value) in [(KEY, "many"), ("node.id", "7")] {

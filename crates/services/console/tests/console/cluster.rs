@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use testkit::{Client, TestBroker, TestCluster, TransactionalProducer, Versions, eventually, produce_request};
+use testkit::{
+    Client, TestBroker, TestCluster, TransactionalProducer, Versions, eventually, eventually_eq, produce_request,
+    wait_until,
+};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, ConfigChange, ConfigResource, Execution, NewTopic, TopicPartition,
 };
@@ -26,7 +29,7 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let mut cluster = TestCluster::combined(3).start().await;
     create(&cluster, "orders", &[3, 1, 2], "2").await;
     let browser = support::start(&cluster.address(1).to_string(), &[]).await;
-    eventually("the cluster is healthy", async || browser.json("/").await["health"]["tone"] == "ok").await;
+    eventually_eq("the cluster is healthy", async || browser.json("/").await["health"]["tone"].clone(), "ok").await;
     let overview = browser.json("/").await;
     assert_eq!((&overview["running_brokers"], &overview["quorum"]["voters"]), (&json!(3), &json!(3)));
     assert_eq!(browser.html("/").await.matches("<figure class=\"chart\">").count(), 4);
@@ -53,7 +56,7 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
         column(&page["nodes"], "is_safe") == [false, false, true]
             && column(&page["nodes"][0]["findings"], "check").len() == 2
     };
-    let nodes = testkit::wait_until("only the dead node is safe to stop", query, is_settled).await;
+    let nodes = wait_until("only the dead node is safe to stop", query, is_settled).await;
     let health = browser.html("/operations/health").await;
     assert_eq!(column(&nodes["nodes"][0]["findings"], "check"), ["under-min-isr", "quorum-majority"]);
     assert!(health.contains("is not healthy") && health.contains("<code>vltava format --cluster-id="), "{health}");
@@ -102,7 +105,7 @@ async fn open_and_hanging_transactions_are_told_apart() {
     stray.write("t", 0, &["a", "b"]).await.expect("a write");
 
     let page = async || browser.json("/operations/transactions?minutes=0").await;
-    eventually("one transaction hangs", async || column(&page().await["hanging"], "partition") == [0]).await;
+    wait_until("one transaction hangs", page, |it| column(&it["hanging"], "partition") == [0]).await;
     let page = page().await;
     assert_eq!((&page["blocked_partitions"], &page["hanging"][0]["blocked_records"]), (&json!(2), &json!(2)));
     assert_eq!(column(&page["open"], "transactional_id"), [MARKUP]);
@@ -153,18 +156,19 @@ async fn no_node_is_safe_to_stop_while_topics_are_hidden() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     // The leader's lease lasts for twice this time.
-    let timeout_ms = (2_000 + testkit::stall_allowance_ms()).to_string();
+    let timeout_ms = testkit::short_timeout_ms().to_string();
     let mut cluster = TestCluster::combined(3).set("vltava.failure.detection.timeout.ms", &timeout_ms).start().await;
     create(&cluster, "orders", &[2, 3, 1], "2").await;
     create(&cluster, "local", &[1], "1").await;
     let browser = support::start(&cluster.address(1).to_string(), &[("page.timeout.ms", "1000")]).await;
-    eventually("the overview loads", async || browser.get("/").await.text.contains("3 of 3")).await;
+    wait_until("the overview loads", async || browser.get("/").await.text, |it| it.contains("3 of 3")).await;
     cluster.kill(2).await;
     cluster.kill(3).await;
     let names_quorum = async || browser.get("/").await.text.contains("quorum has no reachable leader");
     eventually("the cause is named", names_quorum).await;
-    let says =
-        async |path: &str, text: &str| eventually(text, async || browser.get(path).await.text.contains(text)).await;
+    let says = async |path: &str, text: &str| {
+        wait_until(text, async || browser.get(path).await.text, |it| it.contains(text)).await
+    };
     says("/", "Writes fail in at least 1 of 2 partitions: without nodes 2, 3, the controller quorum has no leader.")
         .await;
     says("/", "at least 1 partition, of orders.").await;

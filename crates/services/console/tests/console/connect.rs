@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use serde_json::Value;
-use testkit::{Client, ClosedPort, TestBroker, committed_values, eventually};
+use testkit::{Client, ClosedPort, TestBroker, committed_values, eventually_eq, wait_until};
 use vltava_connect::{Mode, Plugins, Worker, WorkerConfig};
 use vltava_http::encode_segment;
 
@@ -38,7 +38,7 @@ pub async fn start(directory: &Path) -> (TestBroker, Worker, Browser) {
 }
 
 async fn until_task(browser: &Browser, path: &str, state: &str) {
-    eventually(state, async || browser.json(path).await["connector"]["tasks"][0]["state"] == state).await;
+    eventually_eq(state, async || browser.json(path).await["connector"]["tasks"][0]["state"].clone(), state).await;
 }
 
 /// The value of a page that a form with errors returns.
@@ -102,7 +102,7 @@ async fn a_connector_is_created_repaired_paused_and_deleted() {
     submit(&browser, "/create-connector", &page, &fixes).await;
     let path = format!("/connect/{}", encode_segment(MARKUP));
     until_task(&browser, &path, "FAILED").await;
-    eventually("the warning", async || browser.html(&path).await.contains("<code>note</code>")).await;
+    wait_until("the warning", async || browser.html(&path).await, |it| it.contains("<code>note</code>")).await;
     for page in [path.clone(), "/connect".to_owned(), format!("{path}/edit")] {
         let html = browser.html(&page).await;
         assert!(html.contains("max.line.bytes") && html.contains("onerror") && !html.contains("<img"), "{html}");
@@ -110,7 +110,7 @@ async fn a_connector_is_created_repaired_paused_and_deleted() {
 
     let edit = format!("{path}/edit");
     submit(&browser, &edit, &browser.json(&edit).await, &[("config.max.line.bytes", "")]).await;
-    eventually("the routed record", async || browser.json(&path).await["topics"][0] == "routed-lines").await;
+    eventually_eq("the routed record", async || browser.json(&path).await["topics"][0].clone(), "routed-lines").await;
     for (action, state) in
         [("pause", "PAUSED"), ("resume", "RUNNING"), ("restart", "RUNNING"), ("tasks/0/restart", "RUNNING")]
     {

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
 use serde_json::json;
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually, eventually_eq, wait_until};
 use vltava_client::{
     ConfigChange, ConfigResource, Execution, NewTopic, ShareConsumer, ShareConsumerConfig, TopicPartition,
 };
@@ -33,12 +33,12 @@ async fn reject_first(broker: &TestBroker, group: &str, topic: &str, letters: &s
 }
 
 async fn until_exists(browser: &Browser, path: &str) {
-    eventually(path, async || browser.get(path).await.status == 200).await;
+    eventually_eq(path, async || browser.get(path).await.status, 200).await;
 }
 
 async fn delete_topic(broker: &TestBroker, browser: &Browser, topic: &str) {
     assert!(admin(broker).delete_topics([topic]).await.values().all(Result::is_ok));
-    eventually("the topic is gone", async || browser.get(&format!("/topics/{topic}")).await.status == 404).await;
+    eventually_eq("the topic is gone", async || browser.get(&format!("/topics/{topic}")).await.status, 404).await;
 }
 
 async fn shows_card(browser: &Browser, topic: &str, offset: i64) -> Vec<bool> {
@@ -154,7 +154,8 @@ async fn a_dead_letter_does_not_link_to_another_record_at_its_offset() {
     assert_eq!(shows("/records/dlq.jobs", ">deleted<").await, (true, false));
     delete_topic(&broker, &browser, "jobs").await;
     // A page skips its check of a link if the broker does not respond within 1 s.
-    eventually("the original is marked", async || shows("/records/dlq.jobs", ">deleted<").await == (false, true)).await;
+    eventually_eq("the original is marked", async || shows("/records/dlq.jobs", ">deleted<").await, (false, true))
+        .await;
     create_topic(&admin(&broker), "jobs", 1).await;
     browser.submit("/records/jobs/produce", &[("value", "old")]).await;
     assert_eq!(shows("/records/dlq.jobs/0/0", "the topic was recreated").await, (false, true));
@@ -173,7 +174,7 @@ async fn the_overview_keeps_the_case_of_a_topic_that_starts_a_problem() {
     create_topic(&admin(&broker), "jobs", 1).await;
     browser.submit("/records/jobs/produce", &[("value", "v")]).await;
     reject_first(&broker, "workers", "jobs", "failed", false).await;
-    eventually("the condition", async || browser.html("/").await.contains("rejects the dead letters")).await;
+    wait_until("the condition", async || browser.html("/").await, |it| it.contains("rejects the dead letters")).await;
     let html = browser.html("/").await;
     assert!(html.contains("failed rejects the dead letters") && !html.contains("Failed rejects"), "{html}");
 }

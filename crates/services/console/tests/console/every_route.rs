@@ -5,7 +5,7 @@ use formats::client::{Client, ClientOptions, Credentials, Definition};
 use formats::schema::SchemaType;
 use registry::{Registry, RegistryConfig};
 use reqwest::{Method, RequestBuilder};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, wait_until};
 use vltava_client::{Admin, AdminConfig, CommittedOffset, TopicPartition};
 use vltava_connect::{Mode, Plugins, Worker, WorkerConfig};
 
@@ -156,7 +156,7 @@ async fn a_user_without_permissions_sees_and_changes_nothing_on_any_route() {
     fill(&broker, &registry, &admin).await;
     for path in ["/topics", "/records/target", "/groups/target", "/schemas/target", "/connect/target", "/security/acls"]
     {
-        eventually(path, async || admin.get(path).await.text.contains(SECRET)).await;
+        wait_until(path, async || admin.get(path).await.text, |it| it.contains(SECRET)).await;
     }
     for (kind, route, request) in requests(&bob) {
         let page = bob.send(request).await;

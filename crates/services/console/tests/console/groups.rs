@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use testkit::{Client, TestBroker, TestCluster, eventually};
+use testkit::{Client, TestBroker, TestCluster, eventually, eventually_eq};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, CommittedOffset, Consumer, ConsumerConfig, GroupProtocol, NewTopic, Producer,
     ProducerConfig, ProducerRecord, ShareConsumer, ShareConsumerConfig, TopicPartition,
@@ -189,10 +189,14 @@ async fn members_made_of_markup_stay_text_and_block_changes() {
         (config.client.client_id, config.auto_commit) = (MARKUP.to_owned(), false);
         let mut consumer = Consumer::new(config).unwrap();
         consumer.subscribe(["orders"]).unwrap();
-        eventually("the assignment", async || {
-            consumer.poll(Duration::from_millis(10)).await.unwrap();
-            consumer.assignment().len() == 2
-        })
+        eventually_eq(
+            "the assignment",
+            async || {
+                consumer.poll(Duration::from_millis(10)).await.unwrap();
+                consumer.assignment().len()
+            },
+            2,
+        )
         .await;
         let member = &browser.json(&format!("{path}/members")).await["members"][0];
         assert_eq!((&member["client_id"], &member["assignment"]), (&json!(MARKUP), &json!(["orders: 0-1"])));

@@ -4,7 +4,7 @@
 use formats::client::Definition;
 use formats::schema::SchemaType;
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually_eq};
 use vltava_client::{CommittedOffset, Producer, ProducerConfig, ProducerRecord, TopicPartition};
 
 use crate::schemas::{Setup, setup};
@@ -44,7 +44,7 @@ async fn the_lag_in_a_topic_counts_the_committed_records_of_generated_transactio
         lags.push(is_readable[offset..].iter().filter(|it| **it).count());
     }
     let shown = async || column(&browser, "/topics/t/groups", "groups", "/lag/records").await;
-    eventually("each group has its lag", async || shown().await == json!(lags)).await;
+    eventually_eq("each group has its lag", async || shown().await, json!(lags)).await;
     browser.submit("/groups/g00/delete-offsets", &[("topic", "t"), ("confirm", "g00")]).await;
     assert_eq!(shown().await, json!(lags[1..]));
     assert_eq!(column(&browser, "/groups/g00", "partitions", "/topic").await, json!(["other"]));
@@ -98,9 +98,11 @@ async fn a_topic_has_the_acls_that_match_its_name() {
         ];
         browser.submit("/security/create-acl", &acl).await;
     }
-    eventually("the ACLs", async || {
-        column(&browser, "/topics/orders/acls", "acls", "/resource").await == json!(["*", "or"])
-    })
+    eventually_eq(
+        "the ACLs",
+        async || column(&browser, "/topics/orders/acls", "acls", "/resource").await,
+        json!(["*", "or"]),
+    )
     .await;
 }
 

@@ -5,7 +5,7 @@ use formats::client::Definition;
 use formats::schema::SchemaType;
 use security::{Operation, ResourceType};
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually, eventually_eq, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, CommittedOffset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
@@ -82,7 +82,7 @@ async fn the_overview_the_graphs_and_the_flow_follow_the_acls_and_leave_out_the_
     assert!(overview["health"]["sentence"].as_str().unwrap().starts_with("Group billing is 1 h"), "{overview}");
 
     let highest_lag = |page: Value| values(&page, 0).into_iter().fold(0.0, f64::max);
-    eventually("the lag is drawn", async || highest_lag(root.json("/groups/billing").await) > 3.0).await;
+    wait_until("the lag is drawn", async || highest_lag(root.json("/groups/billing").await), |it| *it > 3.0).await;
     assert_eq!(highest_lag(bob.json("/groups/billing").await), 3.0);
 
     // The pages above have fetched records. This fetch comes after the sample, too.
@@ -92,8 +92,12 @@ async fn the_overview_the_graphs_and_the_flow_follow_the_acls_and_leave_out_the_
     let topic = root.json("/topics/orders").await;
     assert_eq!((topic["usage"]["bytes_out_per_second"].as_f64(), values(&topic, 1).iter().sum()), (Some(0.0), 0.0));
 
-    eventually("the producer is drawn", async || root.json("/flow").await["topics"][0]["writers"][0]["name"] == MARKUP)
-        .await;
+    eventually_eq(
+        "the producer is drawn",
+        async || root.json("/flow").await["topics"][0]["writers"][0]["name"].clone(),
+        MARKUP,
+    )
+    .await;
     let html = root.html("/flow").await;
     assert!(html.contains("lag 20 (1 h") && html.contains("<svg class=\"flow\"") && !html.contains("<img"), "{html}");
     assert_eq!(root.json("/flow?q=audit").await["topics"].as_array().unwrap().len(), 1);
@@ -129,7 +133,7 @@ async fn a_worker_at_the_default_url_is_used_only_by_its_own_cluster() {
         support::start_with(config).await
     };
     let browser = start(&own).await;
-    eventually("the worker is found", async || browser.json("/connect").await["is_configured"] == true).await;
+    eventually_eq("the worker is found", async || browser.json("/connect").await["is_configured"].clone(), true).await;
     let ids = [admin(&own).describe_cluster(false).await, admin(&other).describe_cluster(false).await];
     let [own_id, other_id] = ids.map(|it| it.unwrap().cluster_id);
     assert_ne!(own_id, other_id);

@@ -3,7 +3,7 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually_eq};
 use vltava_client::{CommittedOffset, Producer, ProducerConfig, ProducerRecord, TopicPartition};
 
 use crate::support::{self, Browser, admin, create_topic};
@@ -73,7 +73,7 @@ async fn aborted_and_pending_records_are_marked_and_markers_are_no_lag() {
         let page = browser.json("/groups").await;
         [0, 1, 2].map(|index| page["groups"][index]["lag"]["records"].clone())
     };
-    eventually("only the group with an unread record lags", async || lags().await == [1, 0, 0]).await;
+    eventually_eq("only the group with an unread record lags", async || lags().await, [1, 0, 0]).await;
     producer.begin_transaction().unwrap();
     send(&producer, b"k", "v").await;
     assert_eq!(lags().await, [2, 1, 1]);

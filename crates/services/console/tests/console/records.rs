@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use reqwest::{Method, Response};
 use security::{Operation, ResourceType};
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually_eq, wait_until};
 use vltava_client::{Admin, AdminConfig, Producer, ProducerConfig, ProducerRecord, TopicPartition};
 
 use crate::support::{Browser, MARKUP, admin, client_of, create_topic, secured, start};
@@ -149,7 +149,8 @@ async fn scan_ends_at_an_empty_log_and_at_transaction_markers() {
         send(&producer, order(0).key(key)).await;
         if commits { producer.commit_transaction().await } else { producer.abort_transaction().await }.unwrap();
     }
-    eventually("the last marker", async || browser.get(&format!("{LIST}/0/3")).await.text.contains("marker")).await;
+    wait_until("the last marker", async || browser.get(&format!("{LIST}/0/3")).await.text, |it| it.contains("marker"))
+        .await;
     for (query, expected) in [("", &[1, 0][..]), ("order=oldest", &[0, 1]), ("committed=true", &[0])] {
         let page = browser.json(&format!("{LIST}?{query}")).await;
         assert_eq!((&numbers(&page)[..], &page["is_complete"]), (expected, &json!(true)), "{query}");
@@ -233,7 +234,7 @@ async fn scans_are_limited_and_end_when_the_browser_leaves() {
     let (name, event) = Events::open(&browser, &path).await.next().await;
     assert!(name == "failed" && event["message"].as_str().unwrap().contains("8 live tails"), "{event}");
     tails.pop();
-    eventually("a free slot", async || Events::open(&browser, &path).await.next().await.0 == "records").await;
+    eventually_eq("a free slot", async || Events::open(&browser, &path).await.next().await.0, "records").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually_eq};
 use vltava_client::{Admin, AdminConfig};
 use vltava_http::encode_segment;
 
@@ -16,7 +16,7 @@ async fn as_admin() -> (TestBroker, Browser) {
 
 /// Waits until a list has this number of rows, because a broker learns of a change after the controller.
 async fn rows(browser: &Browser, path: &str, field: &str, count: usize) -> Value {
-    eventually(path, async || browser.json(path).await[field].as_array().unwrap().len() == count).await;
+    eventually_eq(path, async || browser.json(path).await[field].as_array().unwrap().len(), count).await;
     assert!(!browser.html(path).await.contains("<img"));
     browser.json(path).await[field].take()
 }
@@ -45,7 +45,7 @@ async fn a_user_is_created_gets_a_new_password_and_is_deleted() {
     let path = format!("/security/users/{}", encode_segment(MARKUP));
     browser.submit(&path, &[("SCRAM-SHA-512", "true"), ("password", " new "), ("repeat", " new ")]).await;
     let only_512 = json!({"SCRAM-SHA-512": 4096});
-    eventually("one mechanism", async || browser.json(&path).await["user"]["credentials"] == only_512).await;
+    eventually_eq("one mechanism", async || browser.json(&path).await["user"]["credentials"].clone(), only_512).await;
     let mut client = support::client_of(&broker, MARKUP);
     (client.sasl_mechanism, client.sasl_password) = ("SCRAM-SHA-512".to_owned(), Some(" new ".to_owned().into()));
     Admin::new(AdminConfig::new(client)).unwrap().nodes().await.unwrap();
@@ -101,7 +101,7 @@ async fn a_quota_is_added_changed_and_deleted() {
     assert_eq!(wrong_fields(&browser, &path, &[]).await, [""]);
     browser.submit(&path, &[("request_percentage", "12.5")]).await;
     let changed = json!({"request_percentage": 12.5});
-    eventually("the new limit", async || browser.json(&path).await["quota"]["limits"] == changed).await;
+    eventually_eq("the new limit", async || browser.json(&path).await["quota"]["limits"].clone(), changed).await;
 
     assert_eq!(wrong_fields(&browser, &format!("{path}/delete"), &[]).await, ["confirm"]);
     browser.submit(&format!("{path}/delete"), &[("confirm", quota["name"].as_str().unwrap())]).await;

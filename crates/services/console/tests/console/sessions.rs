@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 use security::{Operation, ResourceType};
-use testkit::{IdentityProvider, TestBroker, eventually};
+use testkit::{IdentityProvider, TestBroker, eventually, eventually_eq};
 use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
 
 use crate::support::{client_of, create_topic, secured, start};
@@ -16,7 +16,7 @@ async fn each_session_has_the_permissions_of_its_user() {
         admin.submit("/create-topic", &[("name", name)]).await;
     }
     broker.allow("alice", Operation::Describe, ResourceType::Topic, "open").await;
-    eventually("alice sees one topic", async || alice.json("/topics").await["listing"]["total"] == 1).await;
+    eventually_eq("alice sees one topic", async || alice.json("/topics").await["listing"]["total"].clone(), 1).await;
     assert_eq!(alice.post("/topics/open/delete", &[("confirm", "open")]).await.status, 403);
     assert_eq!(admin.json("/topics").await["listing"]["total"], 2);
 
@@ -52,9 +52,11 @@ async fn failed_logins_are_limited_and_never_show_the_password() {
 async fn refreshes_do_not_keep_an_idle_session_alive() {
     let broker = TestBroker::secured_with(&[]).await;
     let alice = secured(&broker, &[("session.idle.timeout.ms", "200")]).await.login("alice").await;
-    eventually("the session ends", async || {
-        alice.send(alice.request(Method::GET, "/topics").header("x-refresh", "1")).await.status == 401
-    })
+    eventually_eq(
+        "the session ends",
+        async || alice.send(alice.request(Method::GET, "/topics").header("x-refresh", "1")).await.status,
+        401,
+    )
     .await;
 }
 

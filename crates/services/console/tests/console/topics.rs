@@ -1,7 +1,7 @@
 //! The pages of topics.
 
 use serde_json::{Value, json};
-use testkit::{TestCluster, eventually};
+use testkit::{TestCluster, eventually_eq, wait_until};
 use vltava_client::{Producer, ProducerConfig, ProducerRecord};
 
 use crate::support::{MARKUP, admin, create_topic, open, start};
@@ -39,12 +39,15 @@ async fn a_topic_is_created_configured_grown_emptied_and_deleted() {
 
     browser.submit("/topics/orders/config", &[("key", "retention.bytes"), ("value", "2048")]).await;
     browser.submit("/topics/orders/config", &[("key", "segment.ms"), ("reset", "true")]).await;
-    eventually("the topic has two keys of its own", async || {
-        let page = browser.json("/topics/orders/config").await;
-        let own = page["entries"].as_array().expect("entries").iter().filter(|it| it["is_set_on_topic"] == true);
-        let own: Value = own.map(|it| json!([it["key"], it["value"]])).collect();
-        own == json!([["retention.bytes", "2048"], ["retention.ms", "86400000"]])
-    })
+    eventually_eq(
+        "the topic has two keys of its own",
+        async || {
+            let page = browser.json("/topics/orders/config").await;
+            let own = page["entries"].as_array().expect("entries").iter().filter(|it| it["is_set_on_topic"] == true);
+            own.map(|it| json!([it["key"], it["value"]])).collect::<Value>()
+        },
+        json!([["retention.bytes", "2048"], ["retention.ms", "86400000"]]),
+    )
     .await;
 
     browser.submit("/topics/orders/grow", &[("partitions", "3")]).await;
@@ -93,7 +96,8 @@ async fn the_list_is_searched_sorted_and_paged() {
     let topics = (0..60).map(|number| vltava_client::NewTopic::new(format!("topic-{number:02}"), 1, 1));
     admin(&broker).create_topics(topics, vltava_client::Execution::Apply).await;
     produce(broker.address().to_string(), "topic-57", 1).await;
-    eventually("all topics are listed", async || browser.json("/topics").await["listing"]["total"] == 60).await;
+    eventually_eq("all topics are listed", async || browser.json("/topics").await["listing"]["total"].clone(), 60)
+        .await;
     assert_eq!(names(&browser.json("/topics").await).len(), 50);
     for last in ["/topics?page=2", "/topics?page=99999999999"] {
         assert_eq!(names(&browser.json(last).await)[0], "topic-50");
@@ -109,10 +113,16 @@ async fn pages_show_what_is_known_while_a_broker_is_down() {
     let browser = start(&cluster.address(1).to_string(), &[]).await;
     browser.submit("/create-topic", &[("name", "orders"), ("partitions", "3"), ("replication_factor", "3")]).await;
     cluster.kill(3).await;
-    eventually("the list shows the replicas that are out of sync", async || {
-        browser.json("/topics?unhealthy=true").await["topics"][0]["under_replicated"] == 3
-    })
+    eventually_eq(
+        "the list shows the replicas that are out of sync",
+        async || browser.json("/topics?unhealthy=true").await["topics"][0]["under_replicated"].clone(),
+        3,
+    )
     .await;
-    eventually("the topic names the broker", async || browser.html("/topics/orders").await.contains("3 not in ISR"))
-        .await;
+    wait_until(
+        "the topic names the broker",
+        async || browser.html("/topics/orders").await,
+        |it| it.contains("3 not in ISR"),
+    )
+    .await;
 }

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use runtime::Random;
 use serde_json::Value::Null;
 use serde_json::json;
-use testkit::{eventually, in_time, wait_until};
+use testkit::{eventually, eventually_eq, in_time, wait_until};
 use tokio::io::AsyncWriteExt;
 use vltava_client::Admin;
 
@@ -49,7 +49,7 @@ async fn automatic_commit_covers_a_response_only_after_the_next_read() {
     let instance = api.subscriber("g", "a", true).await;
     assert_eq!(api.read(&instance, 4).await, [10, 11]);
     assert_eq!(api.read(&instance, 4).await, [12, 13]);
-    eventually("the first response is committed", async || committed(&admin, "g").await == [(0, 2)]).await;
+    eventually_eq("the first response is committed", async || committed(&admin, "g").await, [(0, 2)]).await;
     assert_eq!(api.read(&instance, 4).await, [14, 15]);
     api.ok(&format!("DELETE {instance}?cursor=0"), Null).await;
     assert_eq!(committed(&admin, "g").await, [(0, 4)]);
@@ -408,7 +408,7 @@ async fn idle_instance_follows_a_rebalance_and_expires() {
     short.fails(&format!("GET {second}/records"), "", 40403).await;
     short.until_metric("callers", 0.0).await;
     let assigned = async || list(&api.get(&format!("{idle}/assignments")).await["partitions"]).len();
-    eventually("the idle instance has both partitions", async || assigned().await == 2).await;
+    eventually_eq("the idle instance has both partitions", async || assigned().await, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -445,9 +445,11 @@ async fn any_proxy_serves_an_instance_until_its_own_proxy_dies() {
     api.ok(&format!("POST {instance}/offsets"), Null).await;
     assert_eq!(committed(&admin(&broker), "g").await, [(0, 4)]);
     drop(first);
-    eventually("the instance is gone", async || {
-        api.call(&format!("GET {instance}/subscription"), "").await.json["error_code"] == 40403
-    })
+    eventually_eq(
+        "the instance is gone",
+        async || api.call(&format!("GET {instance}/subscription"), "").await.json["error_code"].clone(),
+        40403,
+    )
     .await;
     api.ok("POST /consumers/g", json!({"name": "a"})).await;
 }

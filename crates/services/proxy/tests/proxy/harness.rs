@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proxy::{Proxy, ProxyConfig};
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually, wait_until};
+use testkit::{TestBroker, eventually_eq, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use vltava_client::{Admin, AdminConfig, ConfigChange, ConfigResource, Execution, NewTopic};
@@ -40,7 +40,7 @@ pub async fn configure_queue(admin: &Admin, more: &[(&str, &str)]) {
 pub async fn start(broker: &TestBroker, set: &[(&str, &str)]) -> (Proxy, Api) {
     let servers = broker.address().to_string();
     // The first record waits for the producer's connection and metadata. The default is 5 s.
-    let max_block_ms = (5_000 + testkit::stall_allowance_ms()).to_string();
+    let max_block_ms = (testkit::DEADLINE / 2).as_millis().to_string();
     let usual = [
         ("listeners", "http://127.0.0.1:0"),
         ("bootstrap.servers", &servers),
@@ -174,7 +174,7 @@ impl Api {
     }
 
     pub async fn until_metric(&self, name: &str, value: f64) {
-        eventually(name, async || self.metric(name).await == value).await;
+        eventually_eq(name, async || self.metric(name).await, value).await;
     }
 
     /// Opens a connection and sends the start of a request. `rest` follows the usual headers.

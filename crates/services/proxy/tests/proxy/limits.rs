@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use testkit::eventually;
+use testkit::wait_until;
 use tokio::io::AsyncWriteExt;
 
 use crate::harness::{Api, broker, list, read_until, start};
@@ -84,9 +84,11 @@ async fn slow_uploads_fill_the_budget_only_for_large_requests() {
     api.produce(0..1, 1).await;
     let record = json!({"value": {"type": "STRING", "data": "x".repeat(20_000)}}).to_string();
     let release = async {
-        eventually("the condition is raised", async || {
-            api.call("GET /metrics", "").await.text.contains("proxy-at-limit")
-        })
+        wait_until(
+            "the condition is raised",
+            async || api.call("GET /metrics", "").await.text,
+            |it| it.contains("proxy-at-limit"),
+        )
         .await;
         drop(slow);
     };
@@ -109,11 +111,15 @@ async fn fetched_records_are_charged_or_fetched_again() {
         Vec::from_iter(list(&records).iter().map(|record| record["offset"].as_i64().unwrap()))
     };
     let instance = api.subscriber("kept", "a", false).await;
-    eventually("an idle instance is charged for its fetch response", async || {
-        api.call(&format!("POST {instance}/positions/beginning"), r#"{"partitions": []}"#).await;
-        read(&api, &instance).await;
-        api.metric("memory_bytes").await > 150_000.0
-    })
+    wait_until(
+        "an idle instance is charged for its fetch response",
+        async || {
+            api.call(&format!("POST {instance}/positions/beginning"), r#"{"partitions": []}"#).await;
+            read(&api, &instance).await;
+            api.metric("memory_bytes").await
+        },
+        |it| *it > 150_000.0,
+    )
     .await;
     api.call(&format!("DELETE {instance}"), "").await;
     api.until_metric("memory_bytes", 0.0).await;
@@ -136,10 +142,14 @@ async fn reads_that_are_shorter_than_a_fetch_get_records_that_cannot_be_kept() {
     let (_proxy, api) = start(&broker, &keys).await;
     api.ok("POST /topics/t", json!({"records": [{"value": "x".repeat(130_000)}]})).await;
     let read = format!("{}/records?timeout=1", api.subscriber("g", "a", false).await);
-    eventually("a read returns the record", async || {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        api.get(&read).await != json!([])
-    })
+    wait_until(
+        "a read returns the record",
+        async || {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            api.get(&read).await
+        },
+        |it| *it != json!([]),
+    )
     .await;
 }
 
@@ -157,7 +167,12 @@ async fn full_budget_ends_a_waiting_receive_before_it_acquires_jobs() {
         upload.write_all(&vec![b' '; bytes]).await.unwrap();
         uploads.push(upload);
         charged += bytes;
-        eventually("it is charged", async || api.metric("memory_bytes").await as usize + body.len() >= charged).await;
+        wait_until(
+            "it is charged",
+            async || api.metric("memory_bytes").await as usize + body.len(),
+            |it| *it >= charged,
+        )
+        .await;
     }
     read_until(&mut waiting, "memory.bytes").await;
 }

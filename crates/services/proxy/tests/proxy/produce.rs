@@ -115,8 +115,7 @@ async fn plain_json_is_stored_without_spaces_and_headers_are_returned_on_request
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_record_stops_the_whole_request_and_a_rejected_one_only_itself() {
     let broker = broker(1, &[]).await;
-    let max_block_ms = (2_000 + testkit::stall_allowance_ms()).to_string();
-    let (_proxy, api) = start(&broker, &[("producer.max.block.ms", max_block_ms.as_str())]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
     let binary = api.with("content-type", "application/vnd.kafka.binary.v2+json");
     let message = binary.fails("POST /topics/t", r#"{"records": [{"value": "eA=="}, {"value": "?"}]}"#, 400).await;
     assert!(message.starts_with("record 1:"), "{message}");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually_eq};
 use vltava_client::{Execution, NewTopic};
 
 use crate::harness::{Api, BROKER_KEYS, admin, broker, configure_queue, list, start};
@@ -53,7 +53,7 @@ async fn jobs_are_settled_through_any_proxy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_returns_when_its_lock_ends_or_its_proxy_dies() {
     let broker = broker(1, &[("group.share.min.record.lock.duration.ms", "1000")]).await;
-    let lock_ms = (1_000 + testkit::stall_allowance_ms()).to_string();
+    let lock_ms = testkit::short_timeout_ms().to_string();
     configure_queue(&admin(&broker), &[("share.record.lock.duration.ms", lock_ms.as_str())]).await;
     let (first, api) = start(&broker, &[]).await;
     let (_second, other) = start(&broker, &[]).await;
@@ -76,7 +76,7 @@ async fn unused_member_leaves_its_partitions_and_keeps_its_jobs() {
     api.produce(0..8, 4).await;
     let mut jobs = receive(&api, 1, 60_000).await;
     let members = async || admin.describe_share_groups(&["q".to_owned()]).await["q"].as_ref().unwrap().members.len();
-    eventually("the member leaves", async || members().await == 0).await;
+    eventually_eq("the member leaves", async || members().await, 0).await;
     assert_eq!(settle(&api, "acknowledge", &jobs).await, json!([null]));
     api.until_metric("queues", 0.0).await;
     while jobs.len() < 8 {

@@ -4,7 +4,7 @@ use proxy::Proxy;
 use security::{Operation, ResourceType};
 use serde_json::Value::Null;
 use serde_json::json;
-use testkit::{AUDIENCE, Authority, ISSUER, IdentityProvider, TestBroker, eventually};
+use testkit::{AUDIENCE, Authority, ISSUER, IdentityProvider, TestBroker, eventually, eventually_eq};
 use vltava_client::{Admin, AdminConfig, CommittedOffset, ScramChange, ScramMechanism, TopicPartition};
 
 use crate::harness::{Api, BROKER_KEYS, configure_queue, list, read_until, start};
@@ -63,7 +63,7 @@ async fn with_certificates<const N: usize>(
 }
 
 async fn until_allowed(api: &Api, request: &str, body: &str) {
-    eventually("the ACL takes effect", async || api.call(request, body).await.status == 200).await;
+    eventually_eq("the ACL takes effect", async || api.call(request, body).await.status, 200).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,7 +171,7 @@ async fn instance_takes_its_callers_new_password() {
     until_allowed(&carol, "POST /topics/t", r#"{"records": [{"value": 7}]}"#).await;
     // A broker may not know the new password yet.
     let read = format!("GET {instance}/records?timeout=1000");
-    eventually("the instance reads on", async || carol.call(&read, "").await.json[0]["value"] == 7).await;
+    eventually_eq("the instance reads on", async || carol.call(&read, "").await.json[0]["value"].clone(), 7).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -201,7 +201,7 @@ async fn instance_that_keeps_its_credentials_recovers_from_a_rejection() {
     let with_token = api.with("authorization", &format!("Bearer {}", provider.token("carol")));
     let read = format!("GET {instance}/records?timeout=500");
     set_password("other").await;
-    eventually("the broker rejects the password", async || with_token.call(&read, "").await.status == 401).await;
+    eventually_eq("the broker rejects the password", async || with_token.call(&read, "").await.status, 401).await;
     set_password("right").await;
     until_allowed(&with_token, &read, "").await;
 }
@@ -240,7 +240,7 @@ async fn instance_and_jobs_outlive_the_token_that_got_them() {
             (_, receipt) => break (first, instance, receipt.clone()),
         }
     };
-    eventually("the token has expired", async || first.call("GET /brokers", "").await.status == 401).await;
+    eventually_eq("the token has expired", async || first.call("GET /brokers", "").await.status, 401).await;
 
     let renewed = with_token(&other, 600);
     let results = renewed.ok("POST /queues/q/acknowledge", json!({"receipts": [receipt]})).await;
@@ -259,9 +259,10 @@ async fn instance_that_the_group_has_dropped_continues_unless_the_offsets_have_m
     broker.allow("carol", Operation::Read, ResourceType::Group, "*").await;
     broker.allow("carol", Operation::Read, ResourceType::Topic, "t").await;
     broker.allow("carol", Operation::Write, ResourceType::Topic, "t").await;
+    let session_timeout_ms = testkit::short_timeout_ms().to_string();
     let keys = [
         ("http.authentication.sasl.mechanism", "SCRAM-SHA-256"),
-        ("consumer.session.timeout.ms", "2000"),
+        ("consumer.session.timeout.ms", &session_timeout_ms),
         ("consumer.auto.commit.interval.ms", "600000"),
     ];
     let (_proxy, api) = start_secured(&broker, &keys).await;
@@ -368,7 +369,7 @@ async fn deleted_user_loses_its_requests_and_streams() {
     change(ScramChange::Delete(ScramMechanism::Sha256)).await;
     assert!(read_until(&mut events, "\r\n0\r\n\r\n").await.contains("event: failure\ndata: {\"error_code\":401"));
     // A broker may have rejected the stream's consumer while the proxy still remembers the password.
-    eventually("requests are rejected", async || carol.call("GET /topics", "").await.status == 401).await;
+    eventually_eq("requests are rejected", async || carol.call("GET /topics", "").await.status, 401).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -385,7 +386,7 @@ async fn schema_is_registered_with_the_callers_permissions() {
         let record = json!({"value": {"type": "AVRO", "schema": "\"int\"", "subject": subject, "data": 1}});
         api.user("alice").ok("POST /v3/clusters/c/topics/t/records", record).await["error_code"].clone()
     };
-    eventually("the ACL takes effect", async || register("t-value").await == 200).await;
+    eventually_eq("the ACL takes effect", async || register("t-value").await, 200).await;
     assert_eq!(register("other-value").await, 40301);
     let subjects = Api::new(&registry.urls()[0], &[]).user("admin").ok("GET /subjects", Null).await;
     assert_eq!(list(&subjects), &["t-value"]);

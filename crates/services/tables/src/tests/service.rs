@@ -5,7 +5,7 @@ use std::time::Duration;
 use security::{Operation, ResourceType};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, eventually, eventually_eq, wait_until};
 use types::TopicPartition;
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, ConfigChange, ConfigResource, Consumer, ConsumerConfig, Execution, NewTopic,
@@ -107,10 +107,14 @@ async fn table_that_is_dropped_right_after_it_was_disabled_stays_dropped() {
     admin.alter_configs(disable, Execution::Apply).await.into_values().for_each(|changed| changed.unwrap());
     assert_eq!(call(&tables, None, "DELETE /tables/orders", "").await.0, 200);
     let client = http_client::Builder::new(None).build().unwrap();
-    eventually("the writer has ended", async || {
-        let metrics = client.get(format!("{}/metrics", tables.urls()[0])).send().await.unwrap();
-        !metrics.text().await.unwrap().contains("\"orders\"")
-    })
+    wait_until(
+        "the writer has ended",
+        async || {
+            let metrics = client.get(format!("{}/metrics", tables.urls()[0])).send().await.unwrap();
+            metrics.text().await.unwrap()
+        },
+        |it| !it.contains("\"orders\""),
+    )
     .await;
     assert_eq!(call(&tables, None, "GET /v1/namespaces/kafka/tables/orders", "").await.0, 404);
 }
@@ -142,12 +146,16 @@ async fn row_goes_although_its_tombstone_has_expired_while_no_service_ran() {
     let mut consumer = Consumer::new(ConsumerConfig::new(servers.as_str())).unwrap();
     let partition = TopicPartition::new("users", 0);
     consumer.assign([partition.clone()]).unwrap();
-    eventually("the tombstone expires", async || {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        send(ProducerRecord::to("users").key("busy").value("{}")).await;
-        consumer.seek(&partition, 3).unwrap();
-        consumer.stream().next().await.unwrap().offset > 3
-    })
+    wait_until(
+        "the tombstone expires",
+        async || {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            send(ProducerRecord::to("users").key("busy").value("{}")).await;
+            consumer.seek(&partition, 3).unwrap();
+            consumer.stream().next().await.unwrap().offset
+        },
+        |it| *it > 3,
+    )
     .await;
     wait_for_rows(&start(&directory, &keys).await, None, 1, 2).await;
 }
@@ -273,7 +281,7 @@ async fn catalog_applies_the_topics_acls_and_serves_another_writer() {
     assert_eq!(list(renewed["access_token"].as_str().unwrap()).await.status(), 200);
 
     broker.allow("bob", Operation::Read, ResourceType::Topic, "orders").await;
-    eventually("the ACL takes effect", async || call(&catalog, Some("bob"), &reads[0], "").await.0 == 200).await;
+    eventually_eq("the ACL takes effect", async || call(&catalog, Some("bob"), &reads[0], "").await.0, 200).await;
     for request in &changes {
         assert_eq!(call(&catalog, Some("bob"), request, &body).await.0, 403, "{request}");
     }
@@ -313,8 +321,12 @@ async fn table_with_another_name_has_the_acls_of_its_topic_and_no_other_topic_re
         assert_eq!(call(&tables, Some("bob"), &request, "").await.0, status, "{request}");
     }
     broker.allow("bob", Operation::Read, ResourceType::Topic, "a-b").await;
-    eventually("the ACL takes effect", async || call(&tables, Some("bob"), &format!("GET {table}"), "").await.0 == 200)
-        .await;
+    eventually_eq(
+        "the ACL takes effect",
+        async || call(&tables, Some("bob"), &format!("GET {table}"), "").await.0,
+        200,
+    )
+    .await;
 
     // The table outlives its topic, and is still found by that name.
     Admin::new(AdminConfig::new(client)).unwrap().delete_topics(["a-b"]).await.remove("a-b").unwrap().unwrap();
@@ -347,7 +359,7 @@ async fn emptied_table_continues_at_the_end_and_a_rebuild_starts_there() {
     assert_eq!(described["columns"][0], json!({"name": "n", "type": "string"}));
 
     // The pattern also matches a Connect cluster's topic, whose name does not show that.
-    eventually("the service's topic is left out", async || call(&tables, None, "GET /tables/cfg", "").await.0 == 404)
+    eventually_eq("the service's topic is left out", async || call(&tables, None, "GET /tables/cfg", "").await.0, 404)
         .await;
     assert!(!directory.path().join("kafka/cfg/data").exists());
 }

@@ -14,7 +14,7 @@ use connect_api::{
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use testkit::{Proxy, TestBroker, eventually};
+use testkit::{Proxy, TestBroker, eventually, wait_until};
 use vltava_client::{
     Admin, Consumer, ConsumerConfig, Execution, IsolationLevel, NewTopic, OffsetReset, OffsetSpec, Producer,
     ProducerConfig, ProducerRecord,
@@ -61,7 +61,7 @@ impl World {
     }
 
     pub async fn has_output(&self, count: usize) -> Vec<String> {
-        eventually("the sink writes", async || self.output.lock().len() >= count).await;
+        wait_until("the sink writes", async || self.output.lock().len(), |it| *it >= count).await;
         self.output.lock().clone()
     }
 }
@@ -289,10 +289,14 @@ impl Rig {
         let end = ends[&partition].as_ref().unwrap().offset.unwrap();
         consumer.assign([partition.clone()]).unwrap();
         let mut records = Vec::new();
-        eventually("the topic is read", async || {
-            records.extend(consumer.poll(Duration::from_millis(20)).await.unwrap());
-            consumer.position(&partition).await.unwrap() >= end
-        })
+        wait_until(
+            "the topic is read",
+            async || {
+                records.extend(consumer.poll(Duration::from_millis(20)).await.unwrap());
+                consumer.position(&partition).await.unwrap()
+            },
+            |it| *it >= end,
+        )
         .await;
         records
     }

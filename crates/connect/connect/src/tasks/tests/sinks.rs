@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use connect_api::{CommittedOffset, Error, Properties, TopicPartition};
 use serde_json::json;
-use testkit::eventually;
+use testkit::{eventually, eventually_eq, wait_until};
 
 use super::fixtures::{Rig, context, properties, text};
 use crate::offset_admin;
@@ -23,7 +23,7 @@ fn sink(more: &[(&str, &str)]) -> Properties {
 async fn until_group_is_empty(rig: &Rig) {
     let admin = rig.admin();
     let members = async || admin.describe_groups(["connect-c"]).await.remove("connect-c").unwrap().unwrap().members;
-    testkit::wait_until("the tasks have left their group", members, Vec::is_empty).await;
+    wait_until("the tasks have left their group", members, Vec::is_empty).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -38,12 +38,12 @@ async fn a_rebalance_waits_until_the_task_has_flushed_and_committed() {
     ]);
     rig.produce(2, &["a", "b"]).await;
     let first = rig.spawn(0, &config);
-    eventually("the task has the records", async || rig.world.taken.load(Ordering::SeqCst) == 2).await;
+    eventually_eq("the task has the records", async || rig.world.taken.load(Ordering::SeqCst), 2).await;
     let second = rig.spawn(1, &config);
-    eventually("both tasks have a partition", async || rig.world.opened.load(Ordering::SeqCst) == 3).await;
+    eventually_eq("both tasks have a partition", async || rig.world.opened.load(Ordering::SeqCst), 3).await;
     assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 1 }, { "kafka_offset": 1 }]));
     rig.produce(2, &["c", "d"]).await;
-    eventually("the tasks have the records", async || rig.world.taken.load(Ordering::SeqCst) >= 4).await;
+    wait_until("the tasks have the records", async || rig.world.taken.load(Ordering::SeqCst), |it| *it >= 4).await;
     first.stop().await;
     second.stop().await;
     let mut output = rig.world.has_output(4).await;
@@ -91,7 +91,7 @@ async fn restarts_at_a_bad_record_do_not_repeat_the_records_before_it() {
     let rig = Rig::new(&[]).await;
     rig.produce(1, &["1", "2", "{", "3"]).await;
     let task = rig.spawn(0, &sink(&PLAIN_JSON));
-    eventually("it restarts", async || rig.world.status(TaskState::Failed).await.restarts >= 2).await;
+    wait_until("it restarts", async || rig.world.status(TaskState::Failed).await.restarts, |it| *it >= 2).await;
     task.stop().await;
     assert!(rig.world.status(TaskState::Failed).await.trace.unwrap().starts_with("in-0 at offset 2: value.converter"));
     assert_eq!(*rig.world.output.lock(), ["1", "2"]);
@@ -110,7 +110,7 @@ async fn tolerated_records_reach_the_dead_letter_queue_with_their_context() {
     let config = sink(&[&PLAIN_JSON[..], &errors].concat());
     rig.produce(1, &["1", "{", "2", "\"reject\""]).await;
     let _task = rig.spawn(0, &config);
-    eventually("all is committed", async || rig.offsets(&config).await == json!([{ "kafka_offset": 4 }])).await;
+    eventually_eq("all is committed", async || rig.offsets(&config).await, json!([{ "kafka_offset": 4 }])).await;
     assert_eq!(*rig.world.output.lock(), ["1", "2"]);
     let dead = rig.records("dead").await;
     let dead: Vec<_> = dead.iter().map(|it| [text(&it.value), context(it, "offset"), context(it, "stage")]).collect();
@@ -197,7 +197,7 @@ async fn restarts_stop_repeating_what_a_failed_put_has_written() {
         let config = sink(&[&PLAIN_JSON[..], &errors].concat());
         rig.produce(1, &[r#""direct""#, bad, "{"]).await;
         let task = rig.spawn(0, &config);
-        eventually("it restarts", async || rig.world.status(TaskState::Failed).await.restarts >= 4).await;
+        wait_until("it restarts", async || rig.world.status(TaskState::Failed).await.restarts, |it| *it >= 4).await;
         task.stop().await;
         assert!(rig.world.output.lock().len() <= 3, "{bad}");
         assert!(rig.records("dead").await.len() <= 2, "{bad}");
@@ -215,14 +215,14 @@ async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
     admin.alter_group_offsets("connect-c", [(partition.clone(), CommittedOffset::new(1))]).await.unwrap();
     admin.delete_records([(partition.clone(), 3)]).await;
     let task = rig.spawn(0, &sink(&[]));
-    eventually("three are skipped", async || detail("skipped_records") == Some(json!(3))).await;
+    eventually_eq("three are skipped", async || detail("skipped_records"), Some(json!(3))).await;
     task.pause();
     rig.world.status(TaskState::Paused).await;
     // A fetch that is still open may get some of these.
     rig.produce(1, &["skip"; 20]).await;
     admin.delete_records([(partition.clone(), 23)]).await;
     task.resume();
-    eventually("all are counted", async || detail("skipped_records") == Some(json!(23))).await;
+    eventually_eq("all are counted", async || detail("skipped_records"), Some(json!(23))).await;
     for end in [26, 28, 30] {
         rig.world.statuses.lock().clear();
         task.pause();
@@ -230,14 +230,14 @@ async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
         rig.produce(1, &["skip"; 2]).await;
         admin.delete_records([(partition.clone(), end - 1)]).await;
         task.resume();
-        eventually("a single one is counted", async || detail("skipped_records") == Some(json!(end - 1))).await;
+        eventually_eq("a single one is counted", async || detail("skipped_records"), Some(json!(end - 1))).await;
     }
     task.stop().await;
 
     rig.produce(1, &["yes", "no"]).await;
     let cast = [("transforms.c.type", "Cast$Value"), ("transforms.c.spec", "boolean")];
     let _task = rig.spawn(0, &sink(&[cast, [("transforms", "c,f"), ("transforms.f.type", "Filter")]].concat()));
-    eventually("two are filtered", async || detail("filtered_records") == Some(json!(2))).await;
+    eventually_eq("two are filtered", async || detail("filtered_records"), Some(json!(2))).await;
     assert!(detail("warnings").unwrap()["transforms.c.spec"].is_string());
 }
 
@@ -270,12 +270,12 @@ async fn status_names_a_missing_topic_until_it_exists_and_a_recreated_one() {
     eventually("the pattern is reported", async || warns("topics.regex (missing)")).await;
     rig.produce(1, &["a", "b"]).await;
     eventually("the warning ends", async || !warns("topics.regex (missing)")).await;
-    eventually("both are committed", async || rig.offsets(&config).await == json!([{ "kafka_offset": 2 }])).await;
+    eventually_eq("both are committed", async || rig.offsets(&config).await, json!([{ "kafka_offset": 2 }])).await;
     assert!(differences(&rig).is_empty());
     rig.admin().delete_topics(["in"]).await;
     rig.produce(1, &["c"]).await;
     assert_eq!(rig.world.has_output(3).await, ["a", "b", "c"]);
-    eventually("the recreation is reported", async || differences(&rig) == ["in (recreated)"]).await;
+    eventually_eq("the recreation is reported", async || differences(&rig), ["in (recreated)"]).await;
 }
 
 fn differences(rig: &Rig) -> Vec<String> {
@@ -314,5 +314,5 @@ async fn records_that_expired_before_the_sink_read_them_are_a_difference() {
     rig.admin().delete_records([(partition, 2)]).await;
     let _task = rig.spawn(0, &config);
     assert_eq!(rig.world.has_output(1).await, ["kept"]);
-    eventually("the gap is stored", async || differences(&rig) == ["in (gap)"]).await;
+    eventually_eq("the gap is stored", async || differences(&rig), ["in (gap)"]).await;
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use connect_api::Properties;
 use serde_json::json;
-use testkit::eventually;
+use testkit::{eventually, eventually_eq, wait_until};
 use vltava_client::{Execution, NewTopic};
 
 use super::fixtures::{Rig, context, properties, text};
@@ -19,12 +19,12 @@ fn source(more: &[(&str, &str)]) -> Properties {
 }
 
 async fn stored(rig: &Rig, position: u32) {
-    eventually("the offsets are stored", async || rig.world.stored.load(Ordering::SeqCst) == position).await;
+    eventually_eq("the offsets are stored", async || rig.world.stored.load(Ordering::SeqCst), position).await;
 }
 
 async fn produced(rig: &Rig, count: u32) {
     let line = format!("source_record_active_count{{connector=\"c\",task=\"0\"}} {count}\n");
-    eventually("the records are in flight", async || rig.registry.print().contains(&line)).await;
+    wait_until("the records are in flight", async || rig.registry.print(), |it| it.contains(&line)).await;
 }
 
 #[tokio::test(start_paused = true)]

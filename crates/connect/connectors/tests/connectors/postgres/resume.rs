@@ -277,7 +277,7 @@ async fn rewrite_with_the_same_type_is_reported_but_maintenance_is_not() {
     }
     fixture.start().await.unwrap();
     fixture.db.execute("ALTER TABLE t ALTER d TYPE int USING d + 1; ALTER TABLE p ALTER n TYPE int USING n + 1").await;
-    testkit::eventually("all are reported", async || reported(&fixture).len() >= 3).await;
+    testkit::wait_until("all are reported", async || reported(&fixture).len(), |it| *it >= 3).await;
     assert_eq!(reported(&fixture), ["public.p.n (DDL)", "public.p1.n (DDL)", "public.t.d (DDL)"]);
     // The stored offset is from before the rewrite.
     fixture.start().await.unwrap();

@@ -28,7 +28,7 @@ async fn survives_kills(seed: u64, protocol: GroupProtocol) {
         let processed = || instances.iter().map(|streams| streams.metrics().processed).sum::<u64>();
         let before = processed();
         app.produce_lines(lines).await;
-        eventually("the instances are processing", async || processed() > before).await;
+        wait_until("the instances are processing", async || processed(), |it| *it > before).await;
         tokio::time::sleep(Duration::from_millis(random.next_u64() % 60)).await;
         let index = random.next_u64() as usize % 2;
         if round == broker_round {
@@ -92,7 +92,7 @@ async fn stores_are_kept_after_a_crash_and_rebuilt_after_corruption() {
     let run = async |lines: &[String], new: usize| {
         let streams = Streams::start(app.word_count("counts".into()), app.config("a").exactly_once()).await.unwrap();
         app.produce_lines(&lines[lines.len() - new..]).await;
-        eventually("the store has the counts", async || stored(&streams) == Some(totals(lines))).await;
+        eventually_eq("the store has the counts", async || stored(&streams), Some(totals(lines))).await;
         streams.abort().await;
         streams.metrics().restored
     };
@@ -117,8 +117,8 @@ async fn corruption_that_a_query_finds_rebuilds_the_store() {
         files(app.directory.path().to_owned()).into_iter().filter(is_table).collect::<Vec<_>>()
     };
     let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
-    eventually("the store has the counts", async || stored(&streams) == Some(totals(&lines))).await;
-    eventually("a table is written", async || !tables().is_empty()).await;
+    eventually_eq("the store has the counts", async || stored(&streams), Some(totals(&lines))).await;
+    wait_until("a table is written", async || tables(), |it| !it.is_empty()).await;
     streams.close().await.unwrap();
 
     // The middle of a table holds data blocks, which are not read when the database opens.
@@ -129,7 +129,7 @@ async fn corruption_that_a_query_finds_rebuilds_the_store() {
         std::fs::write(path, bytes).unwrap();
     }
     let streams = Streams::start(app.word_count("counts".into()), config).await.unwrap();
-    eventually("the store has the counts again", async || stored(&streams) == Some(totals(&lines))).await;
+    eventually_eq("the store has the counts again", async || stored(&streams), Some(totals(&lines))).await;
     streams.close().await.unwrap();
     assert!(streams.metrics().restored >= lines.len() as u64);
 }

@@ -11,9 +11,13 @@ async fn counts_words_and_restarts(app: App, protocol: GroupProtocol) {
     config.purge_interval = Duration::from_millis(50);
     let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
     app.expect_totals(&lines[..100]).await;
-    eventually("the store has the counts", async || stored(&streams) == Some(totals(&lines[..100]))).await;
-    eventually("the repartition topic is purged", async || app.read("counts-repartition", |_| true).await.is_empty())
-        .await;
+    eventually_eq("the store has the counts", async || stored(&streams), Some(totals(&lines[..100]))).await;
+    wait_until(
+        "the repartition topic is purged",
+        async || app.read("counts-repartition", |_| true).await,
+        |it| it.is_empty(),
+    )
+    .await;
     streams.close().await.unwrap();
     assert_eq!((streams.state(), stored(&streams)), (State::Stopped, None));
     assert!(streams.metrics().to_string().contains("vltava_streams_processed_records_total 400\n"));
@@ -81,7 +85,7 @@ async fn scales_out_and_fails_over(protocol: GroupProtocol) {
 
     let restored = b.metrics().restored;
     drop(a);
-    eventually("the other instance has all tasks", async || tasks(&b, TaskState::Running) == 8).await;
+    eventually_eq("the other instance has all tasks", async || tasks(&b, TaskState::Running), 8).await;
     assert_eq!(stored(&b), Some(expected));
     let replayed = b.metrics().restored - restored;
     assert!(replayed < 40, "the standbys were promoted, but {replayed} records were replayed");
@@ -130,7 +134,7 @@ async fn a_task_reads_a_partition_that_is_added_to_its_smaller_input() {
     let mut config = app.config("a");
     config.consumer.client.metadata_max_age = Duration::from_millis(100);
     let streams = Streams::start(topology, config).await.unwrap();
-    eventually("the tasks run", async || tasks(&streams, TaskState::Running) == 2).await;
+    eventually_eq("the tasks run", async || tasks(&streams, TaskState::Running), 2).await;
     let grown = [(app.topic("narrow"), vltava_client::NewPartitions { total: 2, assignments: None })];
     app.admin().create_partitions(grown.into(), Execution::Apply).await.into_values().for_each(Result::unwrap);
     let keys: Vec<String> = (0..20).map(|key| key.to_string()).collect();

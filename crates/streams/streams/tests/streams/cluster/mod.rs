@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use testkit::{DEADLINE, TestBroker, TestCluster, eventually, in_time};
+use testkit::{DEADLINE, TestBroker, TestCluster, eventually, eventually_eq, in_time, wait_until};
 use vltava_client::{
     Admin, AdminConfig, AdminError, Consumer, ConsumerConfig, ConsumerRecord, ErrorCode, Execution, IsolationLevel,
     NewTopic, OffsetReset, Producer, ProducerConfig, ProducerRecord, TopicPartition,

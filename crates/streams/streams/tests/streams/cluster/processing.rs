@@ -43,7 +43,7 @@ async fn joins_see_tables_in_timestamp_order_and_global_tables_loaded() {
 
     app.produce("units", &[("l", b"liter", 1001)]).await;
     let units = streams.stores().key_value::<String, String>("unit-rows").unwrap();
-    eventually("the global table is updated", async || units.get(&"l".into()).unwrap().unwrap() == "liter").await;
+    eventually_eq("the global table is updated", async || units.get(&"l".into()).unwrap().unwrap(), "liter").await;
     assert!(streams.locate("unit-rows", &"l".to_owned(), Str).unwrap().is_local);
     streams.close().await.unwrap();
 }
@@ -57,7 +57,7 @@ async fn full_memory_commits_before_the_interval() {
     let streams = Streams::start(app.word_count("counts".into()), config).await.unwrap();
     let lines = lines(4, 50);
     app.produce_lines(&lines).await;
-    eventually("the counts are committed", async || stored(&streams) == Some(totals(&lines))).await;
+    eventually_eq("the counts are committed", async || stored(&streams), Some(totals(&lines))).await;
     streams.close().await.unwrap();
 }
 
@@ -152,7 +152,7 @@ async fn offset_reset_applies_once_and_only_to_source_topics() {
         let mut config = app.config("a");
         config.consumer.offset_reset = reset;
         let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
-        eventually("the tasks run", async || tasks(&streams, TaskState::Running) == 2).await;
+        eventually_eq("the tasks run", async || tasks(&streams, TaskState::Running), 2).await;
         streams.close().await.unwrap();
 
         app.produce_lines(&["new"]).await;

@@ -34,7 +34,7 @@ impl App {
     async fn count(&self, config: StreamsConfig, words: &str) {
         let streams = self.start(COUNT, config).await.unwrap();
         tokio::select! {
-            () = eventually(words, async || stored(&streams) == Some(totals(&[words]))) => {}
+            () = eventually_eq(words, async || stored(&streams), Some(totals(&[words]))) => {}
             result = streams.stopped() => panic!("the instance has stopped: {result:?}"),
         }
         streams.close().await.unwrap();

@@ -39,7 +39,7 @@ impl App {
 
 async fn expect(streams: &Streams, words: &str) {
     tokio::select! {
-        () = eventually(words, async || stored(streams) == Some(totals(&[words]))) => {}
+        () = eventually_eq(words, async || stored(streams), Some(totals(&[words]))) => {}
         result = streams.stopped() => panic!("the instance has stopped: {result:?}"),
     }
 }
