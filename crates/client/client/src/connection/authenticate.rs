@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::Instant;
 use types::ErrorCode;
 use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
 use wire::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -61,6 +62,7 @@ pub(super) async fn authenticate(
     let mut token = exchange.first.clone();
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: token, ..SaslAuthenticateRequest::default() };
+        let sent = Instant::now();
         let answer = asker.ask(version, &request).await?;
         let code = ErrorCode::from_code(answer.error_code);
         if !code.is_none() {
@@ -71,7 +73,9 @@ pub(super) async fn authenticate(
             Some(next) => token = next,
             None => {
                 let lifetime = u64::try_from(answer.session_lifetime_ms).unwrap_or(0);
-                return Ok((lifetime > 0).then(|| Duration::from_millis(lifetime)));
+                // The server's session may have begun as soon as the request was sent.
+                let remaining = Duration::from_millis(lifetime).saturating_sub(sent.elapsed());
+                return Ok((lifetime > 0).then_some(remaining));
             }
         }
     }

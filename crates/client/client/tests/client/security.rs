@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use testkit::{Authority, TestBroker};
+use testkit::{Authority, Socket, TestBroker};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use vltava_client::{Admin, AdminConfig, AdminError, ConnectFailure, RequestError};
 
 /// A call then fails when the server closes its connection, instead of retrying until its timeout.
@@ -144,6 +145,46 @@ async fn a_client_outlives_its_sessions() {
     while tokio::time::Instant::now() < end {
         admin.describe_cluster(false).await.expect("a new session in time");
     }
+}
+
+/// Forwards a connection, and delays each response.
+async fn delay_responses(client: Socket, server: Socket, delay: Duration) -> std::io::Result<()> {
+    let (mut requests, mut to_client) = tokio::io::split(client);
+    let (mut responses, mut to_server) = tokio::io::split(server);
+    tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await });
+
+    let mut buffer = [0; 4096];
+    while let Ok(length @ 1..) = responses.read(&mut buffer).await {
+        tokio::time::sleep(delay).await;
+        to_client.write_all(&buffer[..length]).await?;
+    }
+    to_client.shutdown().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_reauthenticates_in_time_when_responses_are_slow() {
+    testkit::simulate();
+    let mut listener = testkit::Listener::bind().await;
+    let slow = listener.address().to_string();
+    let advertised = format!("SASL_PLAINTEXT://{slow},PLAINTEXT://127.0.0.1:0");
+    let set = [("connections.max.reauth.ms", "4000"), ("advertised.listeners", &advertised)];
+    let broker = TestBroker::secured_with(&set).await;
+    let target = broker.sasl_address();
+    tokio::spawn(async move {
+        while let Ok(client) = listener.accept().await {
+            let server = testkit::connect(target).await.expect("a connection");
+            // Counted from the response, 85 % of the session would end after the third request, which is too late.
+            tokio::spawn(delay_responses(client, server, Duration::from_millis(1_400)));
+        }
+    });
+
+    let login = login("admin", "admin-secret");
+    let set = [("bootstrap.servers", slow.as_str()), ("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &login)];
+    let admin = admin(&broker, "SASL_PLAINTEXT", &set);
+    for _ in 0..10 {
+        admin.describe_cluster(false).await.expect("a response");
+    }
+    assert_eq!(broker.metric("kafka_server_socket_server_metrics_expired_connections_killed_count"), Some(0.0));
 }
 
 #[test]
