@@ -342,9 +342,11 @@ impl Consume {
 
 /// Fails if the group has no coordinator within the timeout. A consumer would wait for one forever.
 async fn find_coordinator(consumer: &Consumer, group: &str) -> Result<(), Failure> {
-    let Err(AdminError::TimedOut { after, last, .. }) = consumer.admin().list_group_offsets(group, Some(&[])).await
-    else {
-        return Ok(());
+    let (after, last) = match consumer.admin().list_group_offsets(group, Some(&[])).await {
+        Err(AdminError::TimedOut { after, last, .. }) => (after, last),
+        // No broker has returned metadata before the timeout.
+        Err(AdminError::Request(error)) if error.is_retriable() => return Err(AdminError::Request(error).into()),
+        _ => return Ok(()),
     };
     let advice = match last.as_ref().and_then(|error| error.code()) {
         Some(ErrorCode::CoordinatorNotAvailable) => {

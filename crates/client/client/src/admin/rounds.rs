@@ -189,14 +189,18 @@ impl Admin {
             let mut failed = Vec::new();
             let mut pending: Vec<usize> = (0..count).collect();
             let mut rounds = 0;
+            let mut retried = Vec::new();
             while !pending.is_empty() {
                 let places = self.places(&targets, &pending, rounds, deadline).await;
-                let (groups, lost) = group(pending, places, call.keys_per_request);
+                let (groups, mut lost) = group(pending, places, call.keys_per_request);
+                if Instant::now() >= deadline {
+                    restore_causes(&mut lost, &retried);
+                }
                 let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Trouble>> {
                     Box::pin(self.attempt(call, broker, keys, deadline, exchange))
                 });
                 let troubles = together(attempts.collect()).await;
-                let mut retried = Vec::new();
+                retried.clear();
                 for (key, trouble) in lost.into_iter().chain(troubles.into_iter().flatten()) {
                     match trouble {
                         Trouble::Lasting(error) => failed.push((key, error)),
@@ -210,7 +214,7 @@ impl Admin {
                     failed.extend(retried.into_iter().map(|(key, last)| (key, self.timed_out(call.name, last))));
                     break;
                 }
-                pending = sorted(retried.into_iter().map(|(key, _)| key).collect());
+                pending = sorted(retried.iter().map(|(key, _)| *key).collect());
                 if !pending.is_empty() {
                     tokio::time::sleep_until(next).await;
                 }
@@ -366,6 +370,20 @@ impl Admin {
         match rounds {
             0 => self.cluster().known_metadata(deadline).await,
             _ => self.cluster().fresh_metadata(deadline).await,
+        }
+    }
+}
+
+/// A lookup that the deadline cuts short says nothing about why the call has failed, so the broker's rejection in the
+/// previous round takes its place.
+fn restore_causes(lost: &mut [(usize, Trouble)], previous: &[(usize, AdminError)]) {
+    let causes: BTreeMap<usize, &AdminError> = previous.iter().map(|(key, cause)| (*key, cause)).collect();
+    for (key, trouble) in lost {
+        let (Trouble::Passing(error) | Trouble::Lasting(error)) = &*trouble;
+        if error.code() == Some(ErrorCode::RequestTimedOut)
+            && let Some(cause @ AdminError::Refused { .. }) = causes.get(key).copied()
+        {
+            *trouble = Trouble::Passing(cause.clone());
         }
     }
 }

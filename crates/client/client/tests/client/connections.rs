@@ -118,3 +118,26 @@ async fn closed_ports_are_reported_before_the_timeout_of_the_call() {
     config.client.bootstrap_connect_timeout = Duration::from_millis(1);
     assert_eq!(reason(&failure(config).await), &ConnectFailure::Refused);
 }
+
+#[tokio::test(start_paused = true)]
+async fn timeout_keeps_its_cause_when_the_last_lookup_is_cut_short() {
+    testkit::simulate();
+    let network = testkit::Proxy::start().await;
+    let address = network.address().to_string();
+    let advertised = format!("PLAINTEXT://{address}");
+    let set = [("offsets.topic.replication.factor", "3"), ("advertised.listeners", &advertised)];
+    let broker = TestBroker::in_memory_with(&set).await;
+    network.pass_to(broker.address());
+
+    for pause_at_ms in (7_000..10_000).step_by(250) {
+        let admin = Admin::new(AdminConfig::new(address.as_str())).expect("valid").within(Duration::from_secs(10));
+        let (listed, ()) = tokio::join!(admin.list_group_offsets("g", None), async {
+            tokio::time::sleep(Duration::from_millis(pause_at_ms)).await;
+            network.pause();
+        });
+        network.resume();
+
+        let Err(AdminError::TimedOut { last: Some(last), .. }) = listed else { panic!("{pause_at_ms}: {listed:?}") };
+        assert_eq!(last.code(), Some(types::ErrorCode::CoordinatorNotAvailable), "{pause_at_ms}: {last}");
+    }
+}
