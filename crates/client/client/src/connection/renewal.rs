@@ -26,6 +26,8 @@ use crate::config::{ClientConfig, Login};
 
 /// The part of a session's lifetime after which it is renewed.
 const USED_LIFETIME: f64 = 0.85;
+/// Brokers reject a re-authentication that follows the previous one sooner.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What renews the session of a connection.
 pub(super) struct Renewal {
@@ -137,7 +139,12 @@ impl Renewal {
         let (login, versions) = (self.login.clone(), self.versions.clone());
         let address = self.address.clone();
         let mut asker = Asker { client_id: self.client_id.clone(), timeout: self.timeout, requests: sender };
+        // A token that was about to expire gets a shorter session than this. Its connection may hold a share session.
+        let earliest = self.is_lazy.then(|| self.since + MIN_INTERVAL);
         let exchange = Box::pin(async move {
+            if let Some(earliest) = earliest {
+                tokio::time::sleep_until(earliest).await;
+            }
             let exchange = login.begin(&address).await?;
             authenticate(&mut asker, &versions, exchange).await
         });

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use testkit::{Authority, Socket, TestBroker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use vltava_client::{Admin, AdminConfig, AdminError, ConnectFailure, RequestError};
+use vltava_client::{Admin, AdminConfig, AdminError, ConnectFailure, RequestError, Secret};
 
 /// A call then fails when the server closes its connection, instead of retrying until its timeout.
 const FAIL_FAST: (&str, &str) = ("bootstrap.connect.timeout.ms", "1");
 
+const EXPIRED: &str = "kafka_server_socket_server_metrics_expired_connections_killed_count";
 const LISTENERS: &str = "SSL://127.0.0.1:0,SASL_SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"admin-secret\" user_alice=\"alice-secret\";";
 
@@ -184,7 +185,30 @@ async fn client_reauthenticates_in_time_when_responses_are_slow() {
     for _ in 0..10 {
         admin.describe_cluster(false).await.expect("a response");
     }
-    assert_eq!(broker.metric("kafka_server_socket_server_metrics_expired_connections_killed_count"), Some(0.0));
+    assert_eq!(broker.metric(EXPIRED), Some(0.0));
+}
+
+/// A token that is about to expire gets such a session.
+#[tokio::test(start_paused = true)]
+async fn awaited_secret_keeps_its_connection_after_a_session_of_under_a_second() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[("connections.max.reauth.ms", "500")]).await;
+    let pairs = [
+        ("bootstrap.servers", &*broker.sasl_address().to_string()),
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "admin"),
+        ("sasl.password", "admin-secret"),
+    ];
+    let (mut config, _) = AdminConfig::from_properties(pairs).expect("valid");
+    config.client.sasl_password = config.client.sasl_password.map(Secret::awaiting_renewal);
+    let admin = Admin::new(config).expect("valid");
+
+    for _ in 0..3 {
+        admin.describe_cluster(false).await.expect("a response");
+        tokio::time::sleep(Duration::from_millis(600)).await;
+    }
+    assert_eq!(broker.metric(EXPIRED), Some(0.0));
 }
 
 #[test]
