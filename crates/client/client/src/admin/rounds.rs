@@ -281,7 +281,12 @@ impl Admin {
                 };
                 vec![place; keys.len()]
             }
-            Targets::Node(nodes) => self.at_nodes(&select(nodes, keys), deadline).await,
+            Targets::Node(nodes) => {
+                if rounds == 0 && nodes.iter().flatten().any(|id| !metadata.nodes.contains_key(id)) {
+                    self.discover_nodes(deadline).await;
+                }
+                self.at_nodes(&select(nodes, keys), deadline).await
+            }
             Targets::Coordinator(kind, names) => {
                 if rounds == 0 {
                     cluster.prefetch_coordinators(*kind, names, deadline).await;
@@ -305,6 +310,14 @@ impl Admin {
         }
     }
 
+    /// Refreshes the cached metadata, which lacks the nodes that have started since. The requests to the known nodes do
+    /// not depend on it, so they keep half of the time, and an error is ignored.
+    async fn discover_nodes(&self, deadline: Instant) {
+        let now = Instant::now();
+        let halfway = now + deadline.saturating_duration_since(now) / 2;
+        let _ = self.cluster().fresh_metadata(halfway).await;
+    }
+
     /// The keys without a node all go to the same broker.
     async fn at_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Place> {
         let any = if nodes.contains(&None) { Some(self.any_node(deadline).await) } else { None };
@@ -312,7 +325,7 @@ impl Admin {
     }
 
     fn at_node(&self, node: i32) -> Place {
-        // The metadata is fresh enough: a node that it does not name will not come into being.
+        // A node that fresh metadata lacks is down or does not exist, so the call does not wait for it.
         self.cluster().broker(node, Purpose::Data).map_err(|error| Trouble::Lasting(error.into()))
     }
 

@@ -30,7 +30,7 @@ pub(super) trait Ask {
     ) -> impl Future<Output = Result<R::Response, ConnectFailure>> + Send;
 }
 
-/// Shows the server who this is. How long the session lasts, where it does not last for good (KIP-368).
+/// Authenticates the connection. If the session expires (KIP-368), returns its remaining time, which may be zero.
 pub(super) async fn authenticate(
     asker: &mut impl Ask,
     versions: &Versions,

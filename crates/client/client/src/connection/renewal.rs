@@ -139,7 +139,8 @@ impl Renewal {
         let (login, versions) = (self.login.clone(), self.versions.clone());
         let address = self.address.clone();
         let mut asker = Asker { client_id: self.client_id.clone(), timeout: self.timeout, requests: sender };
-        // A token that was about to expire gets a shorter session than this. Its connection may hold a share session.
+        // A token that was about to expire gets a session shorter than `MIN_INTERVAL`. A new connection would lose the
+        // share session, so the renewal waits.
         let earliest = self.is_lazy.then(|| self.since + MIN_INTERVAL);
         let exchange = Box::pin(async move {
             if let Some(earliest) = earliest {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testkit::TestBroker;
+use testkit::{TestBroker, TestCluster};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig, ConnectFailure, RequestError};
 
@@ -140,4 +140,19 @@ async fn timeout_keeps_its_cause_when_the_last_lookup_is_cut_short() {
         let Err(AdminError::TimedOut { last: Some(last), .. }) = listed else { panic!("{pause_at_ms}: {listed:?}") };
         assert_eq!(last.code(), Some(types::ErrorCode::CoordinatorNotAvailable), "{pause_at_ms}: {last}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn admin_reaches_a_broker_that_started_after_its_last_metadata() {
+    testkit::simulate();
+    let mut cluster = TestCluster::separate(1, 2).start().await;
+    cluster.stop(2).await;
+    cluster.await_metadata().await;
+    let admin = Admin::new(AdminConfig::new(cluster.address(1).to_string().as_str())).expect("valid");
+    let describe = async || admin.describe_log_dirs([2]).await.remove(&2).expect("each broker has a result");
+    assert_eq!(describe().await.err(), Some(AdminError::Request(RequestError::UnknownNode(2))));
+
+    cluster.start(&[2]).await;
+
+    assert_eq!(describe().await.map(|directories| directories.len()), Ok(1));
 }
