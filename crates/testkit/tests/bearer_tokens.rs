@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use security::jwt::unsecured_token;
 use security::sasl::{BEARER_NOTED, bearer_token};
-use testkit::{Client, IdentityProvider, SigningKey, TestBroker, eventually, wait_until};
+use testkit::{Client, IdentityProvider, SigningKey, TestBroker, wait_until};
 use types::ErrorCode;
 use wire::{MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 
@@ -203,17 +203,17 @@ async fn node_is_unhealthy_while_a_listener_has_no_keys() {
     let set = [("vltava.metrics.listener", "127.0.0.1:0"), ("sasl.oauthbearer.jwks.endpoint.refresh.ms", "100")];
     let broker = provider.broker(&set).await;
     let address = broker.server().metrics_address().expect("a metrics listener");
-    let health_is = async |status: &str| {
+    let health = async || {
         let mut stream = tokio::net::TcpStream::connect(address).await.expect("a connection");
         stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.expect("a request");
         let mut response = String::new();
         stream.read_to_string(&mut response).await.expect("a response");
-        response.starts_with(&format!("HTTP/1.0 {status}"))
+        response
     };
-    assert!(health_is("503").await);
+    assert!(health().await.starts_with("HTTP/1.0 503"));
     provider.answer_instead(None);
-    eventually("the keys are loaded", async || health_is("200").await).await;
+    wait_until("the keys are loaded", &health, |it| it.starts_with("HTTP/1.0 200")).await;
     provider.answer_instead(Some(r#"{"keys":[]}"#));
-    eventually("the keys are withdrawn", async || health_is("503").await).await;
+    wait_until("the keys are withdrawn", &health, |it| it.starts_with("HTTP/1.0 503")).await;
     is_undecided(&broker, &provider.token("alice")).await;
 }

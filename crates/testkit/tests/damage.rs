@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use runtime::{Disk, Fault, Open, SimulatedDisk};
-use testkit::{Client, TestBroker, eventually, produce_request, values_of};
+use testkit::{Client, TestBroker, eventually_eq, produce_request, values_of};
 use types::{ErrorCode, Uuid};
 use wire::create_topics_request::Topic as NewTopic;
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
@@ -136,7 +136,7 @@ async fn commit_that_finds_no_room_does_not_keep_the_group_from_anything_else() 
     assert!(commit(&mut client, 2).await.is_retriable());
     assert_eq!(committed(&mut client).await, Ok(1));
     simulated.set_full(false);
-    eventually("there is room again", async || commit(&mut client, 3).await.is_none()).await;
+    eventually_eq("there is room again", async || commit(&mut client, 3).await, ErrorCode::None).await;
     assert_eq!(committed(&mut client).await, Ok(3));
 }
 
@@ -170,7 +170,7 @@ async fn groups_are_there_again_when_their_log_has_been_set_right() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     turn_over();
-    eventually("the group takes offsets again", async || commit(&mut client, 4).await.is_none()).await;
+    eventually_eq("the group takes offsets again", async || commit(&mut client, 4).await, ErrorCode::None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

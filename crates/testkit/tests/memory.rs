@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use batch::{BatchBuilder, Codec, Compression};
-use testkit::{Client, TestBroker, committed_values, eventually, eventually_eq, produce_request};
+use testkit::{Client, TestBroker, committed_values, eventually_eq, produce_request, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -68,7 +68,8 @@ async fn large_indexes_leave_memory_without_a_roll() {
     let batches = (0..BATCHES).map(|_| with_record(BatchBuilder::new(0), b"v"));
     assert_eq!(write(&mut client, batches).await.0, ErrorCode::None);
     let segments = || broker.metric("kafka_log_log_numlogsegments{topic=\"t\",partition=\"0\"}");
-    eventually("they are evicted", async || segments() == Some(1.0) && used(&broker, "indexes") < 1_048_576.0).await;
+    let usage = async || (segments(), used(&broker, "indexes"));
+    wait_until("they are evicted", usage, |(count, bytes)| *count == Some(1.0) && *bytes < 1_048_576.0).await;
     assert_eq!(committed_values(&mut client, "t", 0).await.len(), BATCHES);
 }
 

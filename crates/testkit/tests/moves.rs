@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use runtime::Disk;
-use testkit::{Client, TestBroker, committed_values, eventually, eventually_eq, produce_request, wait_until};
+use testkit::{Client, TestBroker, committed_values, eventually_eq, produce_request, wait_until};
 use types::ErrorCode;
 use wire::alter_replica_log_dirs_request::{Dir, Topic as Moved};
 use wire::create_topics_request::Topic as NewTopic;
@@ -56,6 +56,10 @@ async fn places(client: &mut Client) -> (Vec<String>, Vec<String>) {
 
 async fn is_in(client: &mut Client, directory: &str) -> bool {
     places(client).await == (vec![directory.to_owned()], Vec::new())
+}
+
+async fn await_move(client: &mut Client, directory: &str) {
+    eventually_eq("the move ends", async || places(client).await, (vec![directory.to_owned()], Vec::new())).await;
 }
 
 fn value(number: usize) -> String {
@@ -117,7 +121,7 @@ async fn producers_and_consumers_do_not_notice_that_their_partition_moves() {
     for round in 0..6 {
         let target = if is_in(&mut client, "/a").await { "/b" } else { "/a" };
         assert_eq!(move_to(&mut client, target).await, ErrorCode::None);
-        eventually("the replica moves", async || is_in(&mut client, target).await).await;
+        await_move(&mut client, target).await;
         let read = committed_values(&mut client, TOPIC, 0).await;
         assert!(!read.is_empty(), "round {round}");
     }
@@ -150,7 +154,7 @@ async fn move_under_way_is_told_replaced_and_begun_anew_after_a_restart() {
     assert_eq!(places(&mut client).await, (vec![here.clone()], vec![there.to_owned()]));
     // The present directory ends the move, and nothing is left of it.
     assert_eq!(move_to(&mut client, &here).await, ErrorCode::None);
-    eventually("the move ends", async || is_in(&mut client, &here).await).await;
+    await_move(&mut client, &here).await;
     wait_until("the copy is gone", async || directories(&disk, there), |it| it.is_empty()).await;
     assert_eq!(move_to(&mut client, there).await, ErrorCode::None);
     wait_until("the copy has begun", async || directories(&disk, there), |it| !it.is_empty()).await;
@@ -162,7 +166,7 @@ async fn move_under_way_is_told_replaced_and_begun_anew_after_a_restart() {
     // The copy that waits under the old limit would wait long.
     assert_eq!(move_to(&mut client, &here).await, ErrorCode::None);
     assert_eq!(move_to(&mut client, there).await, ErrorCode::None);
-    eventually("the replica moves", async || is_in(&mut client, there).await).await;
+    await_move(&mut client, there).await;
     check(&mut client, 150).await;
     assert_eq!(directories(&disk, there), [format!("{TOPIC}-0")]);
 }
@@ -254,7 +258,7 @@ async fn kill_in_the_middle_of_a_move_loses_nothing() {
         check(&mut after, found).await;
         wait_until("the move ends there, too", async || places(&mut after).await.1, |it| it.is_empty()).await;
         again.stop().await;
-        eventually("the move ends", async || is_in(&mut client, there).await).await;
+        await_move(&mut client, there).await;
         check(&mut client, 60 + round).await;
         let request = DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 60_000, ..Default::default() };
         assert_eq!(client.ask(4, &request).await.responses[0].error_code, 0);

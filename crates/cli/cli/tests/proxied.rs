@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use testkit::{BrokerProcess, Client, committed_values, eventually, free_port, produce_request, skipped, wait_until};
+use testkit::{BrokerProcess, Client, committed_values, free_port, produce_request, skipped, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::NodeId;
 use vltava_client::{Admin, AdminConfig, ErrorCode, Execution, NewTopic, TopicPartition};
@@ -118,8 +118,11 @@ impl Cluster {
             let mut response = String::new();
             stream.read_to_string(&mut response).await.map(|_| response)
         };
-        eventually(&format!("/ready of node {id} has {text}"), async || get().await.is_ok_and(|it| it.contains(text)))
-            .await;
+        wait_until(&format!("/ready of node {id} has {text}"), get, |it| {
+            it.as_ref().is_ok_and(|response| response.contains(text))
+        })
+        .await
+        .expect("a response");
     }
 
     async fn client(&self, id: usize) -> Client {
@@ -174,18 +177,19 @@ impl Cluster {
 
     /// Waits until a node leads with an ISR of this size, and writes there. Returns the leader epoch.
     async fn write(&self, leader: usize, in_sync: usize, value: &str) -> i32 {
-        let (mut client, mut epoch) = (self.client(leader).await, None);
-        eventually(&format!("node {leader} leads an ISR of {in_sync}"), async || {
-            let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() }).await;
+        let mut client = self.client(leader).await;
+        let describe = async || client.ask(12, &MetadataRequest { topics: None, ..Default::default() }).await;
+        let epoch = |metadata: &wire::MetadataResponse| {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             let led = partitions.find(|it| it.leader_id == leader as NodeId && it.isr_nodes.len() == in_sync);
-            epoch = led.map(|it| it.leader_epoch);
-            epoch.is_some()
-        })
-        .await;
+            led.map(|it| it.leader_epoch)
+        };
+        let metadata =
+            wait_until(&format!("node {leader} leads an ISR of {in_sync}"), describe, |it| epoch(it).is_some()).await;
+
         let response = client.ask(9, &produce_request("t", 0, &[value])).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
-        epoch.expect("it leads")
+        epoch(&metadata).expect("it leads")
     }
 }
 

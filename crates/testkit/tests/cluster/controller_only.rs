@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use testkit::{Client, FIRST_CONTROLLER, eventually};
+use testkit::{Client, FIRST_CONTROLLER, wait_until};
 use wire::{ApiKey, ApiVersionsRequest, Probe, Sampler};
 
 use crate::cluster::logs;
@@ -54,9 +54,10 @@ async fn no_request_and_no_gauge_panics_on_a_controller() {
                     if seed == 0 { (probe.default)(version) } else { (probe.sample)(&mut Sampler::new(seed), version) };
                 let mut client = Client::connect(address).await;
                 client.send_raw(&frame(api, version, &body.expect("the request is encoded"))).await;
-                let wait = if seed == 0 || range.is_none() { testkit::DEADLINE } else { WAIT };
+                let must_end = seed == 0 || range.is_none();
+                let wait = if must_end { testkit::DEADLINE } else { WAIT };
                 let response = tokio::time::timeout(wait, client.receive_raw()).await;
-                if response.is_ok_and(|response| response.is_some() != range.is_some()) {
+                if response.map_or(must_end, |response| response.is_some() != range.is_some()) {
                     wrong.push(format!("{api} v{version}, seed {seed}, node {id}"));
                 }
             }
@@ -78,16 +79,16 @@ async fn controller_is_healthy_while_it_has_a_quorum() {
     let active = active_controller(&cluster).await;
     let survivor = if active == FIRST_CONTROLLER { active + 1 } else { FIRST_CONTROLLER };
     let address = cluster.server(survivor).metrics_address().expect("a metrics listener");
-    let health_is = async |status: &str| {
+    let health = async || {
         let mut stream = tokio::net::TcpStream::connect(address).await.expect("a connection");
         stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.expect("a request");
         let mut response = String::new();
         stream.read_to_string(&mut response).await.expect("a response");
-        response.starts_with(&format!("HTTP/1.0 {status}"))
+        response
     };
-    eventually("the controller is healthy", async || health_is("200").await).await;
+    wait_until("the controller is healthy", &health, |it| it.starts_with("HTTP/1.0 200")).await;
     for id in cluster.controllers().into_iter().filter(|&id| id != survivor) {
         cluster.kill(id).await;
     }
-    eventually("the controller is unhealthy", async || health_is("503").await).await;
+    wait_until("the controller is unhealthy", &health, |it| it.starts_with("HTTP/1.0 503")).await;
 }

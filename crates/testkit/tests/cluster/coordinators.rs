@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testkit::{Client, TestCluster, eventually, eventually_eq};
+use testkit::{Client, TestCluster, eventually, eventually_eq, wait_until};
 use types::NodeId;
 use vltava_client::{
     CommittedOffset, Consumer, ConsumerGroupMetadata, Execution, GroupProtocol, NewTopic, Producer, ProducerConfig,
@@ -20,13 +20,8 @@ const TOPICS: [(&str, [NodeId; 3]); 3] = [("on-1", [1, 2, 3]), ("on-2", [2, 3, 1
 async fn coordinator(cluster: &TestCluster, key_type: i8, key: &str) -> NodeId {
     let mut client = Client::connect(cluster.address(cluster.brokers()[0])).await;
     let request = FindCoordinatorRequest { key_type, key: key.into(), ..Default::default() };
-    let mut found = -1;
-    eventually("a running broker is the coordinator", async || {
-        found = client.ask(3, &request).await.node_id;
-        cluster.brokers().contains(&found)
-    })
-    .await;
-    found
+    let find = async || client.ask(3, &request).await;
+    wait_until("a running broker is the coordinator", find, |it| cluster.brokers().contains(&it.node_id)).await.node_id
 }
 
 async fn committed(cluster: &TestCluster, group: &str, topic: &str) -> Option<i64> {

@@ -67,9 +67,11 @@ async fn administer_through(cluster: &TestCluster, broker: NodeId) {
     assert_eq!(client.ask(3, &request).await.results[0].error_code, 0);
     assert_eq!(set_retention(&mut client, &name, "soon").await, ErrorCode::InvalidConfig);
     assert_eq!(set_retention(&mut client, &name, "1234567").await, ErrorCode::None);
-    eventually("another broker has the value", async || {
-        retention(&mut other, &name).await.as_deref() == Some("1234567")
-    })
+    eventually_eq(
+        "another broker has the value",
+        async || retention(&mut other, &name).await,
+        Some("1234567".to_owned()),
+    )
     .await;
     assert_eq!(partitions(&mut other, &name, false).await, 2);
 

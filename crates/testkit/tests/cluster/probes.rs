@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use testkit::{Authority, FIRST_CONTROLLER, eventually, free_port};
+use testkit::{Authority, FIRST_CONTROLLER, free_port, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cluster::support::*;
+
+const OK: &str = "HTTP/1.0 200";
 
 /// The whole response; empty if the port is closed.
 async fn get(port: u16, path: &str) -> String {
@@ -17,7 +19,7 @@ async fn get(port: u16, path: &str) -> String {
 }
 
 async fn is_ok(port: u16, path: &str) -> bool {
-    get(port, path).await.starts_with("HTTP/1.0 200")
+    get(port, path).await.starts_with(OK)
 }
 
 #[tokio::test]
@@ -36,7 +38,7 @@ async fn broker_is_ready_when_it_is_back_in_every_isr() {
     assert!(response.starts_with("HTTP/1.0 503") && response.ends_with("outside the ISR: 1\n"), "{response}");
 
     cluster.replication_proxy(1).resume();
-    eventually("the broker is ready", async || is_ok(port, "/ready").await).await;
+    wait_until("the broker is ready", async || get(port, "/ready").await, |it| it.starts_with(OK)).await;
     assert_eq!(stored(&cluster, 2, "t"), ["a"]);
 }
 
@@ -47,7 +49,7 @@ async fn only_broker_with_a_full_disk_names_the_cause_and_stays_in_service() {
     let _broker = testkit::TestBroker::on(disk.disk(), &[("vltava.metrics.listener", &listener)]).await;
     assert!(is_ok(port, "/health").await && is_ok(port, "/ready").await);
     disk.set_full(true);
-    eventually("the broker is unhealthy", async || !is_ok(port, "/health").await).await;
+    wait_until("the broker is unhealthy", async || get(port, "/health").await, |it| !it.starts_with(OK)).await;
     for (path, status) in [("/health", "HTTP/1.0 503"), ("/ready?in-sync", "HTTP/1.0 200")] {
         let response = get(port, path).await;
         assert!(response.starts_with(status) && response.contains("full-disk: a disk is full"), "{response}");
@@ -61,13 +63,13 @@ async fn controller_is_live_without_a_quorum_and_stays_ready_when_it_loses_one()
     let mut cluster =
         separate(3, 0).set_for(first, "vltava.metrics.listener", &format!("127.0.0.1:{port}")).format().await;
     cluster.begin_start(first);
-    eventually("the controller is live", async || is_ok(port, "/live").await).await;
+    wait_until("the controller is live", async || get(port, "/live").await, |it| it.starts_with(OK)).await;
     assert!(!is_ok(port, "/ready").await);
     cluster.start(&[second]).await;
     cluster.finish_start(first).await.expect("it starts");
-    eventually("the controller is ready", async || is_ok(port, "/ready").await).await;
+    wait_until("the controller is ready", async || get(port, "/ready").await, |it| it.starts_with(OK)).await;
     cluster.kill(second).await;
-    eventually("the controller is unhealthy", async || !is_ok(port, "/health").await).await;
+    wait_until("the controller is unhealthy", async || get(port, "/health").await, |it| !it.starts_with(OK)).await;
     assert!(is_ok(port, "/ready").await && is_ok(port, "/live").await);
 }
 

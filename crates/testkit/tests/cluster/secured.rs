@@ -1,9 +1,7 @@
 //! TLS, SASL and ACLs between nodes, and the principal of forwarded requests.
 
 use security::{Operation, PatternType, Permission, ResourceType};
-use testkit::{
-    Authority, Client, ClusterBuilder, FIRST_CONTROLLER, TestCluster, eventually, eventually_eq, produce_request,
-};
+use testkit::{Authority, Client, ClusterBuilder, FIRST_CONTROLLER, TestCluster, eventually_eq, produce_request};
 use types::ErrorCode;
 use vltava_client::{Acl, Admin, AdminConfig, Execution, Granted, NewTopic, ScramChange, ScramMechanism};
 use wire::{
@@ -176,7 +174,7 @@ async fn a_broker_joins_by_an_acl_and_replicates_with_scram() {
     let topic = NewTopic::assigned("t", [(0, vec![1, 2])].into());
     admin.create_topics([topic], Execution::Apply).await["t"].as_ref().expect("created");
     let (mut client, request) = (Client::login(cluster.address(1), "admin").await, produce_request("t", 0, &["a"]));
-    let is_written = async || client.ask(PRODUCE, &request).await.responses[0].partition_responses[0].error_code == 0;
-    eventually("the leader acknowledges", is_written).await;
+    let write = async || client.ask(PRODUCE, &request).await.responses[0].partition_responses[0].error_code;
+    eventually_eq("the leader acknowledges", write, 0).await;
     assert_eq!(stored(&cluster, 2, "t"), ["a"]);
 }

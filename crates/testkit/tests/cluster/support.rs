@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use batch::Batches;
-use testkit::{Client, ClusterBuilder, TestCluster, eventually, eventually_eq, produce_request, values_of, wait_until};
+use testkit::{Client, ClusterBuilder, TestCluster, eventually_eq, produce_request, values_of, wait_until};
 use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{
     Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, ElectionType, Execution, IsolationLevel, NewTopic,
@@ -118,15 +118,13 @@ pub(crate) async fn reassign(cluster: &TestCluster, topic: &str, replicas: &[Nod
 /// Sends one Produce request. Repeats it while the broker has not yet taken over the partition.
 pub(crate) async fn produce(cluster: &TestCluster, leader: NodeId, request: &ProduceRequest) -> ErrorCode {
     let mut client = Client::connect(cluster.address(leader)).await;
-    let mut code = ErrorCode::None;
-    eventually("the broker leads the partition", async || {
+    let send = async || {
         let response: PartitionResponse =
             client.ask(PRODUCE, request).await.responses[0].partition_responses[0].clone();
-        code = ErrorCode::from_code(response.error_code);
-        !matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition)
-    })
-    .await;
-    code
+        ErrorCode::from_code(response.error_code)
+    };
+    let leads = |code: &ErrorCode| !matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition);
+    wait_until("the broker leads the partition", send, leads).await
 }
 
 /// Writes with `acks=all`.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use security::{PatternType, Permission, ResourceType};
-use testkit::{Client, TestBroker, eventually, eventually_eq};
+use testkit::{Client, TestBroker, eventually_eq, wait_until};
 use types::{ErrorCode, Str, Uuid};
 use wire::create_topics_request::Topic as NewTopic;
 use wire::{
@@ -154,9 +154,9 @@ impl Stage {
             topics: vec![topic],
             ..OffsetCommitRequest::default()
         };
-        eventually("offsets are committed", async || {
-            let answer = self.admin.ask(8, &request).await;
-            answer.topics[0].partitions.iter().all(|partition| partition.error_code == 0)
+        let commit = async || self.admin.ask(8, &request).await;
+        wait_until("offsets are committed", commit, |it| {
+            it.topics[0].partitions.iter().all(|partition| partition.error_code == 0)
         })
         .await;
         let topic = add_partitions_to_txn_request::V3AndBelowTopic {
@@ -171,10 +171,9 @@ impl Stage {
             v3_and_below_topics: vec![topic],
             ..AddPartitionsToTxnRequest::default()
         };
-        eventually("the topic is part of the transaction", async || {
-            let answer = self.admin.ask(3, &request).await;
-            let partitions = answer.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
-            partitions.into_iter().all(|partition| partition.partition_error_code == 0)
+        let add = async || self.admin.ask(3, &request).await.results_by_topic_v3_and_below;
+        wait_until("the topic is part of the transaction", add, |topics| {
+            topics.iter().flat_map(|topic| &topic.results_by_partition).all(|it| it.partition_error_code == 0)
         })
         .await;
     }
@@ -182,10 +181,11 @@ impl Stage {
     async fn wait_for_topic(&mut self) {
         let topic = metadata_request::Topic { name: Some(self.things.topic.clone()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
-        eventually("the topic has leaders", async || {
-            let told = self.admin.ask(12, &request).await.topics.remove(0);
-            let has_leaders = told.partitions.iter().all(|partition| partition.error_code == 0);
-            told.error_code == 0 && told.topic_id == self.things.topic_id && has_leaders
+        let topic_id = self.things.topic_id;
+        let describe = async || self.admin.ask(12, &request).await.topics.remove(0);
+        wait_until("the topic has leaders", describe, |topic| {
+            let has_leaders = topic.partitions.iter().all(|partition| partition.error_code == 0);
+            topic.error_code == 0 && topic.topic_id == topic_id && has_leaders
         })
         .await;
     }

@@ -126,9 +126,8 @@ async fn the_readme_kills_a_leader_and_reads_everything_back() {
     let second = directory.join("second-terminal");
     std::fs::create_dir(&second).expect("a directory");
     let restarted = Node::start(&second, &[&format!("../{file}")]);
-    let is_in_sync =
-        async || !ask(port + 1, &["topics", "describe", "numbers", "--under-replicated"], "").contains("2,3,1");
-    eventually("the restarted node is in the ISR", is_in_sync).await;
+    let under_replicated = async || ask(port + 1, &["topics", "describe", "numbers", "--under-replicated"], "");
+    wait_until("the restarted node is in the ISR", under_replicated, |text| !text.contains("2,3,1")).await;
     restarted.stop("-TERM");
     assert!(cluster.stop("-INT"), "{}", log_of(directory));
     assert!(!(port..port + 3).any(is_listening));

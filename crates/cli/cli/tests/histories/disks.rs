@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use batch::BatchBuilder;
 use runtime::{Disk, Random};
-use testkit::{BrokerProcess, eventually, wait_until};
+use testkit::{BrokerProcess, eventually, eventually_eq, wait_until};
 use tokio::time::{sleep, timeout};
 use wire::{CreateTopicsRequest, ProduceRequest, create_topics_request, produce_request};
 
@@ -168,13 +168,9 @@ impl Nodes {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 2_000, ..Default::default() };
-        eventually("the compacted topic exists", async || {
-            let response = self.request(0, 5, &request).await;
-            response.is_some_and(|it| {
-                types::ErrorCode::from_code(it.topics[0].error_code) == types::ErrorCode::TopicAlreadyExists
-            })
-        })
-        .await;
+        let create =
+            async || self.request(0, 5, &request).await.map(|it| types::ErrorCode::from_code(it.topics[0].error_code));
+        eventually_eq("the compacted topic exists", create, Some(types::ErrorCode::TopicAlreadyExists)).await;
     }
 
     async fn put(&self, key: &[u8], value: Option<&[u8]>) {
@@ -186,12 +182,11 @@ impl Nodes {
         let topic_data = vec![produce_request::TopicData { name: TABLE.into(), partition_data, ..Default::default() }];
         let request = ProduceRequest { acks: -1, timeout_ms: 1_500, topic_data, ..Default::default() };
         let mut node = 0;
-        eventually("a record is acknowledged", async || {
+        let write = async || {
             node = (node + 1) % NODES;
-            let response = self.request(node, 11, &request).await;
-            response.is_some_and(|it| it.responses[0].partition_responses[0].error_code == 0)
-        })
-        .await;
+            self.request(node, 11, &request).await.map(|it| it.responses[0].partition_responses[0].error_code)
+        };
+        eventually_eq("a record is acknowledged", write, Some(0)).await;
     }
 
     /// A replica that has missed the tombstone keeps the value forever.

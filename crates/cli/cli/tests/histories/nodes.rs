@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use batch::Batches;
-use testkit::{BrokerProcess, Client, Network, SmallDisk, eventually, stall_allowance_ms};
+use testkit::{BrokerProcess, Client, Network, SmallDisk, eventually, eventually_eq, stall_allowance_ms};
 use wire::{DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, Request, describe_quorum_request};
 
 use crate::histories::clients::COPIERS;
@@ -112,13 +112,10 @@ impl Nodes {
 
     /// Waits until every node reports that all brokers are unfenced and all ISRs are complete.
     pub async fn wait_until_recovered(&self) {
-        let is_complete = |metadata: wire::MetadataResponse| {
-            let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-            metadata.brokers.len() == NODES && partitions.all(|it| it.leader_id > 0 && it.isr_nodes.len() == NODES)
-        };
         for node in 0..NODES {
             let what = format!("node {} reports complete ISRs (logs in {})", node + 1, self.logs.display());
-            eventually(&what, async || self.metadata(node).await.is_some_and(is_complete)).await;
+            let problems = async || self.metadata(node).await.as_ref().map(not_recovered);
+            eventually_eq(&what, problems, Some(Vec::new())).await;
         }
     }
 
@@ -193,6 +190,19 @@ impl Nodes {
         }
         found
     }
+}
+
+/// Describes each fenced broker, and each partition without a leader or with an incomplete ISR.
+fn not_recovered(metadata: &wire::MetadataResponse) -> Vec<String> {
+    let fenced = (1..=NODES as i32).filter(|&id| metadata.brokers.iter().all(|it| it.node_id != id));
+    let mut problems: Vec<String> = fenced.map(|id| format!("broker {id} is fenced")).collect();
+    for topic in &metadata.topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        for it in topic.partitions.iter().filter(|it| it.leader_id <= 0 || it.isr_nodes.len() != NODES) {
+            problems.push(format!("{name}-{}: leader {}, ISR {:?}", it.partition_index, it.leader_id, it.isr_nodes));
+        }
+    }
+    problems
 }
 
 fn difference(partition: &str, nodes: &[BTreeMap<String, Replica>]) -> Option<String> {

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually, eventually_eq, wait_until};
+use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually_eq, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ConfigChange, ConfigResource, ConfigSource, DescribeConfigs, Execution, IsolationLevel,
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, TopicPartition,
@@ -200,8 +200,11 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     assert_eq!([RATE, LEADERS, FOLLOWERS].map(|key| throttles[key].as_str()), ["1048576", "0:1", "0:2"]);
     assert_eq!(operator.text("drain 1 --cancel --dry-run", 0).await.lines().last(), Some("would cancel 1 move"));
     assert_eq!(operator.text("drain 1 --cancel", 0).await, "cancelled 1 move\n");
-    let is_restored = async || operator.throttles().await.is_empty() && operator.loads().await.keys().eq([&1]);
-    eventually("the replicas are back and the throttle is removed", is_restored).await;
+    let state = async || (operator.throttles().await, operator.loads().await);
+    wait_until("the replicas are back and the throttle is removed", state, |(throttles, loads)| {
+        throttles.is_empty() && loads.keys().eq([&1])
+    })
+    .await;
 
     // A list of all replicas is the operator's own.
     operator.alter(&cluster, ConfigResource::topic(TOPIC), ConfigChange::set(LEADERS, "*")).await;
@@ -217,8 +220,11 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     cluster.replication_proxy(1).resume();
     assert!(finish(resumed, 0).await.contains("node 1 is drained"));
     let own: BTreeMap<String, String> = [(LEADERS.to_owned(), "*".to_owned())].into();
-    let is_drained = async || operator.throttles().await == own && operator.loads().await.keys().eq([&2]);
-    eventually("broker 2 has all replicas and the throttle is removed", is_drained).await;
+    let state = async || (operator.throttles().await, operator.loads().await);
+    wait_until("broker 2 has all replicas and the throttle is removed", state, |(throttles, loads)| {
+        *throttles == own && loads.keys().eq([&2])
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -248,7 +254,7 @@ async fn kafkas_tool_throttles_a_move_off_a_dead_broker() {
     let warning = stderr(&operator.servers, &format!("{tool} --execute --throttle 1000000"), 0).await;
     assert!(warning.contains("broker 3 is down"), "{warning}");
     eventually_eq("the throttle is set", async || operator.throttles().await.len(), 4).await;
-    eventually("the replica has moved", async || operator.loads().await.keys().eq(&[1, 2])).await;
+    wait_until("the replica has moved", async || operator.loads().await, |it| it.keys().eq(&[1, 2])).await;
     cluster.await_metadata().await;
 
     cluster.kill(2).await;
@@ -321,12 +327,12 @@ async fn a_throttle_on_a_stopped_broker_is_reported_and_removed_later() {
     assert!(finding(&operator.json("health --wait 120", 0).await, "throttle-left").is_some());
     operator.text("drain 1 --throttle 1M --dry-run", 0).await;
     assert_eq!(stderr(&operator.servers, "cluster rebalance --cancel", 0).await, "");
-    let is_clear = async || {
+    let overrides = async || -> Vec<_> {
         let described = operator.admin.describe_configs([ConfigResource::broker(2)], DescribeConfigs::default()).await;
-        let mut entries = described.into_values().flat_map(Result::unwrap);
-        entries.all(|it| it.source != ConfigSource::DynamicBroker) && operator.throttles().await.is_empty()
+        described.into_values().flat_map(Result::unwrap).filter(|it| it.source == ConfigSource::DynamicBroker).collect()
     };
-    eventually("no throttle is left", is_clear).await;
+    wait_until("broker 2 has no throttle", overrides, Vec::is_empty).await;
+    wait_until("no throttle is left", async || operator.throttles().await, |it| it.is_empty()).await;
 
     operator.alter(&cluster, ConfigResource::broker(1), ConfigChange::set(RATE, "5000")).await;
     assert_eq!(operator.throttles().await.len(), 1);
@@ -421,6 +427,7 @@ async fn a_wrong_security_protocol_is_reported_before_the_timeout() {
         // With a timeout of its own, a command keeps trying and reports the cause as a warning.
         let warning = until_warning(command(&servers, &format!("topics list {flags}"))).await;
         assert!(warning.contains(causes[0]), "{warning}");
+        stderr(&servers, &format!("topics list {flags} --timeout-ms 200"), 1).await;
         let error = stderr(&servers, &format!("produce orders {} {flags}", roots.display()), 1).await;
         assert!(causes.iter().all(|cause| error.contains(cause)), "{error}");
     }

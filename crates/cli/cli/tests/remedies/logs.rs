@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use testkit::{
-    Client, TestCluster, TransactionalProducer, Versions, committed_values, eventually, eventually_eq, produce_request,
+    Client, TestCluster, TransactionalProducer, Versions, committed_values, eventually_eq, produce_request, wait_until,
 };
 
 use super::{Operator, start_node};
@@ -19,7 +19,7 @@ async fn hanging_transaction_is_aborted_by_the_commands() {
     let (operator, mut client) = (Operator::of(node.address()), Client::connect(node.address()).await);
     operator.run("vltava topics create t");
     let mut producer = TransactionalProducer::connect(node.address(), "x", Versions::ONE).await;
-    eventually("a coordinator is known", async || producer.find().await.is_ok()).await;
+    wait_until("a coordinator is known", async || producer.find().await, Result::is_ok).await.expect("a coordinator");
     // No coordinator knows of this transaction.
     producer.producer = (7, 0);
     producer.write("t", 0, &["stray"]).await.unwrap();
@@ -194,11 +194,7 @@ async fn resend_through_a_broker_is_authorized_and_deletes_only_the_copies_that_
     let resend = "vltava log resend --only t";
     let acl = |flags: &str| operator.run(&format!("vltava acls add --principal User:ANONYMOUS {flags}"));
     let is_denied = async |flags: &str, text: &str| {
-        eventually("the request is denied", async || {
-            let output = operator.try_run(&format!("{resend} {flags}"));
-            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(text)
-        })
-        .await;
+        operator.wait_for_error(&format!("{resend} {flags}"), text).await;
     };
 
     // Only the cluster knows what the first run has sent.
@@ -232,11 +228,7 @@ async fn resend_rejects_what_could_repeat_or_revive_records_and_names_the_way_on
     node.start().await;
     operator.wait_for("truncated-committed").await;
     let is_rejected = async |flags: &str, text: &str| {
-        eventually("the copy is rejected", async || {
-            let output = operator.try_run(&format!("vltava log resend {flags}"));
-            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(text)
-        })
-        .await;
+        operator.wait_for_error(&format!("vltava log resend {flags}"), text).await;
     };
 
     is_rejected(&old.display().to_string(), "--allow-old").await;

@@ -193,9 +193,9 @@ async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte
     std::fs::write(&file, format!("bootstrap.servers={}\n", pair.target_node.address())).unwrap();
     pair.source.run(&format!("vltava mirrors create back --source {} --truncate", file.display()));
     pair.source.run("vltava mirrors promote back --idle 0");
-    eventually("the cause is the failback", async || {
-        let condition = pair.source.wait_for("truncated-committed").await;
-        condition["cause"].as_str().is_some_and(|it| it.starts_with("a failback"))
+    let condition = async || pair.source.wait_for("truncated-committed").await;
+    wait_until("the cause is the failback", condition, |it| {
+        it["cause"].as_str().is_some_and(|cause| cause.starts_with("a failback"))
     })
     .await;
     let resend = format!("vltava log resend {} --json", pair.source_node.data().display());

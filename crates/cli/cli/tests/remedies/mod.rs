@@ -18,7 +18,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use testkit::{BrokerProcess, TestCluster, eventually, wait_until};
+use testkit::{BrokerProcess, TestCluster, wait_until};
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
 /// Each look starts a process.
@@ -85,6 +85,15 @@ impl Operator {
         wait_until(&format!("`{line}` prints {text}"), async || self.run(line), |it| it.contains(text)).await;
     }
 
+    /// Repeats a command line until it fails with this text.
+    async fn wait_for_error(&self, line: &str, text: &str) {
+        let run = async || self.try_run(line);
+        wait_until(&format!("`{line}` fails with {text}"), run, |it| {
+            !it.status.success() && String::from_utf8_lossy(&it.stderr).contains(text)
+        })
+        .await;
+    }
+
     /// Waits until `cluster health` fails. A broker drops the conditions of a service that has not reported for 8 s.
     async fn wait_until_unhealthy(&self) {
         let check = async || self.try_run("vltava cluster health");
@@ -106,20 +115,21 @@ impl Operator {
 
     /// Waits until exactly `count` conditions have this name, and returns them.
     async fn wait_for_count(&self, name: &str, count: usize) -> Vec<Value> {
-        let look = async || self.conditions(name).unwrap_or_default();
+        let look = async || {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            self.conditions(name).unwrap_or_default()
+        };
         wait_until(&format!("{name} is raised {count} times"), look, |all| all.len() == count).await
     }
 
     /// Waits for a condition, and returns its JSON.
     async fn wait_for(&self, name: &str) -> Value {
-        let mut found = None;
-        eventually(&format!("{name} is raised"), async || {
+        let look = async || {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            found = self.conditions(name).and_then(|all| all.into_iter().next());
-            found.is_some()
-        })
-        .await;
-        found.unwrap()
+            self.conditions(name)
+        };
+        let is_raised = |found: &Option<Vec<Value>>| found.as_ref().is_some_and(|all| !all.is_empty());
+        wait_until(&format!("{name} is raised"), look, is_raised).await.unwrap().remove(0)
     }
 
     async fn wait_until_cleared(&self, name: &str) {

@@ -210,11 +210,15 @@ async fn broker_that_ignores_group_denials_is_reported_until_it_has_the_claim() 
     assert_eq!(operator.wait_for("group-denials-ignored").await["cause"], "no running broker has a groups claim");
     cluster.set(1, CLAIM, "groups");
     cluster.restart(1).await;
-    eventually("only broker 2 is reported", async || {
+    let look = async || {
         tokio::time::sleep(super::LOOK_INTERVAL).await;
-        let found = operator.conditions("group-denials-ignored").unwrap_or_default();
-        matches!(&found[..], [only] if only["cause"].to_string().contains("older Vltava"))
-    })
+        operator.conditions("group-denials-ignored").unwrap_or_default()
+    };
+    wait_until(
+        "only broker 2 is reported",
+        look,
+        |found| matches!(&found[..], [only] if only["cause"].to_string().contains("older Vltava")),
+    )
     .await;
 
     let condition = operator.wait_for("group-denials-ignored").await;

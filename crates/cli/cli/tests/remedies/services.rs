@@ -33,14 +33,8 @@ impl Worker {
     /// Runs `vltava connect ARGUMENTS` until it succeeds, because the worker may not listen yet.
     async fn run(&self, arguments: &str) -> String {
         let (operator, line) = (Operator::of("localhost:1"), format!("vltava connect {arguments} --url {}", self.url));
-        let mut output = Vec::new();
-        eventually(&line, async || {
-            let outcome = operator.try_run(&line);
-            output = outcome.stdout;
-            outcome.status.success()
-        })
-        .await;
-        String::from_utf8(output).unwrap()
+        let output = wait_until(&line, async || operator.try_run(&line), |it| it.status.success()).await;
+        String::from_utf8(output.stdout).unwrap()
     }
 
     async fn create(&self, name: &str, class: &str, keys: &[&str]) {
@@ -50,7 +44,7 @@ impl Worker {
 }
 
 async fn has_content(file: &Path, content: &str) {
-    eventually("the sink writes", async || std::fs::read_to_string(file).is_ok_and(|it| it == content)).await;
+    eventually_eq("the sink writes", async || std::fs::read_to_string(file).ok(), Some(content.to_owned())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -164,12 +158,12 @@ async fn worker_on_a_standby_starts_its_connectors_after_the_switch_and_stops_th
     has_content(&file, "a\n").await;
 
     let old = Worker::start(&first, &directory, "");
-    let sink_is = |state: &str| primary.run("vltava groups describe connect-copy --json").contains(state);
+    let sink_group = async || primary.run("vltava groups describe connect-copy --json");
     old.run("list").await;
-    eventually("the former primary runs the sink", async || sink_is("Stable")).await;
+    wait_until("the former primary runs the sink", &sink_group, |it| it.contains("Stable")).await;
     primary.run(&format!("vltava mirrors create back --source {} --topics 'connect-.*' --truncate", source(&second)));
     primary.wait_for(NAME).await;
-    eventually("the sink stops", async || sink_is("Empty")).await;
+    wait_until("the sink stops", &sink_group, |it| it.contains("Empty")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,10 +174,7 @@ async fn registry_that_cannot_read_or_write_its_topic_says_so() {
     let node = start_node(&set).await;
     let operator = Operator::of(node.address());
     let register = format!("echo '\"int\"' | vltava schemas register s - --type avro --registry http://{listener}");
-    eventually("the topic cannot be created", async || {
-        String::from_utf8_lossy(&operator.try_run(&register).stderr).contains("cannot create")
-    })
-    .await;
+    operator.wait_for_error(&register, "cannot create").await;
     assert_eq!(operator.wait_for(NAME).await["subject"]["key"], "write");
 
     operator.run("vltava topics create _schemas --partitions 1");
@@ -232,11 +223,7 @@ async fn open_services_in_a_cluster_with_acls_are_named_until_a_key_accepts_them
     let operator = Operator::of(node.address());
     let serve = format!("vltava proxy serve --set listeners=0.0.0.0:0 --set bootstrap.servers={}", node.address());
     let proxy = operator.spawn(&format!("{serve} --log off"));
-    eventually("all three are named", async || {
-        tokio::time::sleep(super::LOOK_INTERVAL).await;
-        operator.conditions(NAME).is_some_and(|all| all.len() == 3)
-    })
-    .await;
+    operator.wait_for_count(NAME, 3).await;
     operator.wait_until_unhealthy().await;
     assert!(!operator.try_run(&format!("{serve} --check")).status.success());
     operator.run(&format!("{serve} --check --set http.authentication=none"));

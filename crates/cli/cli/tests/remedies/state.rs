@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use testkit::{BrokerProcess, eventually, free_port};
+use testkit::{BrokerProcess, free_port, wait_until};
 
 use super::{LOOK_INTERVAL, Operator, VLTAVA, start_node};
 
@@ -36,15 +36,13 @@ impl Site {
 
     /// Repeats a command until it succeeds with an output that fits, and returns that.
     async fn until(&self, line: &str, fits: impl Fn(&str) -> bool) -> String {
-        let mut text = String::new();
-        eventually(line, async || {
+        let run = async || {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            let output = self.shell.try_run(line);
-            text = String::from_utf8_lossy(&output.stdout).into_owned();
-            output.status.success() && fits(&text)
-        })
-        .await;
-        text
+            self.shell.try_run(line)
+        };
+        let output =
+            wait_until(line, run, |it| it.status.success() && fits(&String::from_utf8_lossy(&it.stdout))).await;
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Registers a primitive Avro type under its own name, and returns the id.

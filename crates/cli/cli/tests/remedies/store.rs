@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use testkit::{BrokerProcess, eventually, eventually_eq, in_time, wait_until};
+use testkit::{BrokerProcess, eventually_eq, in_time, wait_until};
 use tokio::io::AsyncReadExt;
 
 use super::{Operator, start_node};
@@ -176,9 +176,9 @@ async fn restore_finds_an_owner_by_its_listener_and_a_node_without_the_url_says_
     operator.run("vltava consume events --group readers --from earliest -n 1");
     let url = format!("file://{}", bucket.path().display());
     // A node that stops gives its last backup only 3 s.
-    eventually("the backup has the metadata and the group's offset", async || {
-        let planned = operator.try_run(&format!("vltava restore {url} --dry-run --json")).stdout;
-        serde_json::from_slice::<serde_json::Value>(&planned).is_ok_and(|it| it["group_offsets"] == 1)
+    let plan = async || operator.try_run(&format!("vltava restore {url} --dry-run --json"));
+    wait_until("the backup has the metadata and the group's offset", plan, |output| {
+        serde_json::from_slice::<serde_json::Value>(&output.stdout).is_ok_and(|it| it["group_offsets"] == 1)
     })
     .await;
 

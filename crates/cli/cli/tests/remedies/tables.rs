@@ -44,9 +44,12 @@ impl Lake {
 
     async fn wait_until(&self, state: &str, key: &str, number: i64) {
         let line = format!("vltava tables describe orders --json --url {}", self.url);
-        eventually(&format!("the table is {state} with {key} {number}"), async || {
+        let describe = async || {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            let table: Value = serde_json::from_slice(&self.operator.try_run(&line).stdout).unwrap_or_default();
+            self.operator.try_run(&line)
+        };
+        wait_until(&format!("the table is {state} with {key} {number}"), describe, |output| {
+            let table: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
             table["state"] == state && table[key] == number && (state != "running" || table["lag"] == 0)
         })
         .await;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use testkit::wait_until;
 use vltava_client::{
     CommittedOffset, ConfigChange, ConfigResource, ConfigResourceKind, ConfigSource, DescribeConfigs, ElectionType,
     ErrorCode, Execution, FeatureUpdate, GroupFilter, IsolationLevel, NewPartitions, NewTopic, OffsetSpec,
     TopicPartition, TransactionFilter, UpgradeType,
 };
 
-use crate::subject::{Subject, eventually, unique};
+use crate::subject::{Subject, unique};
 
 #[tokio::test(start_paused = true)]
 async fn topics_are_created_described_grown_and_deleted() {
@@ -25,9 +26,9 @@ async fn topics_are_created_described_grown_and_deleted() {
     let again = admin.create_topics(new(), Execution::Apply).await;
     assert_eq!(again[&two].as_ref().expect_err("exists").code(), Some(ErrorCode::TopicAlreadyExists));
 
-    eventually("both are listed", async || {
-        let listed = admin.list_topics().await.expect("listed");
-        [&one, &two].into_iter().all(|name| listed.iter().any(|topic| topic.name == *name && topic.id == topic.id))
+    let list = async || admin.list_topics().await.expect("listed");
+    wait_until("both are listed", &list, |listed| {
+        [&one, &two].into_iter().all(|name| listed.iter().any(|topic| topic.name == *name))
     })
     .await;
     let described = admin.describe_topics([&one, &unique("missing")]).await;
@@ -45,11 +46,8 @@ async fn topics_are_created_described_grown_and_deleted() {
 
     admin.delete_topics([&two]).await[&two].as_ref().expect("deleted");
     admin.delete_topics_by_id([created.id]).await[&created.id].as_ref().expect("deleted");
-    eventually("deleted topics are gone", async || {
-        let listed = admin.list_topics().await.expect("listed");
-        !listed.iter().any(|topic| topic.name == one || topic.name == two)
-    })
-    .await;
+    wait_until("deleted topics are gone", &list, |listed| !listed.iter().any(|it| it.name == one || it.name == two))
+        .await;
     let again = admin.delete_topics([&two]).await;
     assert_eq!(again[&two].as_ref().expect_err("gone").code(), Some(ErrorCode::UnknownTopicOrPartition));
 }
@@ -115,9 +113,9 @@ async fn configurations_are_described_and_changed() {
     admin.alter_configs(change(set()), Execution::ValidateOnly).await[&topic].as_ref().expect("valid");
     assert_eq!(value("cleanup.policy").await.value.as_deref(), Some("delete"));
     admin.alter_configs(change(set()), Execution::Apply).await[&topic].as_ref().expect("set");
-    eventually("the change is seen", async || {
-        value("cleanup.policy").await.value.as_deref() == Some("delete,compact")
-            && value("retention.ms").await.source == ConfigSource::DynamicTopic
+    let both = async || (value("cleanup.policy").await, value("retention.ms").await);
+    wait_until("the change is seen", both, |(policy, retention)| {
+        policy.value.as_deref() == Some("delete,compact") && retention.source == ConfigSource::DynamicTopic
     })
     .await;
     let back = vec![ConfigChange::subtract("cleanup.policy", "compact"), ConfigChange::delete("retention.ms")];

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use testkit::{
-    Client, TestBroker, TestCluster, TransactionalProducer, Versions, eventually, eventually_eq, produce_request,
-    wait_until,
+    Client, TestBroker, TestCluster, TransactionalProducer, Versions, eventually_eq, produce_request, wait_until,
 };
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, ConfigChange, ConfigResource, Execution, NewTopic, TopicPartition,
@@ -33,15 +32,14 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let overview = browser.json("/").await;
     assert_eq!((&overview["running_brokers"], &overview["quorum"]["voters"]), (&json!(3), &json!(3)));
     assert_eq!(browser.html("/").await.matches("<figure class=\"chart\">").count(), 4);
-    let safe = async || column(&browser.json("/operations/safe-to-stop").await["nodes"], "is_safe") == [true; 3];
-    eventually("every node is safe to stop", safe).await;
+    let verdicts = async || browser.json("/operations/safe-to-stop").await;
+    wait_until("every node is safe to stop", verdicts, |it| column(&it["nodes"], "is_safe") == [true; 3]).await;
 
     cluster.kill(3).await;
-    let has_effects = async || {
-        let html = browser.html("/").await;
+    let has_effects = |html: &String| {
         html.contains("Broker 3 is down.") && html.contains("Effect</span> Partitions are under-replicated")
     };
-    eventually("the cause is named", has_effects).await;
+    wait_until("the cause is named", async || browser.html("/").await, has_effects).await;
     cluster.await_metadata().await;
     let overview = browser.json("/").await;
     assert_eq!((&overview["running_brokers"], &overview["partitions"]), (&json!(2), &json!(1)));
@@ -73,8 +71,8 @@ async fn a_throttled_reassignment_shows_what_is_left_to_copy() {
     let (mut client, batch) =
         (Client::connect(cluster.address(1)).await, produce_request("big", 0, &[&"x".repeat(900_000)]));
     for _ in 0..5 {
-        let is_written = async || client.ask(9, &batch).await.responses[0].partition_responses[0].error_code == 0;
-        eventually("the batch is written", is_written).await;
+        let write = async || client.ask(9, &batch).await.responses[0].partition_responses[0].error_code;
+        eventually_eq("the batch is written", write, 0).await;
     }
     let throttles = [
         (ConfigResource::topic("big"), vec![ConfigChange::set("leader.replication.throttled.replicas", "*")]),
@@ -85,7 +83,7 @@ async fn a_throttled_reassignment_shows_what_is_left_to_copy() {
     admin.alter_partition_reassignments([(TopicPartition::new("big", 0), Some(vec![2]))]).await;
 
     let row = async || browser.json("/operations/reassignments").await["reassignments"][0].clone();
-    eventually("the new replica is reported", async || row().await["copies"][0]["progress"].is_number()).await;
+    wait_until("the new replica is reported", &row, |it| it["copies"][0]["progress"].is_number()).await;
     let row = row().await;
     assert_eq!((&row["from"], &row["to"]), (&json!([1]), &json!([2])));
     assert!(row["copies"][0]["progress"].as_f64() < Some(1.0) && row["size_bytes"].as_i64() > Some(4_500_000), "{row}");
@@ -164,23 +162,25 @@ async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     wait_until("the overview loads", async || browser.get("/").await.text, |it| it.contains("3 of 3")).await;
     cluster.kill(2).await;
     cluster.kill(3).await;
-    let names_quorum = async || browser.get("/").await.text.contains("quorum has no reachable leader");
-    eventually("the cause is named", names_quorum).await;
     let says = async |path: &str, text: &str| {
         wait_until(text, async || browser.get(path).await.text, |it| it.contains(text)).await
     };
+    says("/", "quorum has no reachable leader").await;
     says("/", "Writes fail in at least 1 of 2 partitions: without nodes 2, 3, the controller quorum has no leader.")
         .await;
     says("/", "at least 1 partition, of orders.").await;
     says("/", "Start nodes 2, 3;").await;
     says("/topics/orders", "Writes have stopped.").await;
     // This page can also fail with the short timeout.
-    let stopped = async || {
+    let topics = async || {
         let page = browser.get("/topics?as=json").await;
-        page.status == 200 && {
-            let list: Value = serde_json::from_str(&page.text).expect("JSON");
+        (page.status, page.text)
+    };
+    wait_until("only the replicated topic is marked", topics, |(status, text)| {
+        *status == 200 && {
+            let list: Value = serde_json::from_str(text).expect("JSON");
             column(&list["topics"], "without_writes") == [0, 1]
         }
-    };
-    eventually("only the replicated topic is marked", stopped).await;
+    })
+    .await;
 }

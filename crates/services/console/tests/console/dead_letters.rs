@@ -199,8 +199,8 @@ async fn a_sinks_failure_leads_the_overview_and_masking_follows_into_its_errors_
         let fields = [("class", class), ("name", name), ("config.topics", "payments"), ("extra", &extra)];
         plain.submit("/create-connector", &fields).await;
     }
-    let fails = async || plain.json("/connect/strict").await["connector"]["tasks"][0]["state"] == "FAILED";
-    eventually("the task fails", fails).await;
+    let strict = async || plain.json("/connect/strict").await;
+    wait_until("the task fails", strict, |it| it["connector"]["tasks"][0]["state"] == "FAILED").await;
     let overview = plain.json("/").await;
     let rows = overview["health"]["findings"].as_array().unwrap();
     let commands =

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use testkit::{Client, TestBroker, TestCluster, eventually, eventually_eq};
+use testkit::{Client, TestBroker, TestCluster, eventually, eventually_eq, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, CommittedOffset, Consumer, ConsumerConfig, GroupProtocol, NewTopic, Producer,
     ProducerConfig, ProducerRecord, ShareConsumer, ShareConsumerConfig, TopicPartition,
@@ -304,9 +304,6 @@ async fn a_partition_without_a_leader_leaves_the_rest_of_the_lag() {
     cluster.stop(other).await;
 
     let browser = support::start(&cluster.bootstrap_servers(), &[("page.timeout.ms", "500")]).await;
-    eventually("a page with what is known", async || {
-        let html = browser.get("/groups").await.text;
-        html.contains("The end offsets of 1 partition") && html.contains("≥ 0")
-    })
-    .await;
+    let is_partial = |html: &String| html.contains("The end offsets of 1 partition") && html.contains("≥ 0");
+    wait_until("a page with what is known", async || browser.get("/groups").await.text, is_partial).await;
 }

@@ -5,7 +5,7 @@ use formats::client::Definition;
 use formats::schema::SchemaType;
 use security::{Operation, ResourceType};
 use serde_json::{Value, json};
-use testkit::{TestBroker, eventually, eventually_eq, wait_until};
+use testkit::{TestBroker, eventually_eq, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, CommittedOffset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
@@ -75,8 +75,8 @@ async fn the_overview_the_graphs_and_the_flow_follow_the_acls_and_leave_out_the_
         page["groups_behind"].as_array().unwrap().iter().map(|it| json!([it["id"], it["lag"]["records"]])).collect()
     };
     let both = [json!(["billing", 23]), json!(["audit", 2])];
-    let has_both = |found: Vec<Value>| found.len() == 2 && both.iter().all(|it| found.contains(it));
-    eventually("two groups are behind", async || has_both(behind(&root.json("/").await))).await;
+    let has_both = |found: &Vec<Value>| found.len() == 2 && both.iter().all(|it| found.contains(it));
+    wait_until("two groups are behind", async || behind(&root.json("/").await), has_both).await;
     let overview = bob.json("/").await;
     assert_eq!((behind(&overview), &overview["health"]["tone"]), (vec![json!(["billing", 3])], &json!("warn")));
     assert!(overview["health"]["sentence"].as_str().unwrap().starts_with("Group billing is 1 h"), "{overview}");
@@ -86,8 +86,8 @@ async fn the_overview_the_graphs_and_the_flow_follow_the_acls_and_leave_out_the_
     assert_eq!(highest_lag(bob.json("/groups/billing").await), 3.0);
 
     // The pages above have fetched records. This fetch comes after the sample, too.
-    let is_sampled = async || values(&root.json("/topics/orders").await, 0).iter().any(|rate| *rate > 0.0);
-    eventually("the topic's rate is drawn", is_sampled).await;
+    let rates = async || values(&root.json("/topics/orders").await, 0);
+    wait_until("the topic's rate is drawn", rates, |it| it.iter().any(|rate| *rate > 0.0)).await;
     root.html("/records/orders").await;
     let topic = root.json("/topics/orders").await;
     assert_eq!((topic["usage"]["bytes_out_per_second"].as_f64(), values(&topic, 1).iter().sum()), (Some(0.0), 0.0));

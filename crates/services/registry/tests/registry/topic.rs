@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value::Null;
 use serde_json::json;
-use testkit::{TestBroker, eventually};
+use testkit::{TestBroker, wait_until};
 use vltava_client::{Consumer, ConsumerConfig, NewTopic, OffsetReset, TopicPartition};
 
 use crate::harness::{Api, admin, compacted, fill_topic, record, start};
@@ -77,10 +77,12 @@ async fn after_compaction_deleted_schemas_stay_deleted_and_their_ids_unused() {
     api.delete("/subjects/old").await;
     api.delete("/subjects/old?permanent=true").await;
     api.delete("/config").await;
-    eventually("the deleted records are compacted away", async || {
+    let roll_and_read = async || {
         api.ok("PUT /config/filler", json!({"normalize": true})).await;
-        let values = values(&broker).await;
-        !values.contains(r#""subject":"old""#) && !values.contains("FULL")
+        values(&broker).await
+    };
+    wait_until("the deleted records are compacted away", roll_and_read, |it| {
+        !it.contains(r#""subject":"old""#) && !it.contains("FULL")
     })
     .await;
     registry.stop().await;
@@ -157,9 +159,9 @@ async fn lookups_by_id_follow_a_replaced_topic() {
     for (kind, count) in [("long", 3), ("string", 1)] {
         assert!(admin(&broker).delete_topics(["_schemas"]).await.into_values().all(|it| it.is_ok()));
         fill_topic(&broker, compacted(), &vec![schema_record(kind, 1, &format!("\"{kind}\"")); count]).await;
-        eventually("the id has the new schema", async || {
-            api.call("GET", "/schemas/ids/1/schema", &Null).await.is_ok_and(|schema| schema == kind)
-        })
-        .await;
+        let schema = async || api.call("GET", "/schemas/ids/1/schema", &Null).await;
+        wait_until("the id has the new schema", schema, |it| it.as_ref().is_ok_and(|schema| *schema == kind))
+            .await
+            .expect("a schema");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use security::{Operation, ResourceType};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use testkit::{TestBroker, eventually, eventually_eq, wait_until};
+use testkit::{TestBroker, eventually_eq, wait_until};
 use types::TopicPartition;
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, ConfigChange, ConfigResource, Consumer, ConsumerConfig, Execution, NewTopic,
@@ -56,9 +56,11 @@ async fn fill(client: ClientConfig, topics: &[String], records: usize) {
 }
 
 async fn wait_for_rows(tables: &Tables, user: Option<&str>, count: usize, rows: usize) {
-    eventually("the tables have all rows", async || {
+    let list = async || {
         tokio::time::sleep(Duration::from_millis(200)).await;
-        let (_, listed) = call(tables, user, "GET /tables", "").await;
+        call(tables, user, "GET /tables", "").await.1
+    };
+    wait_until("the tables have all rows", list, |listed| {
         listed
             .as_array()
             .is_some_and(|all| all.iter().filter(|it| it["rows"] == rows && it["lag"] == 0).count() == count)
@@ -174,12 +176,12 @@ async fn failed_scan_raises_a_condition_until_it_succeeds_or_its_table_stops() {
         }
     };
     let wait_for_conditions = async |expected: &[&str]| {
-        eventually(&format!("the conditions are {expected:?}"), async || {
+        let names = async || -> Vec<String> {
             tokio::time::sleep(Duration::from_millis(100)).await;
             let found = health::conditions::read(&admin, &Default::default()).await;
-            found.iter().map(|it| it.name.as_str()).filter(|it| it.starts_with("table-")).eq(expected.iter().copied())
-        })
-        .await;
+            found.iter().map(|it| it.name.as_str()).filter(|it| it.starts_with("table-")).map(str::to_owned).collect()
+        };
+        eventually_eq("the conditions", names, expected).await;
     };
     let state_dir = directory.path().join("state");
     let keys = [
@@ -205,11 +207,8 @@ async fn failed_scan_raises_a_condition_until_it_succeeds_or_its_table_stops() {
     fill(servers.as_str().into(), &topics[1..], 0).await;
     std::fs::create_dir(&state_dir).unwrap();
     wait_for_conditions(&["table-stopped"]).await;
-    eventually("the stale row is removed", async || {
-        let (_, described) = call(&tables, None, "GET /tables/kept", "").await;
-        described["rows"] == 2 && described["lag"] == 0
-    })
-    .await;
+    let describe = async || call(&tables, None, "GET /tables/kept", "").await.1;
+    wait_until("the stale row is removed", describe, |it| it["rows"] == 2 && it["lag"] == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -380,8 +379,8 @@ async fn disabled_table_is_not_rebuilt_and_continues_although_its_name_is_like_a
     wait_for_rows(&tables, None, 1, 5).await;
 
     alter(ConfigChange::set("vltava.table.enable", "false")).await;
-    let is_disabled = async || call(&tables, None, "GET /tables/__old", "").await.1["state"] == "disabled";
-    eventually("the table is disabled", is_disabled).await;
+    let describe = async || call(&tables, None, "GET /tables/__old", "").await.1;
+    wait_until("the table is disabled", describe, |it| it["state"] == "disabled").await;
     let (status, body) = call(&tables, None, "POST /tables/__old/rebuild", "").await;
     assert_eq!(status, 409);
     assert!(body.to_string().contains("--topic __old --set vltava.table.enable=true"), "{body}");
