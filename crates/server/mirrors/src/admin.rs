@@ -19,12 +19,13 @@ use super::topics::Plan;
 use super::view::{ACTIVE, PAUSED, PAUSED_MS, STOPPED, View, entry, of_topics, removal, setting};
 use super::watch::{About, DISMISSED_LAG, Problem};
 use super::{
-    Mirrors, Result, acls, cleanup, failback, holes, invalid, leftovers, rejoin, source_groups, topics, uncopied,
+    METADATA_TIMEOUT, Mirrors, Result, acls, cleanup, failback, holes, invalid, leftovers, rejoin, source_groups,
+    topics, uncopied,
 };
 
 const MAX_MIRRORS: usize = 100;
-/// Attempts of a request that meets other changes of the mirror.
-const MAX_ATTEMPTS: u32 = 8;
+/// A request that conflicts with other changes of the mirror gets this many attempts, even if each is slow.
+const MIN_ATTEMPTS: u32 = 8;
 const FIRST_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(175);
 /// How long `resume` waits for the source before it continues without it.
@@ -36,11 +37,17 @@ impl Mirrors {
     /// Carries out an authorized request.
     pub async fn handle(&self, request: &MirrorRequest) -> Result<MirrorResponse> {
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
+        let mut first_conflict = None;
         loop {
-            match self.attempt(request).await {
-                Err(error)
-                    if error.code == ErrorCode::InvalidUpdateVersion && backoff.failures() + 1 < MAX_ATTEMPTS => {}
+            let conflict = match self.attempt(request).await {
+                Err(error) if error.code == ErrorCode::InvalidUpdateVersion => error,
                 result => return result,
+            };
+
+            // Every attempt conflicts until this broker's metadata has the other change.
+            let deadline = *first_conflict.get_or_insert_with(tasks::now) + METADATA_TIMEOUT;
+            if backoff.failures() + 1 >= MIN_ATTEMPTS && tasks::now() >= deadline {
+                return Err(conflict);
             }
             tasks::sleep(backoff.next_delay(self.parts.random.next_u64())).await;
         }

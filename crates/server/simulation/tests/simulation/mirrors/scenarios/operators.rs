@@ -57,3 +57,23 @@ fn switched_topic_stays_deleted_and_can_be_created_again() {
     assert_eq!(pair.target().append(TOPIC, None, "fresh"), Ok(0));
     pair.target().until_conditions(0, &[]);
 }
+
+#[test]
+fn two_changes_both_succeed_at_a_broker_whose_metadata_lags() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    let mut target = pair.target();
+    target.stall_publisher(1, 3_000);
+    let calls = ["first", "second"]
+        .map(|group| target.mirror_call(&with_settings(action(FORTH, "alter"), &[("groups.exclude+", group)])));
+
+    let responses = target.complete(tasks::join_all(Vec::from(calls)));
+
+    for response in responses {
+        let response = response.expect("the broker responds");
+        assert_eq!(code(response.error_code), ErrorCode::None, "{response:?}");
+    }
+    let image = target.machine(1).node().unwrap().cluster.image();
+    let stored = image.configs_of(&metadata::image::mirror::settings_resource(FORTH)).expect("the mirror exists");
+    let excluded = &stored["groups.exclude"];
+    assert!(excluded.contains("first") && excluded.contains("second"), "{excluded}");
+}
