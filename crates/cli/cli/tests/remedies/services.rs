@@ -20,11 +20,13 @@ struct Worker {
 impl Worker {
     fn start(node: &BrokerProcess, directory: &TempDir, flags: &str) -> Worker {
         let (url, directory) = (format!("http://127.0.0.1:{}", free_port()), directory.path().display());
+        // The default, unless threads are stalled on purpose.
+        let session_timeout_ms = 6_000 + testkit::stall_allowance_ms();
         let line = format!(
             "vltava connect serve --set listeners={url} --set bootstrap.servers={} --set offset.storage.partitions=1 \
              --set status.storage.partitions=1 --set value.converter=StringConverter --set key.converter=StringConverter \
              --set vltava.allowed.directories={directory} --set offset.storage.file.filename={directory}/offsets \
-             --log off {flags}",
+             --set session.timeout.ms={session_timeout_ms} --log off {flags}",
             node.address()
         );
         Worker { _process: Operator::of(node.address()).spawn(&line), url }

@@ -16,6 +16,8 @@ const SOURCE: &str = r#"{"name": "lines", "config": {
   "value.converter": "JsonConverter", "value.converter.schemas.enable": false}}"#;
 const SINK: &str = "name=copy\nconnector.class=FileStreamSink\nfile=out.txt\ntopics=lines\n\
                     value.converter=StringConverter\n";
+/// A worker aborts its tasks after either timeout, and they then repeat records.
+const LONG_TIMEOUTS: &str = "session.timeout.ms=120000\ntask.shutdown.graceful.timeout.ms=120000\n";
 
 /// A worker's process, which is killed if the test fails.
 struct Worker {
@@ -25,7 +27,7 @@ struct Worker {
 
 impl Worker {
     fn start(mut command: Command) -> Worker {
-        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the program runs");
+        let mut process = command.stdout(Stdio::piped()).spawn().expect("the program runs");
         let mut page = BufReader::new(process.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
         let url = page.find_map(|line| Some(line.strip_prefix("  rest")?.trim().to_owned())).unwrap_or_default();
         Worker { process, url }
@@ -48,7 +50,10 @@ async fn user() -> User {
     let user = User::with_orders(&[]).await;
     let worker =
         format!("bootstrap.servers={}\nlisteners=http://127.0.0.1:0\nplugin.path=/none\n", user.broker.address());
-    user.write("worker.properties", worker + "offset.storage.partitions=1\noffset.flush.interval.ms=600000\n");
+    user.write(
+        "worker.properties",
+        worker + LONG_TIMEOUTS + "offset.storage.partitions=1\noffset.flush.interval.ms=600000\n",
+    );
     user.write("source.json", SOURCE);
     user.write("sink.properties", SINK);
     user.write("in.txt", "a\nb\n");
@@ -105,7 +110,6 @@ async fn the_subcommands_manage_a_distributed_worker() {
     run("resume lines").succeeded();
     copied(&user, &["a", "b", "b"]).await;
 
-    // These restart the sink, which repeats its records if its last commit times out.
     assert_eq!(run("create sink.properties --replace").succeeded().out, "Updated connector copy.\n");
     run("restart copy --task 0").succeeded();
     assert_eq!(run("delete copy missing").failed_with("not found").out, "Deleted connector copy.\n");
@@ -134,7 +138,11 @@ async fn a_trial_shows_each_stage_and_writes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_inside_a_node_cannot_read_the_nodes_files() {
     let (directory, url) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", free_port()));
-    let set = [("vltava.connect.listener", url.as_str()), ("vltava.connect.vltava.allowed.directories", "/")];
+    let set = [
+        ("vltava.connect.listener", url.as_str()),
+        ("vltava.connect.vltava.allowed.directories", "/"),
+        ("vltava.connect.session.timeout.ms", "120000"),
+    ];
     let mut node = BrokerProcess::prepare(Path::new(VLTAVA), &set);
     node.format();
     node.start().await;

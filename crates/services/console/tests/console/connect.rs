@@ -13,6 +13,8 @@ use crate::support::{self, Browser, MARKUP};
 const FILE_SOURCE: &str = "org.apache.kafka.connect.file.FileStreamSourceConnector";
 const HTTP_SINK: &str = "io.aiven.kafka.connect.http.HttpSinkConnector";
 const QUICK: [(&str, &str); 2] = [("group.initial.rebalance.delay.ms", "0"), ("offsets.topic.num.partitions", "1")];
+/// A worker that loses its session restarts its tasks, which changes the states that a test reads.
+pub const LONG_SESSION: (&str, &str) = ("session.timeout.ms", "120000");
 
 async fn worker(servers: &str, set: &[(&str, &str)]) -> Worker {
     let usual = [
@@ -21,6 +23,7 @@ async fn worker(servers: &str, set: &[(&str, &str)]) -> Worker {
         ("config.storage.topic", "configs"),
         ("offset.storage.partitions", "1"),
         ("status.storage.partitions", "1"),
+        LONG_SESSION,
     ];
     let config = WorkerConfig::from_properties(Mode::Distributed, usual.iter().chain(set).copied()).unwrap().0;
     Worker::start(config, Plugins::new(connectors::all())).await.unwrap()

@@ -119,8 +119,8 @@ async fn services(broker: &TestBroker) -> (Registry, Worker) {
     let of_registry = client.map(|(key, value)| (format!("kafkastore.{key}"), value));
     let of_registry = of_registry.into_iter().chain(http.map(|(key, value)| (key.to_owned(), value)));
     let registry = Registry::start(RegistryConfig::from_properties(of_registry).expect("valid keys").0);
-    let topics = [("offset.storage.partitions", "1"), ("status.storage.partitions", "1")];
-    let of_worker = WorkerConfig::from_properties(Mode::Distributed, client.into_iter().chain(http).chain(topics));
+    let own = [("offset.storage.partitions", "1"), ("status.storage.partitions", "1"), crate::connect::LONG_SESSION];
+    let of_worker = WorkerConfig::from_properties(Mode::Distributed, client.into_iter().chain(http).chain(own));
     let worker = Worker::start(of_worker.expect("valid keys").0, Plugins::new(connectors::all()));
     (registry.await.expect("the registry starts"), worker.await.expect("the worker starts"))
 }
