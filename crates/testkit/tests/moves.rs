@@ -152,6 +152,8 @@ async fn move_under_way_is_told_replaced_and_begun_anew_after_a_restart() {
     assert_eq!(places(&mut client).await, (vec![here.clone()], Vec::new()), "it is there already");
     assert_eq!(move_to(&mut client, there).await, ErrorCode::None);
     assert_eq!(places(&mut client).await, (vec![here.clone()], vec![there.to_owned()]));
+    // Without this wait, the first copy could appear late and be taken for the second.
+    wait_until("the first copy has begun", async || directories(&disk, there), |it| !it.is_empty()).await;
     // The present directory ends the move, and nothing is left of it.
     assert_eq!(move_to(&mut client, &here).await, ErrorCode::None);
     await_move(&mut client, &here).await;
