@@ -1,0 +1,1 @@
+"""The programs that run the clients. `unusual.programs` describes their input and output."""
