@@ -92,3 +92,28 @@ async fn controller_is_healthy_while_it_has_a_quorum() {
     }
     wait_until("the controller is unhealthy", &health, |it| it.starts_with("HTTP/1.0 503")).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn sum_over_all_nodes_counts_an_offline_partition_once() {
+    testkit::simulate();
+    let mut cluster = separate(1, 2).start().await;
+    create(&cluster, "t", &[2], &[]).await;
+    cluster.kill(2).await;
+    wait_for(&cluster, "t", "the partition is offline", |state| state.leader < 0).await;
+    let offline = |id| cluster.metric(id, "kafka_controller_kafkacontroller_offlinepartitionscount");
+    testkit::eventually_eq("the controller reports it", async || offline(FIRST_CONTROLLER), Some(1.0)).await;
+    assert_eq!(offline(1), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_counts_the_bytes_of_its_metadata_fetches() {
+    testkit::simulate();
+    let cluster = separate(1, 1).start().await;
+    let total = |name: &str| cluster.metric(1, &format!("kafka_server_raftchannelmetrics_{name}_total")).expect(name);
+    let before = total("incoming_byte");
+    let replicas = (0..1_000).map(|partition| format!("{partition}:1")).collect::<Vec<_>>().join(",");
+    create(&cluster, "t", &[1], &[("leader.replication.throttled.replicas", &replicas)]).await;
+    cluster.await_metadata().await;
+    assert!(total("incoming_byte") - before > replicas.len() as f64);
+    assert!(total("outgoing_byte") > 20.0 * total("response"));
+}

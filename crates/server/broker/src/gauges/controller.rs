@@ -38,8 +38,11 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
     gauge("controlledshutdownbrokercount", leaving);
     gauge("globaltopiccount", image.topic_count());
     gauge("globalpartitioncount", image.partition_count());
-    gauge("offlinepartitionscount", leaderless);
-    gauge("preferredreplicaimbalancecount", elsewhere);
+    // Dashboards add these two up over all nodes, and Kafka's brokers do not report them.
+    if node.settings.is_controller() {
+        gauge("offlinepartitionscount", leaderless);
+        gauge("preferredreplicaimbalancecount", elsewhere);
+    }
     for broker in image.brokers().values() {
         let (id, state) = (broker.id.to_string(), registration_state(broker.fenced, broker.in_controlled_shutdown));
         page.gauge("kafka_controller_kafkacontroller_brokerregistrationstate", &[("broker", id.as_str())], state);
@@ -123,12 +126,13 @@ impl Pace {
         gauge("commit_latency_avg", self.commits.ratio(now, commits.0, commits.1));
         gauge("commit_latency_max", status.commits.largest() as f64 / 1_000.0);
         gauge("poll_idle_ratio_avg", idle);
-        // The listeners' metrics count the bytes.
-        let (requests, responses) = (status.requests_sent.value(), status.responses_received.value());
-        for (name, count) in
-            [("incoming_byte", 0), ("outgoing_byte", 0), ("request", requests), ("response", responses)]
-        {
-            page.counter(&format!("kafka_server_raftchannelmetrics_{name}_total"), &[], count);
+        for (name, counter) in [
+            ("incoming_byte", &status.bytes_received),
+            ("outgoing_byte", &status.bytes_sent),
+            ("request", &status.requests_sent),
+            ("response", &status.responses_received),
+        ] {
+            page.counter(&format!("kafka_server_raftchannelmetrics_{name}_total"), &[], counter.value());
         }
     }
 }

@@ -92,7 +92,11 @@ impl Network {
         let mut lease = self.pool.lease(address).await?;
         self.kraft.status().requests_sent.add(1);
         let mut peer = TaggedConnection { plain: &mut lease.connection, own: self.kraft.log_summary(), received };
-        let response = exchange(&mut peer, request).await?;
+        let response = exchange(&mut peer, request).await;
+        let transferred = lease.connection.take_transferred();
+        self.kraft.status().bytes_sent.add(transferred.sent);
+        self.kraft.status().bytes_received.add(transferred.received);
+        let response = response?;
         self.kraft.status().responses_received.add(1);
         self.pool.release(lease);
         Ok(response)

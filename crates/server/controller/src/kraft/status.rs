@@ -24,6 +24,10 @@ pub struct Status {
     pub requests_sent: Counter,
     /// Responses that it received from them.
     pub responses_received: Counter,
+    /// The bytes of those requests.
+    pub bytes_sent: Counter,
+    /// The bytes of those responses.
+    pub bytes_received: Counter,
     /// Microseconds for which this node knew no leader.
     pub elections: Summary,
     /// Nanoseconds in which there was nothing to do.

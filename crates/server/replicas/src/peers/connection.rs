@@ -26,6 +26,14 @@ pub struct Connection {
     replace_at: Option<Instant>,
     next_sent: i32,
     next_received: i32,
+    transferred: Transferred,
+}
+
+/// The bytes of a connection's requests and responses, before encryption.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Transferred {
+    pub sent: u64,
+    pub received: u64,
 }
 
 impl Connection {
@@ -39,6 +47,7 @@ impl Connection {
             replace_at: lifetime.map(|lifetime| tasks::now() + lifetime.mul_f64(0.75)),
             next_sent: FIRST_CORRELATION,
             next_received: FIRST_CORRELATION,
+            transferred: Transferred::default(),
         }
     }
 
@@ -55,6 +64,11 @@ impl Connection {
     /// Can this idle connection carry another request?
     pub fn is_usable(&mut self) -> bool {
         !self.is_expiring() && self.link.poll_receive(&mut Context::from_waker(Waker::noop())).is_pending()
+    }
+
+    /// The bytes since the last call.
+    pub fn take_transferred(&mut self) -> Transferred {
+        std::mem::take(&mut self.transferred)
     }
 
     /// Frees the receive buffer.
@@ -91,6 +105,7 @@ impl Connection {
     async fn send_frame(&mut self, encoded: Result<Encoded, EncodeError>) -> Result<(), PeerError> {
         let frame = encoded.and_then(Encoded::into_bytes).map_err(|error| PeerError::Malformed(error.to_string()))?;
         self.next_sent = self.next_sent.wrapping_add(1);
+        self.transferred.sent += frame.len() as u64;
         self.link.send(frame).await
     }
 
@@ -127,6 +142,8 @@ impl Connection {
 
     async fn receive_frame(&mut self) -> Result<Bytes, PeerError> {
         let frame = poll_fn(|context| self.link.poll_receive(context)).await?;
+        // The link has removed the frame's length field.
+        self.transferred.received += (size_of::<i32>() + frame.len()) as u64;
         if frame.first_chunk() != Some(&self.next_received.to_be_bytes()) {
             return Err(PeerError::Malformed("the response has another request's correlation id".to_owned()));
         }
