@@ -249,7 +249,8 @@ const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"]
 
 const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"]];
 const REQUEST_PATH: Layers = &[&["request"], &["api"], &["router"]];
-const BROKER: Layers = &[&["config_rules", "publish"], &["gauges", "http", "lag", "survey"], &["api"], &["lifecycle"]];
+const BROKER: Layers =
+    &[&["config_rules", "metric_names", "publish"], &["gauges", "http", "lag", "survey"], &["api"], &["lifecycle"]];
 
 #[test]
 fn server_modules_import_from_lower_layers_only() {
@@ -271,7 +272,8 @@ fn server_modules_import_from_lower_layers_only() {
 const CONNECT: Layers = &[
     &["process_login"],
     &["cause", "error", "files", "job", "plugins", "schema_cache", "secrets", "stall"],
-    &["converters", "metrics", "providers", "stores"],
+    &["metrics"],
+    &["converters", "providers", "stores"],
     &["offsets", "requests", "transforms"],
     &["tasks"],
     &["offset_admin", "worker_config"],

@@ -1,5 +1,7 @@
 //! The metrics page after some traffic: the names that dashboards and alerts for Kafka ask for, and what the numbers say.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use testkit::{Client, TestBroker, committed_values, produce_request};
 use types::ErrorCode;
@@ -211,4 +213,70 @@ async fn what_a_deleted_topic_has_counted_stays_in_the_sum() {
     let page = broker.server().metrics();
     assert_eq!((before, number(&page, ALL)), (Some(2.0), Some(2.0)));
     assert_eq!(number(&page, &format!("{ALL}{{topic=\"t\"}}")), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn median_has_both_spellings_of_its_label() {
+    testkit::simulate();
+    let (broker, mut client) = broker_with_topic().await;
+    assert_eq!(produce(&mut client, &produce_request("t", 0, &["a"])).await, ErrorCode::None);
+    let page = broker.server().metrics();
+    let median =
+        |label| format!("kafka_network_requestmetrics_requestbytes{{request=\"Produce\",quantile=\"{label}\"}}");
+    assert!(number(&page, &median("0.5")) > Some(0.0), "{page}");
+    assert_eq!(number(&page, &median("0.50")), number(&page, &median("0.5")));
+
+    // Prometheus 3 rewrites the label in the lines after a summary's type.
+    let (before, _) = page.split_once("quantile=\"0.50\"").expect("a median");
+    let last_type = before.lines().rfind(|line| line.starts_with("# TYPE")).expect("a type");
+    assert!(!last_type.ends_with(" summary"), "{last_type}");
+    assert!(!page.contains("persec"), "Confluent's names are off by default");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn confluent_naming_adds_its_names_and_labels() {
+    let broker = TestBroker::in_memory_with(&[("vltava.metrics.naming", "confluent")]).await;
+    let mut client = Client::connect(broker.address()).await;
+    let hello = ApiVersionsRequest {
+        client_software_name: "Test.Client".into(),
+        client_software_version: "1.2".into(),
+        ..Default::default()
+    };
+    client.ask(3, &hello).await;
+    let topic = create_topics_request::Topic {
+        name: "t".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+    assert_eq!(client.ask(7, &create).await.topics[0].error_code, 0);
+    assert_eq!(produce(&mut client, &produce_request("t", 0, &["a", "b"])).await, ErrorCode::None);
+
+    let page = broker.server().metrics();
+    for (name, wanted) in [
+        ("kafka_controller_controllerstats_uncleanleaderelectionspersec", 0.0),
+        ("kafka_log_logmanager_logdirectoryoffline{logdirectory=\"/vltava-data\"}", 0.0),
+        ("kafka_network_requestmetrics_requestspersec{request=\"Produce\",version=\"9\"}", 1.0),
+        ("kafka_server_brokertopicmetrics_messagesinpersec{topic=\"t\"}", 2.0),
+        ("kafka_server_raft_metrics_current_leader", 1.0),
+        ("kafka_server_replicafetchermanager_maxlag{clientid=\"Replica\"}", 0.0),
+        (
+            "kafka_server_socketservermetrics_connections\
+             {client_software_name=\"Test.Client\",client_software_version=\"1.2\",listener=\"PLAINTEXT\"}",
+            1.0,
+        ),
+        // Vltava's own dashboard queries the default names.
+        ("kafka_server_brokertopicmetrics_messagesin_total{topic=\"t\"}", 2.0),
+    ] {
+        assert_eq!(number(&page, name), Some(wanted), "{name} in\n{page}");
+    }
+    let connections = number(&page, "kafka_server_socketservermetrics_connection_count{listener=\"PLAINTEXT\"}");
+    assert!(connections >= Some(1.0), "{page}");
+    let idle = "kafka_server_kafkarequesthandlerpool_requesthandleravgidle";
+    let default_name = number(&page, &format!("{idle}_percent")).expect("the idle fraction");
+    assert_eq!(number(&page, &format!("{idle}percent_oneminuterate")), Some(default_name));
+
+    let series: Vec<&str> = page.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0)).collect();
+    assert_eq!(series.iter().collect::<BTreeSet<_>>().len(), series.len(), "a series appears twice in\n{page}");
 }

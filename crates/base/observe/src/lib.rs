@@ -1,9 +1,10 @@
 //! Metrics and logs.
 //!
-//! Metrics carry the names that the usual rules of the JMX exporter give Kafka's MBeans, so that dashboards and alerts made
+//! Metrics carry the names that Strimzi's rules for the JMX exporter give Kafka's MBeans, so that dashboards and alerts made
 //! for Kafka work: `kafka_server_brokertopicmetrics_messagesin_total{topic="orders"}`. Timings are summaries with quantiles,
 //! which is how the exporter prints Kafka's histograms.
 
+mod alias;
 mod counter;
 pub mod escape;
 mod log;
@@ -14,6 +15,7 @@ mod recent;
 mod seldom;
 mod summary;
 
+pub use alias::Alias;
 pub use counter::Counter;
 pub use log::{Level, LogError, Loggers, ROOT, UnknownLevel};
 pub use metrics::{Gauge, Page, Registry};

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::RwLock;
 
+use crate::alias::{self, Alias, Families};
 use crate::{Counter, Summary, escape};
 
 /// A number that goes up and down.
@@ -86,6 +87,11 @@ impl Registry {
 
     /// Everything, in Prometheus' text format (version 0.0.4).
     pub fn print(&self) -> String {
+        self.print_with(&[])
+    }
+
+    /// The same, with the further names that `aliases` give. The first rule that matches a metric applies.
+    pub fn print_with(&self, aliases: &[Alias]) -> String {
         let mut page = Page::default();
         for collector in self.0.collectors.read().iter() {
             collector(&mut page);
@@ -99,13 +105,19 @@ impl Registry {
                 }
             }
         }
+        alias::apply(aliases, &mut page.families);
         page.finish()
     }
 }
 
 /// The page that is being printed: metrics by name, so that all lines of one name stand together.
 #[derive(Debug, Default)]
-pub struct Page(BTreeMap<String, (&'static str, String)>);
+pub struct Page {
+    families: Families,
+    /// The medians of Kafka's histograms again, with the JMX exporter's label `quantile="0.50"`. They end the page,
+    /// because Prometheus 3 rewrites that label to `0.5` in the lines that follow a summary's `# TYPE`.
+    medians: String,
+}
 
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
@@ -140,9 +152,9 @@ impl Page {
 
     /// A page has a dozen lines for each partition, so a line allocates nothing of its own.
     fn line(&mut self, name: &str, kind: &'static str, labels: impl FnOnce(&mut String), value: f64) {
-        let (_, lines) = match self.0.get_mut(name) {
+        let (_, lines) = match self.families.get_mut(name) {
             Some(family) => family,
-            None => self.0.entry(name.to_owned()).or_insert((kind, String::new())),
+            None => self.families.entry(name.to_owned()).or_insert((kind, String::new())),
         };
         lines.push_str(name);
         labels(lines);
@@ -153,24 +165,30 @@ impl Page {
     }
 
     fn summary(&mut self, name: &str, labels: &str, summary: &Summary, recorded_per_printed: f64) {
-        let lines = &mut self.0.entry(name.to_owned()).or_insert_with(|| ("summary", String::new())).1;
+        let lines = &mut self.families.entry(name.to_owned()).or_insert_with(|| ("summary", String::new())).1;
         let inner = labels.trim_matches(['{', '}']);
         let comma = if inner.is_empty() { "" } else { "," };
-        for quantile in QUANTILES {
+        for (index, quantile) in QUANTILES.into_iter().enumerate() {
             let value = summary.quantile(quantile) as f64 / recorded_per_printed;
             let _ = writeln!(lines, "{name}{{{inner}{comma}quantile=\"{quantile}\"}} {value}");
+            if index == 0 && name.starts_with("kafka_") {
+                let _ = writeln!(self.medians, "{name}{{{inner}{comma}quantile=\"0.50\"}} {value}");
+            }
         }
         let _ = writeln!(lines, "{name}_sum{labels} {}", summary.sum() as f64 / recorded_per_printed);
         let _ = writeln!(lines, "{name}_count{labels} {}", summary.count());
     }
 
     fn finish(self) -> String {
-        let family_bytes =
-            self.0.iter().map(|(name, (kind, lines))| "# TYPE  \n".len() + name.len() + kind.len() + lines.len());
-        let mut text = String::with_capacity(family_bytes.sum());
-        for (name, (kind, lines)) in self.0 {
+        let family_bytes = self
+            .families
+            .iter()
+            .map(|(name, (kind, lines))| "# TYPE  \n".len() + name.len() + kind.len() + lines.len());
+        let mut text = String::with_capacity(family_bytes.sum::<usize>() + self.medians.len());
+        for (name, (kind, lines)) in self.families {
             let _ = write!(text, "# TYPE {name} {kind}\n{lines}");
         }
+        text.push_str(&self.medians);
         text
     }
 }

@@ -9,7 +9,7 @@ use wire::Request;
 
 use crate::cluster::{Cluster, CoordinatorKind, NoCoordinator, Purpose};
 use crate::config::{AdminConfig, ClientConfig, ConfigError};
-use crate::connection::{Connection, RequestError, ServerKind};
+use crate::connection::{Connection, RequestError, ServerKind, Traffic};
 
 /// Why a request got no response from the coordinator.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -79,6 +79,12 @@ impl CoordinatorLink {
     pub fn forget(&self) {
         self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
         self.cluster.refresh();
+    }
+
+    /// What passes through its connections.
+    #[doc(hidden)]
+    pub fn traffic(&self) -> Arc<Traffic> {
+        self.cluster.traffic()
     }
 
     pub(crate) fn request_timeout(&self) -> Duration {

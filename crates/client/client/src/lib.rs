@@ -119,6 +119,8 @@ pub use config::{
     ShareConsumerConfig,
 };
 pub use connection::{ConnectError, ConnectFailure, Features, RequestError, raw};
+#[doc(hidden)]
+pub use connection::{Count, Traffic};
 pub use consumer::*;
 pub use coordinator_link::{CoordinatorError, CoordinatorLink};
 pub use fetch_records::{FetchedBatch, FetchedRecords};

@@ -9,12 +9,14 @@ use observe::{Loggers, Registry};
 use vltava_client::{AdminConfig, ClientConfig, NewTopic};
 
 use crate::WorkerError;
+use crate::metrics::CONFLUENT;
 use crate::providers::Providers;
 use crate::secrets::Secrets;
 use crate::tasks::{Client, TaskSettings};
 
 /// The directory with the manifests of subprocess connectors.
 pub(crate) const MANIFESTS_KEY: &str = "vltava.connector.manifests";
+const NAMING_KEY: &str = "vltava.metrics.naming";
 const DEFAULT_LISTENER: &str = "http://localhost:8083";
 const DEFAULT_GROUP: &str = "connect-cluster";
 const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
@@ -143,6 +145,7 @@ fn keys(mode: Mode) -> Vec<Key> {
         Key::new("rest.advertised.listener", KeyType::String, "").one_of(&["http", "https"]),
         flag("topic.tracking.enable"),
         flag("topic.tracking.allow.reset"),
+        text(NAMING_KEY, "strimzi").one_of(&["strimzi", "confluent"]),
     ];
     if mode == Mode::Standalone {
         keys.push(text("offset.storage.file.filename", "connect.offsets"));
@@ -324,6 +327,12 @@ impl WorkerConfig {
 
     pub(crate) fn max_rebalance_delay(&self) -> Duration {
         self.values.millis("scheduled.rebalance.max.delay.ms")
+    }
+
+    /// The metrics in Prometheus' text format, with the names of `vltava.metrics.naming`.
+    pub(crate) fn print_metrics(&self) -> String {
+        let is_confluent = self.values.text(NAMING_KEY).eq_ignore_ascii_case("confluent");
+        self.metrics.print_with(if is_confluent { CONFLUENT } else { &[] })
     }
 
     pub(crate) fn tracks_topics(&self) -> bool {

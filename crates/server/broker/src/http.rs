@@ -158,7 +158,7 @@ async fn metrics(State(probes): State<Arc<Probes>>) -> impl IntoResponse {
     let permit = probes.printer.clone().acquire_owned().await;
     let page = tasks::blocking(move || {
         let _permit = permit;
-        node.metrics.registry.print()
+        crate::metric_names::print(&node)
     });
     let failed = (StatusCode::INTERNAL_SERVER_ERROR, "cannot print the metrics\n");
     page.await.map(|page| ([(header::CONTENT_TYPE, TEXT)], page)).map_err(|_| failed)

@@ -13,6 +13,7 @@ mod gauges;
 mod http;
 mod lag;
 mod lifecycle;
+mod metric_names;
 mod publish;
 mod survey;
 

@@ -149,7 +149,10 @@ async fn create_and_watch(worker: &Worker, connectors: Vec<(&Path, Value)>) -> F
 /// Configures the worker of a node that has `vltava.connect.listener`.
 pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let denied = files_of_node(&setup);
-    let pairs = config::units::all_plain(with_task_security(setup.properties));
+    let mut pairs = with_task_security(setup.properties);
+    let naming = config::key!("vltava.metrics.naming");
+    default(&mut pairs, naming, setup.node.get_str(naming));
+    let pairs = config::units::all_plain(pairs);
     let (mut config, warnings) = WorkerConfig::from_properties(Mode::Distributed, pairs)?;
     config.denied_paths = denied;
     // The terminal stops a background process that reads from it, and that would stop the broker.

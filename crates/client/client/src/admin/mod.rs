@@ -65,7 +65,7 @@ pub use transactions::{ActiveProducer, TransactionDescription, TransactionFilter
 
 use crate::cluster::Cluster;
 use crate::config::{AdminConfig, ConfigError};
-use crate::connection::{RequestError, ServerKind};
+use crate::connection::{RequestError, ServerKind, Traffic};
 
 /// For each thing a call was about, what it came to.
 pub type Each<K, V> = BTreeMap<K, Result<V, AdminError>>;
@@ -146,6 +146,12 @@ impl Admin {
     /// program can report it early. Completes with `None` when the client is dropped. It starts no connection itself.
     pub fn bootstrap_failure(&self) -> impl Future<Output = Option<RequestError>> + use<> {
         self.cluster().bootstrap_failure()
+    }
+
+    /// What passes through its connections, also for the producer or consumer that shares them.
+    #[doc(hidden)]
+    pub fn traffic(&self) -> Arc<Traffic> {
+        self.cluster().traffic()
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {

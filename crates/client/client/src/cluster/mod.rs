@@ -34,7 +34,7 @@ pub(crate) use metadata::Metadata;
 pub use metadata::Node;
 
 use crate::config::{ClientConfig, without_scheme};
-use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind};
+use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind, Traffic};
 use crate::watch;
 use failover::{NodeCheck, Suspicions};
 
@@ -153,6 +153,11 @@ impl Cluster {
     /// The configuration that all clients share.
     pub(crate) fn config(&self) -> &ClientConfig {
         &self.shared().dialer.config
+    }
+
+    /// What passes through its connections.
+    pub(crate) fn traffic(&self) -> Arc<Traffic> {
+        self.shared().dialer.traffic.clone()
     }
 
     /// Which kind of server it talks to.

@@ -26,7 +26,7 @@ use super::raw::{RawConnection, Stream};
 use super::renewal::Renewal;
 use super::silence::{FailoverCheck, LATE_AFTER, REPLACED};
 use super::versions::Versions;
-use super::{Connection, Peer};
+use super::{Connection, Peer, Traffic};
 use crate::config::{ClientConfig, Login, Security};
 use crate::environment::{self, Network};
 
@@ -44,6 +44,7 @@ pub(crate) enum ServerKind {
 pub(crate) struct Dialer {
     pub(crate) config: Arc<ClientConfig>,
     pub(crate) kind: ServerKind,
+    pub(crate) traffic: Arc<Traffic>,
     /// Made ready at the first connection.
     security: Arc<OnceLock<Result<Security, String>>>,
     software_name: &'static str,
@@ -55,6 +56,7 @@ pub(crate) struct Dialer {
 impl Dialer {
     pub(crate) fn new(config: Arc<ClientConfig>, kind: ServerKind) -> Dialer {
         Dialer {
+            traffic: Arc::new(Traffic { client_id: config.client_id.clone(), ..Traffic::default() }),
             config,
             kind,
             security: Arc::default(),
@@ -93,6 +95,9 @@ impl Dialer {
             outcome = self.reach(peer, setup_timeout) => outcome,
             Some(failure) = replaced => Err(failure),
         };
+        if let Err(ConnectFailure::Authentication(_) | ConnectFailure::TlsHandshake(_)) = outcome {
+            self.traffic.failed_authentications.add(1);
+        }
         outcome.map_err(|reason| ConnectError { address, reason })
     }
 
@@ -102,7 +107,7 @@ impl Dialer {
             Some(network) => self.simulated(&*network, &peer.address, setup_timeout).await?,
             None => self.secure(self.tcp(&peer.address, setup_timeout).await?, &peer.address).await?,
         };
-        open(stream, peer, self.kind, &self.config, login, self.failover.clone()).await
+        open(stream, peer, self.kind, &self.config, login, self.failover.clone(), self.traffic.clone()).await
     }
 
     /// Connects and authenticates, and leaves the stream to the caller.
@@ -191,6 +196,7 @@ pub(super) async fn open(
     config: &ClientConfig,
     login: Option<(Arc<Login>, Exchange)>,
     failover: Option<Arc<dyn FailoverCheck>>,
+    traffic: Arc<Traffic>,
 ) -> Result<Connection, ConnectFailure> {
     let (login, exchange) = login.unzip();
     let raw = greet(stream, kind, config, SOFTWARE_NAME, exchange).await?;
@@ -198,7 +204,7 @@ pub(super) async fn open(
     let renewal = login
         .zip(raw.session_lifetime)
         .map(|(login, lifetime)| Renewal::new(login, &peer.address, &versions, config, lifetime));
-    Ok(Connection::start(raw.stream, peer, versions, config, renewal, failover))
+    Ok(Connection::start(raw.stream, peer, versions, config, renewal, failover, traffic))
 }
 
 /// Sends ApiVersions, checks the kind of the server, and authenticates.

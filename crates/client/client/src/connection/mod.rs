@@ -15,6 +15,7 @@ pub mod raw;
 mod renewal;
 mod silence;
 mod task;
+mod traffic;
 mod versions;
 
 use std::fmt;
@@ -32,6 +33,7 @@ pub(crate) use dial::{Dialer, ServerKind};
 pub use error::{ConnectError, ConnectFailure, RequestError};
 pub(crate) use handshake::api_versions_request;
 pub(crate) use silence::{FailoverCheck, LATE_AFTER};
+pub use traffic::{Count, Traffic};
 pub use versions::Features;
 pub(crate) use versions::Versions;
 
@@ -40,6 +42,7 @@ use patience::Patience;
 use renewal::Renewal;
 use silence::Silence;
 use task::{Command, Limits, Task};
+use traffic::OpenConnection;
 
 /// Requests that may wait for the task; senders wait beyond that.
 const QUEUE: usize = 256;
@@ -111,6 +114,7 @@ impl Connection {
         config: &ClientConfig,
         renewal: Option<Renewal>,
         failover: Option<Arc<dyn FailoverCheck>>,
+        traffic: Arc<Traffic>,
     ) -> Connection {
         let (commands, received) = mpsc::channel(QUEUE);
         let in_flight = Arc::new(AtomicUsize::new(0));
@@ -121,7 +125,8 @@ impl Connection {
             has_login: config.security_protocol.has_sasl(),
             silence: failover.map(Silence::new),
         };
-        let task = Task::new(stream, peer.clone(), received, in_flight.clone(), patience.clone(), limits);
+        let open = OpenConnection::new(traffic);
+        let task = Task::new(stream, peer.clone(), received, in_flight.clone(), patience.clone(), limits, open);
         let frees_buffers = task.frees_buffers();
         tokio::spawn(task.run());
         Connection(Arc::new(Shared {

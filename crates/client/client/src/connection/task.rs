@@ -27,6 +27,7 @@ use super::outbox::Outbox;
 use super::patience::Patience;
 use super::renewal::{Event, Renewal};
 use super::silence::{REPLACED, Silence};
+use super::traffic::OpenConnection;
 use super::{Peer, Reply, RequestError};
 
 /// Requests that may wait for their answers on one connection; more stay in the queue.
@@ -86,6 +87,7 @@ pub(super) struct Task<S> {
     /// Has nothing been answered, on a connection without a login? Ports that expect one greet everybody and close it then.
     is_unheard: bool,
     silence: Option<Silence>,
+    open: OpenConnection,
 }
 
 /// What is said of such a connection.
@@ -112,6 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         in_flight: Arc<AtomicUsize>,
         patience: Arc<Patience>,
         limits: Limits,
+        open: OpenConnection,
     ) -> Task<S> {
         Task {
             stream,
@@ -130,6 +133,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             last_use: Instant::now(),
             is_unheard: !limits.has_login,
             silence: limits.silence,
+            open,
         }
     }
 
@@ -230,6 +234,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
 
     fn begin(&mut self, command: Command) {
         let Command { api, correlation, frame, timeout, deadline, reply } = command;
+        self.open.0.requests.add(1);
+        self.open.0.sent_bytes.add(frame.length());
         self.outbox.push(frame);
         self.last_use = Instant::now();
         if deadline < self.timer.deadline() {
@@ -263,6 +269,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
 
     fn answer(&mut self, frame: Bytes) -> Result<(), String> {
         self.is_unheard = false;
+        self.open.0.responses.add(1);
+        self.open.0.received_bytes.add(size_of::<i32>() + frame.len());
         let correlation = frame.first_chunk::<4>().map(|bytes| i32::from_be_bytes(*bytes));
         let Some(front) = self.waiting.pop_front() else {
             return Err("the server sent an unexpected response".to_owned());
@@ -342,7 +350,7 @@ mod tests {
         let versions = Versions::new(&ApiVersionsResponse { api_keys: vec![row], ..Default::default() });
         let peer = Peer { node: Some(1), address: "test:1".to_owned() };
         // Like TLS, it keeps what is written until it is flushed.
-        (Connection::start(tokio::io::BufWriter::new(ours), peer, versions, config, None, None), theirs)
+        (Connection::start(tokio::io::BufWriter::new(ours), peer, versions, config, None, None, Arc::default()), theirs)
     }
 
     async fn next_correlation(stream: &mut DuplexStream) -> i32 {

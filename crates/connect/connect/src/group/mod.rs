@@ -23,6 +23,7 @@ use vltava_client::{ClassicMember, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
 use crate::herder::{Health, Herder, Leader};
+use crate::metrics::ClientKind;
 use crate::stall::{self, KAFKA_PATIENCE};
 use assignor::Assignor;
 use protocol::{Assignment, Metadata};
@@ -60,6 +61,7 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn new(herder: Arc<Herder>) -> Result<Member, vltava_client::ConfigError> {
         let link = CoordinatorLink::new(herder.config.client.clone(), herder.config.group())?;
+        herder.config.tasks.clients.add(ClientKind::Member, link.traffic());
         Ok(Member {
             group: link.classic_member(
                 PROTOCOL_TYPE,
@@ -149,6 +151,7 @@ impl Member {
         let mut backoff = Backoff::constant(RETRY_DELAY);
         loop {
             self.herder.leader.send_replace(Leader::Unknown);
+            self.herder.environment.metrics.begin_rebalance();
             let patience = self.herder.config.rebalance_timeout() + KAFKA_PATIENCE;
             let is_slow = || self.stalled("the rebalance of its group does not end");
             match stall::watch(&self.herder.environment.conditions, patience, is_slow, self.rebalance()).await {

@@ -58,6 +58,7 @@ pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToke
         }
     }
     herder.environment.metrics.connector_count.add(-1);
+    herder.environment.metrics.remove_connector(name);
     herder.release(job);
 }
 
@@ -68,6 +69,9 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         TargetState::Paused => state::PAUSED,
         TargetState::Stopped => state::STOPPED,
     };
+    let class = herder.catalog.connector(config).map(|connector| connector.description().class);
+    let class = class.as_deref().unwrap_or("unknown");
+    herder.environment.metrics.start_connector(&job.connector, class, herder.catalog.type_name(config));
     let mut status = TaskStatus::default();
     for (key, warning) in herder.catalog.key_warnings(config).await {
         tracing::warn!(connector = job.connector, key, warning, "check the connector's configuration");

@@ -108,7 +108,7 @@ impl Herder {
 
     pub(crate) fn complete_rebalance(&self, generation: i32, leader: Leader) {
         self.generation.store(generation, Ordering::Relaxed);
-        self.environment.metrics.completed_rebalances.add(1);
+        self.environment.metrics.complete_rebalance();
         self.health.send_replace(Health::Healthy);
         self.leader.send_replace(leader);
     }
@@ -132,6 +132,9 @@ impl Herder {
 
     /// Publishes the status of a job of this worker.
     fn report(&self, job: &Job, state: &str, status: &TaskStatus) {
+        if job.task.is_none() {
+            self.environment.metrics.set_connector_state(&job.connector, state);
+        }
         self.statuses.put(job, self.status(state, status));
     }
 

@@ -88,6 +88,7 @@ async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
             producer: properties.clone(),
             consumer: properties,
             conditions,
+            clients: config.tasks.clients.clone(),
         }
     };
     let mut settings = config.tasks.clone();
@@ -102,7 +103,8 @@ async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
             OffsetStore::in_topic(log("offset.storage")),
         )?
     };
-    let (plugins, files, metrics) = (catalog.plugins.clone(), catalog.files.clone(), Metrics::new(&config.metrics));
+    let (plugins, files) = (catalog.plugins.clone(), catalog.files.clone());
+    let metrics = Metrics::new(&config.metrics, &config.client.client_id, settings.clients.clone());
     Ok(Herder {
         config: config.clone(),
         catalog: catalog.clone(),

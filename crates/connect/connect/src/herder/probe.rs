@@ -14,6 +14,7 @@ use wire::MirrorRequest;
 use wire::mirror_response::Mirror;
 
 use crate::WorkerConfig;
+use crate::metrics::ClientKind;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -30,6 +31,7 @@ pub(crate) struct Probe {
 impl Probe {
     pub fn new(config: &WorkerConfig) -> Result<Probe> {
         let admin = Admin::new(AdminConfig::new(config.client.clone())).map_err(Error::fatal)?.within(TIMEOUT);
+        config.tasks.clients.add(ClientKind::Admin, admin.traffic());
         let topics = config.topic_names().into_iter().map(str::to_owned).collect();
         Ok(Probe { admin, topics, unsupported_until: None })
     }

@@ -35,6 +35,7 @@ pub(super) async fn run(
     let name = job.connector.as_str();
     let is_paused = |state: &ConfigState| state.target(name) == TargetState::Paused;
     let mut configs = herder.configs.subscribe();
+    herder.environment.metrics.assigned_tasks.add(1);
     while !stop.is_cancelled() {
         let (started, since, paused, properties) = herder.configs.read(|state| {
             let properties = state.connectors.get(name).and_then(|it| it.tasks.get(number as usize)).cloned();
@@ -77,6 +78,7 @@ pub(super) async fn run(
             herder.release(job);
         }
     }
+    herder.environment.metrics.assigned_tasks.add(-1);
 }
 
 /// The herder, as one run of a task sees it.

@@ -106,5 +106,5 @@ async fn root(call: &Call) -> Reply {
 
 async fn metrics(call: &Call) -> Reply {
     let media_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    Ok((media_type, call.service.config.metrics.print()).into_response())
+    Ok((media_type, call.service.config.print_metrics()).into_response())
 }

@@ -155,6 +155,7 @@ mod tests {
             producer: client.clone(),
             consumer: client,
             conditions: crate::stall::new_conditions("http://worker"),
+            clients: Default::default(),
         };
         let store = ConfigStore::in_topic(settings, Some("leader".to_owned())).await.unwrap();
         store.claim().await.unwrap();

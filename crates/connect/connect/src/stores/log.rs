@@ -14,6 +14,7 @@ use vltava_client::{
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, SendError, TransactionError, partition_for_key,
 };
 
+use crate::metrics::{ClientKind, Clients};
 use crate::stall;
 
 /// The wait after a failed attempt to open or read the topic.
@@ -42,6 +43,8 @@ pub(crate) struct LogSettings {
     pub consumer: Properties,
     /// Where a topic that cannot be opened or read is reported.
     pub conditions: Conditions,
+    /// Where the clients report their traffic.
+    pub clients: Clients,
 }
 
 /// A key with its value. `None` is a tombstone.
@@ -59,6 +62,7 @@ pub(crate) struct TopicLog {
     partitions: Vec<TopicPartition>,
     producer_config: ProducerConfig,
     producer: Producer,
+    clients: Clients,
     /// The transactional producer. It runs one transaction at a time, so its lock is asynchronous.
     exclusive: Mutex<Option<Producer>>,
     reads: mpsc::Sender<Read>,
@@ -74,15 +78,26 @@ impl TopicLog {
         let producer_config = producer_config(&settings)?;
         let producer = Producer::new(producer_config.clone()).map_err(Error::fatal)?;
         let admin = producer.admin();
+        let clients = settings.clients.clone();
+        clients.add(ClientKind::Producer, admin.traffic());
         let count = until_available(&settings, || prepare(&admin, &settings)).await?;
         let partitions: Vec<_> = (0..count).map(|number| TopicPartition::new(topic.as_str(), number)).collect();
         let mut consumer = Consumer::new(consumer_config(&settings)?).map_err(Error::fatal)?;
+        clients.add(ClientKind::Consumer, consumer.admin().traffic());
         consumer.assign(partitions.clone()).map_err(Error::fatal)?;
         let (reads, requests) = mpsc::channel(MAX_QUEUED_READS);
         let retry = settings.conditions.retry(Backoff::constant(RETRY_DELAY));
         let _reader = AbortOnDropHandle::new(tokio::spawn(follow(topic.clone(), consumer, requests, apply, retry)));
-        let log =
-            TopicLog { topic, partitions, producer_config, producer, exclusive: Mutex::default(), reads, _reader };
+        let log = TopicLog {
+            topic,
+            partitions,
+            producer_config,
+            producer,
+            clients,
+            exclusive: Mutex::default(),
+            reads,
+            _reader,
+        };
         until_available(&settings, || log.read_to(IsolationLevel::ReadCommitted)).await?;
         Ok(log)
     }
@@ -122,6 +137,7 @@ impl TopicLog {
         *exclusive = None;
         let config = self.producer_config.clone().transactional_id(transactional_id.to_owned());
         let producer = Producer::new(config).map_err(Error::fatal)?;
+        self.clients.add(ClientKind::Producer, producer.admin().traffic());
         producer.init_transactions().await.map_err(|error| transaction_error(&error))?;
         *exclusive = Some(producer);
         Ok(())

@@ -67,6 +67,7 @@ impl AtLeastOnce {
     /// Takes the next batch. It waits while too many bytes are in flight.
     pub async fn add(&self, sent: Sent) {
         self.metrics.active.add(sent.count() as i64);
+        self.metrics.sample_active();
         let weight =
             (sent.bytes + sent.deliveries.len() * RECORD_OVERHEAD_BYTES + BATCH_OVERHEAD_BYTES).min(self.max_bytes);
         let permit = self.in_flight.clone().acquire_many_owned(weight as u32).await.ok();
@@ -161,6 +162,7 @@ impl Acknowledger {
         outcome?;
         self.shared.control.metrics.written.add(written);
         self.shared.control.metrics.active.add(-(count as i64));
+        self.shared.control.metrics.sample_active();
         self.offsets.add(sent.offsets);
         if let Some(ticket) = sent.ticket {
             self.ticket = Some(ticket);
@@ -178,6 +180,7 @@ impl Acknowledger {
     async fn store(&mut self) -> Result<()> {
         let (changes, metrics) = (self.offsets.take(), &self.shared.control.metrics);
         if !changes.is_empty() {
+            let began = Instant::now();
             let monitor = &self.shared.control.monitor;
             let writing = async {
                 monitor.store_differences().await?;
@@ -198,7 +201,7 @@ impl Acknowledger {
             }
             self.shared.offsets.written();
             self.failed_stores.succeeded();
-            metrics.commits.add(1);
+            metrics.add_commit(began);
         }
         self.due = None;
         if let Some(ticket) = self.ticket.take() {

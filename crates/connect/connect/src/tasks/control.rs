@@ -85,7 +85,7 @@ impl Control {
         let mut status = self.status.lock();
         let before = status.clone();
         change(&mut status);
-        *self.metrics.state.lock() = status.state;
+        self.metrics.set_state(status.state);
         let changed = (*status != before).then(|| status.clone());
         drop(status);
         self.report(changed);

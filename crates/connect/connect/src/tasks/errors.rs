@@ -19,6 +19,7 @@ use vltava_client::{Delivery, NewTopic, Producer, ProducerRecord, SendError};
 use super::control::Control;
 use super::host::Start;
 use super::pipeline::{Failure, Stage, to_json};
+use crate::metrics::ClientKind;
 use crate::stall::{KAFKA_PATIENCE, Stall};
 use crate::stores::log::{create_topic, partition_count, send_error};
 
@@ -340,7 +341,10 @@ impl DeadLetterQueue {
         let producer = match producer {
             Some(producer) => producer.clone(),
             None => {
-                Producer::new(settings.producer_config(&start.spec, "connector-dlq-producer")?).map_err(Error::fatal)?
+                let config = settings.producer_config(&start.spec, "connector-dlq-producer")?;
+                let producer = Producer::new(config).map_err(Error::fatal)?;
+                settings.clients.add(ClientKind::Producer, producer.admin().traffic());
+                producer
             }
         };
         let has_context = start.common.flag("errors.deadletterqueue.context.headers.enable");

@@ -107,6 +107,7 @@ impl ExactlyOnce {
         let Some(open) = &mut self.open else { return Ok(()) };
         open.records += sent.count();
         self.shared.control.metrics.active.set(open.records as i64);
+        self.shared.control.metrics.sample_active();
         open.offsets.add(sent.offsets);
         if let Some(ticket) = sent.ticket {
             let count = sent.deliveries.len();
@@ -140,10 +141,12 @@ impl ExactlyOnce {
     pub async fn commit(&mut self) -> Result<()> {
         let Some(mut open) = self.open.take() else { return Ok(()) };
         let metrics = self.shared.control.metrics.clone();
+        let began = Instant::now();
         self.write_offsets_and_commit(&mut open).await.inspect_err(|_| metrics.commit_failures.add(1))?;
-        metrics.commits.add(1);
+        metrics.add_commit(began);
         metrics.written.add(open.records as u64);
         metrics.active.set(0);
+        metrics.sample_active();
         let last = open.tickets.last().map(|(ticket, ..)| *ticket);
         for (ticket, count, deliveries) in open.tickets {
             let mut records = Vec::with_capacity(deliveries.len());

@@ -31,6 +31,7 @@ impl TaskEnvironment {
                     producer,
                     consumer,
                     conditions,
+                    clients: settings.clients.clone(),
                 };
                 Some(OffsetStore::in_topic(log).await?)
             }

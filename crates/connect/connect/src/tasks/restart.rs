@@ -2,6 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conditions::Raiser;
@@ -82,6 +83,7 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
     let (mut attempts, mut caution, mut has_repeated) = (0, Caution::None, false);
     let failure = environment.conditions.raiser();
     let mut needs_progress = false;
+    let mut last_run = Duration::ZERO;
     loop {
         let is_restart = caution != Caution::None;
         match control.target() {
@@ -100,14 +102,16 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             control.metrics.restarts.add(1);
             control.update(|status| status.restarts += 1);
         }
+        control.metrics.is_recovering.store(needs_progress, Ordering::Relaxed);
         let started = Instant::now();
         let outcome = tokio::select! {
             biased;
-            never = clear_after_recovery(control, &failure, needs_progress), if is_restart => match never {},
+            never = clear_after_recovery(control, &failure, needs_progress, last_run), if is_restart => match never {},
             outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
         };
         let Err(mut error) = outcome else { return };
-        if started.elapsed() >= HEALTHY_AFTER {
+        last_run = started.elapsed();
+        if last_run >= HEALTHY_AFTER {
             (attempts, has_repeated) = (0, false);
         }
         // One restart shows whether the cause lasts. Further ones would fill the topics with duplicates.
@@ -117,7 +121,7 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
         }
         let delay = environment.settings.restart.delay(&error, attempts);
         // A start proves nothing if the task keeps failing after it.
-        needs_progress = attempts > 0 && *control.metrics.state.lock() == TaskState::Running;
+        needs_progress = attempts > 0 && control.metrics.state() == TaskState::Running;
         raise_failure(control, &failure, &error, delay.is_some());
         report_failure(spec, control, &error, delay);
         match delay {
@@ -132,10 +136,15 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
 
 /// Clears the failure when the restarted task runs, or with `needs_progress` when it has also committed records or kept
 /// running. It never returns.
-async fn clear_after_recovery(control: &Control, failure: &Raiser, needs_progress: bool) -> std::convert::Infallible {
+async fn clear_after_recovery(
+    control: &Control,
+    failure: &Raiser,
+    needs_progress: bool,
+    last_run: Duration,
+) -> std::convert::Infallible {
     let metrics = &control.metrics;
     let (written, commits) = (metrics.written.value(), metrics.commits.value());
-    while *metrics.state.lock() == TaskState::Failed {
+    while metrics.state() == TaskState::Failed {
         tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
     }
     let started = Instant::now();
@@ -144,6 +153,13 @@ async fn clear_after_recovery(control: &Control, failure: &Raiser, needs_progres
         tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
     }
     failure.clear();
+
+    // An alert on the metrics must also last if each run takes longer than that to fail.
+    let proof = (2 * last_run).min(HEALTHY_AFTER);
+    while needs_progress && !has_progressed() && started.elapsed() < proof {
+        tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
+    }
+    metrics.is_recovering.store(false, Ordering::Relaxed);
     std::future::pending().await
 }
 
@@ -153,7 +169,7 @@ fn raise_failure(control: &Control, failure: &Raiser, error: &Error, restarts: b
     }
     let what = match control.monitor.bad_record.lock().take() {
         Some(position) => format!("it cannot process {position}"),
-        None if *control.metrics.state.lock() == TaskState::Running => "it has ended with an error".to_owned(),
+        None if control.metrics.state() == TaskState::Running => "it has ended with an error".to_owned(),
         None => "it cannot start".to_owned(),
     };
     let next = if restarts { "the worker keeps restarting it" } else { "it waits for a restart" };
@@ -200,6 +216,7 @@ async fn run_once(
         () = control.stopped() => return Ok(()),
     };
     let running = started.inspect_err(|_| environment.metrics.task_startup_failures.add(1))?;
+    environment.metrics.task_startup_successes.add(1);
     tracing::info!(connector = spec.connector, task = spec.task, "the task started");
     control.set_state(TaskState::Running);
     match running {

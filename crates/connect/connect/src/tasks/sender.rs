@@ -79,7 +79,7 @@ impl Sender {
 
     pub async fn send(&mut self, batch: SourceBatch) -> Result<Sent> {
         let SourceBatch { records, offsets, ticket, ends_transaction } = batch;
-        self.control.metrics.read.add(records.len() as u64);
+        self.control.metrics.add_batch(records.len());
         self.active.begin_batch();
         let now_ms = self.clock.now_ms();
         let mut originals = if self.errors.needs_originals() { records.clone() } else { Vec::new() };

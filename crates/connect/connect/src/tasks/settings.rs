@@ -7,6 +7,7 @@ use vltava_client::{Admin, AdminConfig, ConsumerConfig, KeyWarning, NewTopic, Pr
 
 use super::TaskSpec;
 use super::restart::RestartPolicy;
+use crate::metrics::{ClientKind, Clients};
 
 const MAX_MS: i64 = i32::MAX as i64;
 
@@ -75,6 +76,8 @@ pub(crate) struct TaskSettings {
     pub exactly_once: bool,
     /// How a connector's own offsets topic is created. It has no name.
     pub offset_topic: NewTopic,
+    /// Where the clients of the worker and its tasks report their traffic.
+    pub clients: Clients,
 }
 
 impl TaskSettings {
@@ -126,6 +129,7 @@ impl TaskSettings {
                 replication_factor: positive("offset.storage.replication.factor").map(|count| count as i16),
                 ..NewTopic::with_defaults("")
             },
+            clients: Clients::default(),
         };
         let check = |client: Client| settings.check_client(client, &Properties::new(), client.prefix()).err();
         let errors: Vec<ConfigError> = Client::ALL.into_iter().filter_map(check).collect();
@@ -209,7 +213,9 @@ impl TaskSettings {
         let name = connector.get("name").map_or("", String::as_str);
         add_defaults(&mut properties, &[("client.id", &format!("connector-adminclient-{name}"))]);
         let config = AdminConfig::from_properties(properties);
-        Admin::new(config.map_err(Error::fatal)?.0).map_err(Error::fatal)
+        let admin = Admin::new(config.map_err(Error::fatal)?.0).map_err(Error::fatal)?;
+        self.clients.add(ClientKind::Admin, admin.traffic());
+        Ok(admin)
     }
 
     /// The configuration of a task's producer, without a `transactional.id`.

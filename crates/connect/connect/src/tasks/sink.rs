@@ -25,6 +25,7 @@ use super::restart::catch_panic;
 use super::subscription::{Progress, Watch};
 use super::topics::ActiveTopics;
 use super::{Client, Target, TaskState};
+use crate::metrics::ClientKind;
 use crate::offsets::topic_ids::TopicIds;
 use crate::stall::{KAFKA_PATIENCE, Stall};
 
@@ -163,6 +164,8 @@ pub(super) struct Sink {
     /// The consumer's partitions are paused.
     is_held: bool,
     progress: Progress,
+    /// The offset of the first record that was read from each open partition.
+    first_offsets: BTreeMap<TopicPartition, i64>,
     warnings: Warnings,
     /// They end with the task.
     _watches: JoinSet<()>,
@@ -173,6 +176,7 @@ impl Sink {
         let (settings, control) = (&start.environment.settings, start.control.clone());
         let pipeline = start.pipeline()?;
         let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
+        settings.clients.add(ClientKind::Consumer, consumer.admin().traffic());
         let errors = ErrorHandler::start(&start, None).await?;
         let (commits, requests) = mpsc::channel(1);
         let group = consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
@@ -226,6 +230,7 @@ impl Sink {
             single_records: if caution == Caution::SingleRecords { SINGLE_RECORDS } else { 0 },
             is_held: false,
             progress: Progress::default(),
+            first_offsets: BTreeMap::new(),
             warnings,
             _watches: watches,
         })
@@ -372,6 +377,7 @@ impl Sink {
         for partition in &partitions {
             let committed = self.member.open.remove(partition).flatten();
             self.progress.closed(partition, committed.is_some());
+            self.first_offsets.remove(partition);
         }
         self.batch.retain(|record| self.member.open.contains_key(&record.origin.partition));
         self.schedule_wake();
@@ -401,7 +407,8 @@ impl Sink {
             }
             return Ok(());
         }
-        self.control.metrics.read.add(records.len() as u64);
+        self.control.metrics.add_batch(records.len());
+        self.note_first_offsets(&records);
         let converted = self.convert_all(records).await;
         self.errors.flush().await?;
         if let Ok(event) = self.events.try_recv() {
@@ -419,6 +426,24 @@ impl Sink {
         self.cautious_batches = self.cautious_batches.saturating_sub(1);
         self.commit_at.get_or_insert_with(|| Instant::now() + delay);
         if delay.is_zero() { self.commit().await } else { Ok(()) }
+    }
+
+    fn note_first_offsets(&mut self, records: &ConsumerRecords) {
+        for run in records.iter().as_slice().chunk_by(|a, b| a.partition == b.partition) {
+            if !self.first_offsets.contains_key(&run[0].partition) {
+                self.first_offsets.insert(run[0].partition.clone(), run[0].offset);
+            }
+        }
+    }
+
+    /// Enters the number of offsets that were read and are not committed into the metrics.
+    fn sample_active(&self, consumed: &SinkOffsets) {
+        let uncommitted = |(partition, position): (&TopicPartition, &CommittedOffset)| {
+            let first = *self.first_offsets.get(partition)?;
+            let committed = self.member.open.get(partition)?.as_ref().map_or(first, |it| it.offset.max(first));
+            Some((position.offset - committed).max(0))
+        };
+        self.control.metrics.active_counts.record(consumed.iter().filter_map(uncommitted).sum::<i64>() as f64);
     }
 
     /// Adds the records to the batch. The consumer is then positioned at the records that were not added.
@@ -480,6 +505,7 @@ impl Sink {
                 self.commit().await?;
                 count = 1;
             }
+            let began = Instant::now();
             match self.member.serve(self.task.put(&self.batch[..count])).await {
                 Err(error) if error.kind == ErrorKind::Retriable => {
                     self.retry_at = Some(Instant::now() + self.errors.call_failed(&error, &mut self.attempts));
@@ -488,6 +514,9 @@ impl Sink {
                 outcome => outcome?,
             }
             self.errors.call_succeeded(&mut self.attempts);
+            if count > 0 {
+                self.control.metrics.batch_times.record_since(began);
+            }
             self.control.metrics.written.add(count as u64);
             self.single_records = self.single_records.saturating_sub(count);
             self.progress.taken(&self.batch[..count], &self.warnings);
@@ -530,8 +559,10 @@ impl Sink {
             self.failed_commits.succeeded();
             return Ok(());
         }
+        self.sample_active(&consumed);
+        let began = Instant::now();
         let outcome = match self.member.serve(self.task.flush(consumed.clone())).await {
-            Ok(safe) => self.commit_safe(safe).await,
+            Ok(safe) => self.commit_safe(safe, began).await,
             Err(error) => Err(error),
         };
         match outcome {
@@ -543,6 +574,7 @@ impl Sink {
             }
             outcome => outcome.inspect(|()| self.failed_commits.succeeded())?,
         }
+        self.sample_active(&consumed);
         if consumed.iter().any(|(partition, position)| self.is_ahead(partition, position)) {
             self.commit_at = Some(Instant::now() + self.commit_interval.max(MIN_RECOMMIT_DELAY));
         } else {
@@ -552,7 +584,7 @@ impl Sink {
         Ok(())
     }
 
-    async fn commit_safe(&mut self, mut safe: SinkOffsets) -> Result<()> {
+    async fn commit_safe(&mut self, mut safe: SinkOffsets, began: Instant) -> Result<()> {
         self.errors.flush().await?;
         self.control.monitor.store_differences().await?;
         let member = &mut self.member;
@@ -567,7 +599,7 @@ impl Sink {
             }
             _ => Error::retriable(error),
         })?;
-        self.control.metrics.commits.add(1);
+        self.control.metrics.add_commit(began);
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ use super::exactly_once::{self, ExactlyOnce};
 use super::host::{Services, Start, StoredOffsets};
 use super::sender::{Sender, max_bytes_in_flight};
 use super::{Target, TaskState};
+use crate::metrics::ClientKind;
 use crate::offsets::{Change, canonical};
 use crate::stall::KAFKA_PATIENCE;
 
@@ -109,6 +110,7 @@ impl Source {
             true => exactly_once::producer(&start, config).await?,
             false => Producer::new(config).map_err(Error::fatal)?,
         };
+        environment.settings.clients.add(ClientKind::Producer, producer.admin().traffic());
         // The previous producer is fenced by now, so its transaction cannot keep the reader of the offsets waiting.
         let offsets = environment.open_offsets(&spec.connector, &spec.properties).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
@@ -207,6 +209,9 @@ impl Source {
                 }
                 outcome => outcome.inspect(|_| self.errors.call_succeeded(&mut attempts))?,
             };
+            if !batch.records.is_empty() {
+                control.metrics.batch_times.record_since(began);
+            }
             control.monitor.watch(self.patience, UNACKNOWLEDGED, self.send(batch)).await?;
             // A busy source must not keep its thread from the producer and from other tasks.
             tokio::task::yield_now().await;

@@ -73,6 +73,10 @@ impl SourceTask for Counting {
         if config.text("pin") == "crashing-pin" {
             return Err(Error::failed("it fails after each start"));
         }
+        if config.text("pin") == "lingering-pin" {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            return Err(Error::failed("it fails a while after each start"));
+        }
         if self.next >= config.count("count") {
             self.context.host.interrupted().await;
             return Ok(SourceBatch::default());

@@ -7,6 +7,7 @@ mod counter;
 mod group;
 mod harness;
 mod keys;
+mod metrics;
 mod rest;
 mod security;
 mod stopping;

@@ -226,7 +226,7 @@ impl Server {
 
     /// The metrics as they are now, in Prometheus' text format.
     pub fn metrics(&self) -> String {
-        self.node.metrics.registry.print()
+        crate::metric_names::print(&self.node)
     }
 
     /// What has stopped or is at risk on this node.

@@ -225,6 +225,7 @@ fn log_settings(proxy: &Proxy, topic: &str) -> LogSettings {
         producer: client.clone(),
         consumer: client,
         conditions: crate::stall::new_conditions("http://worker"),
+        clients: Default::default(),
     }
 }
 
@@ -254,7 +255,7 @@ impl Rig {
             plugins: Arc::new(Plugins::new([ConnectorType::Source, ConnectorType::Sink].map(connector).into())),
             files: Arc::new(TestHost::default()),
             offsets: OffsetStore::in_topic(log_settings(&proxy, "offsets")).await.unwrap(),
-            metrics: crate::metrics::Metrics::new(&registry),
+            metrics: crate::metrics::Metrics::new(&registry, "worker", Default::default()),
             conditions: crate::stall::new_conditions("http://worker"),
         });
         Rig { broker, proxy, world, environment, registry }

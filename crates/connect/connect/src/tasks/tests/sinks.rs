@@ -316,3 +316,23 @@ async fn records_that_expired_before_the_sink_read_them_are_a_difference() {
     assert_eq!(rig.world.has_output(1).await, ["kept"]);
     eventually_eq("the gap is stored", async || differences(&rig), ["in (gap)"]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn metrics_show_the_uncommitted_records_and_the_time_of_a_commit() {
+    testkit::simulate();
+    let rig = Rig::new(&[("offset.flush.interval.ms", "1000")]).await;
+    rig.produce(1, &["a", "b", "c"]).await;
+    let _task = rig.spawn(0, &sink(&[]));
+    let value = |name: &str| -> Option<f64> {
+        let series = format!("kafka_connect_{name}{{connector=\"c\",task=\"0\"}} ");
+        rig.registry.print().lines().find_map(|line| line.strip_prefix(series.as_str())?.parse().ok())
+    };
+    eventually_eq("a commit", async || value("sink_task_offset_commit_completion_total"), Some(1.0)).await;
+    assert_eq!(value("sink_task_sink_record_active_count_max"), Some(3.0));
+    assert_eq!(value("connector_task_batch_size_max"), Some(3.0));
+    // The task's flush takes 50 ms.
+    assert!(value("connector_task_offset_commit_max_time_ms") >= Some(50.0));
+
+    tokio::time::sleep(std::time::Duration::from_secs(61)).await;
+    assert_eq!(value("connector_task_batch_size_max"), None);
+}
