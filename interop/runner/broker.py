@@ -8,6 +8,7 @@ from pathlib import Path
 from harness.cluster import Cluster, replicated_topics
 from harness.environment import Kind
 from harness.node import SLOW_FAILOVER, Node
+from harness.waiting import heartbeat_interval
 
 SMALL_INTERNAL_TOPICS = {
     "offsets.topic.num.partitions": 5,
@@ -16,6 +17,9 @@ SMALL_INTERNAL_TOPICS = {
     "share.coordinator.state.topic.replication.factor": 1,
     "share.coordinator.state.topic.min.isr": 1,
 }
+# Each step of a rebalance waits for a heartbeat, and the default interval is 5 s.
+SHORT_HEARTBEATS = {f"group.{kind}.{key}": heartbeat_interval(500) for kind in ("consumer", "streams")
+                    for key in ("min.heartbeat.interval.ms", "heartbeat.interval.ms")}
 
 
 @contextmanager
@@ -26,7 +30,7 @@ def common_broker(kind: Kind, binary: Path, nodes: int, settings: Mapping[str, o
         for broker in brokers:
             broker.binary = binary
         cluster = Cluster("common", Path(name), brokers)
-        cluster.format(replicated_topics(nodes), SMALL_INTERNAL_TOPICS, SLOW_FAILOVER, settings)
+        cluster.format(replicated_topics(nodes), SMALL_INTERNAL_TOPICS, SHORT_HEARTBEATS, SLOW_FAILOVER, settings)
         with cluster:
             yield cluster
             cluster.expect_running()
