@@ -16,7 +16,9 @@ from harness.waiting import wait_for
 from unusual.plans import BUSY, QUIET, WIDE
 
 BROKER_IDS = range(3)
-CONTROL = "control"
+WIDE_BROKER = 1
+# Vltava waits for an fsync only if a partition has one replica, as those of the wide topic have.
+CONTROL_TOPICS = {"control-replicated": [list(BROKER_IDS)], "control-single": [[WIDE_BROKER]]}
 # Vltava can pause a fetch of 100 partitions or more.
 WIDE_PARTITIONS = 100
 SASL_SESSION_MS = 5000
@@ -73,7 +75,7 @@ def endpoints(ports: Mapping[str, int]) -> list[str]:
 def create_topics(brokers: list[RelayedBroker]) -> None:
     port = brokers[0].port
     pairs = [[leader, (leader + 1) % len(BROKER_IDS)] for leader in BROKER_IDS]
-    topics = {BUSY: pairs, QUIET: pairs, WIDE: [[1]] * WIDE_PARTITIONS, CONTROL: [list(BROKER_IDS)]}
+    topics = {BUSY: pairs, QUIET: pairs, WIDE: [[WIDE_BROKER]] * WIDE_PARTITIONS, **CONTROL_TOPICS}
     for topic, assignments in topics.items():
         expect_equal(f"the error code for {topic}", protocol.create_topic(port, topic, assignments), protocol.NONE)
     for key_type in (protocol.GROUP, protocol.TRANSACTION):

@@ -1,6 +1,6 @@
 """A clock that stops while the machine stalls.
 
-It ticks when a control record has been written to all three brokers. A request that stays without a response for
+It ticks when control records have been written to all three brokers. A request that stays without a response for
 several ticks was delayed by its broker: the processes, the disk and the replication all worked meanwhile.
 """
 
@@ -11,7 +11,7 @@ from typing import Self
 
 from confluent_kafka import Producer
 
-from unusual.brokers import CONTROL
+from unusual.brokers import CONTROL_TOPICS
 
 # The pause after each tick, and so the shortest time between two.
 TICK_MS = 100
@@ -33,7 +33,8 @@ class ControlClock:
         last_tick = time.monotonic()
         while not self.stopped.wait(TICK_MS / 1000):
             if not len(self.producer):
-                self.producer.produce(CONTROL, b"tick", partition=0)
+                for topic in CONTROL_TOPICS:
+                    self.producer.produce(topic, b"tick", partition=0)
             is_written = self.producer.flush(TICK_MS / 1000) == 0
             if time.monotonic() - last_tick > STALL_SECONDS:
                 self.on_stall()

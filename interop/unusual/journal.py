@@ -20,6 +20,8 @@ class Event(StrEnum):
     # The clients report these.
     LOST = "lost assignment"
     CLIENT_ERROR = "client error"
+    # After one timeout, a member can fail again and again until its old session has expired.
+    FURTHER_ERROR = "client error before a recovery"
 
 
 class Entry(NamedTuple):

@@ -14,12 +14,16 @@ A program reads `start KEY=VALUE...`, with the fields of `plans.Client` and `boo
 """
 
 import dataclasses
+import io
+import signal
 import subprocess
 import sys
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
+from typing import BinaryIO, cast
 
 from harness.environment import CACHE, INTEROP
 from harness.expectations import CheckError
@@ -44,6 +48,8 @@ class Reports:
         # By client and report.
         self.counts: Counter[tuple[str, str]] = Counter()
         self.values: Mapping[tuple[str, str], set[str]] = defaultdict(set)
+        # The clients that have had no success since their last error.
+        self.failing: set[str] = set()
 
     def add(self, line: str) -> None:
         name, report, *details = line.split()
@@ -52,9 +58,13 @@ class Reports:
         elif report == "lost":
             self.journal.add(name, Event.LOST)
         elif report == "error":
-            self.journal.add(name, Event.CLIENT_ERROR, details[0], " ".join(details[1:]))
+            event = Event.FURTHER_ERROR if name in self.failing else Event.CLIENT_ERROR
+            self.journal.add(name, event, details[0], " ".join(details[1:]))
+            self.failing.add(name)
         elif report != "committed":
             self.journal.note(f"{name}: {report}")
+        if report in ("acknowledged", "committed", "assigned"):
+            self.failing.discard(name)
         self.counts[name, report] += 1
 
     def values_of(self, clients: list[Client], report: str) -> set[str]:
@@ -66,29 +76,59 @@ class Program:
         self.library = library
         self.log = log
         self.reports = reports
-        with log.open("w") as errors:
-            self.process = subprocess.Popen(COMMANDS[library], cwd=INTEROP, stdin=subprocess.PIPE,
-                                            stdout=subprocess.PIPE, stderr=errors, text=True)
+        # The start command of each client that has not stopped yet.
+        self.running: dict[str, list[str]] = {}
+        log.write_text("")
+        self.spawn()
+
+    def spawn(self) -> None:
+        with self.log.open("a") as errors:
+            self.process = subprocess.Popen(COMMANDS[self.library], cwd=INTEROP, stdin=subprocess.PIPE,
+                                            stdout=subprocess.PIPE, stderr=errors, bufsize=0)
         self.reader = threading.Thread(target=self.read)
         self.reader.start()
 
     def read(self) -> None:
-        for line in self.process.stdout or ():
+        for line in io.TextIOWrapper(cast(BinaryIO, self.process.stdout)):
+            name, report, *_ = line.split()
+            if report == "stopped":
+                del self.running[name]
             self.reports.add(line)
 
     def start(self, client: Client, bootstrap: str) -> None:
         settings = dataclasses.asdict(client) | {"bootstrap": bootstrap}
-        self.send("start", *(f"{key}={str(value).lower()}" for key, value in settings.items()))
+        self.running[client.name] = ["start", *(f"{key}={str(value).lower()}" for key, value in settings.items())]
+        self.reports.journal.stopping.discard(client.name)
+        self.send(self.running[client.name])
 
     def stop(self, client: Client) -> None:
-        self.send("stop", client.name)
+        self.reports.journal.stopping.add(client.name)
+        self.send(["stop", client.name])
 
-    def send(self, *words: str) -> None:
-        print(*words, file=self.process.stdin, flush=True)
+    def send(self, words: list[str]) -> None:
+        # `keep_running` deals with a program that has exited.
+        with suppress(BrokenPipeError):
+            cast(BinaryIO, self.process.stdin).write(f"{' '.join(words)}\n".encode())
 
-    def expect_running(self) -> None:
-        if self.process.poll() is not None:
-            raise CheckError(f"the program of {self.library} has exited:\n{log_tail(self.log, 20)}")
+    def keep_running(self) -> None:
+        """Fails if the program has exited, except for a known crash that a stall can cause with any broker.
+
+        librdkafka 2.16 dereferences a null pointer if OffsetFetch fails without a response, as after a timeout of the
+        re-authentication.
+        """
+        code = self.process.poll()
+        if code is None:
+            return
+        if self.library is not Library.LIBRDKAFKA or code != -signal.SIGSEGV:
+            raise CheckError(f"the program of {self.library} exited with code {code}:\n{log_tail(self.log, 20)}")
+
+        self.reader.join()
+        self.reports.journal.add(self.library, Event.CLIENT_ERROR, "SIGSEGV")
+        self.spawn()
+        for name, command in list(self.running.items()):
+            self.send(command)
+            if name in self.reports.journal.stopping:
+                self.send(["stop", name])
 
     def close(self) -> None:
         self.process.kill()

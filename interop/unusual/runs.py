@@ -15,6 +15,7 @@ from unusual.journal import Journal
 from unusual.plans import BUSY, QUIET, Client, Library, Plan, Step
 from unusual.programs import Program, Reports
 from unusual.relay import Relay
+from unusual.verdicts import RULES
 
 # The shortest step.
 STEP_TICKS = 20
@@ -61,13 +62,11 @@ class Run:
         for client in clients:
             listener = SASL_LISTENER if client.reauthenticates else OPEN_LISTENER
             bootstrap = ",".join(f"127.0.0.1:{node.relay_ports[listener]}" for node in self.nodes)
-            self.reports.journal.stopping.discard(client.name)
             self.programs[client.library].start(client, bootstrap)
 
     def stop(self, clients: list[Client]) -> None:
         before = self.counts(clients, "stopped")
         for client in clients:
-            self.reports.journal.stopping.add(client.name)
             self.programs[client.library].stop(client)
         self.await_reports(clients, "stopped", before)
 
@@ -109,7 +108,7 @@ class Run:
     def await_none(self, what: str, remaining: Callable[[], object]) -> None:
         def query() -> object:
             for program in self.programs.values():
-                program.expect_running()
+                program.keep_running()
             for node in self.nodes:
                 node.running()
             return remaining()
@@ -142,6 +141,9 @@ def observe(plan: Plan, kind: Kind, folder: Path, settings: Mapping[str, object]
                 run.play(step)
             except Exception as error:
                 error.add_note(f"seed {plan.seed} on {kind.value}, in step {number}: {step}")
+                for find_problems in RULES.values():
+                    for problem in find_problems(journal):
+                        error.add_note(problem)
                 raise
         journal.close()
     return journal

@@ -3,11 +3,13 @@
 import os
 import secrets
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
 from harness.environment import Kind
 from unusual import plans, runs, verdicts
+from unusual.plans import Step
 
 NEW_SEEDS = 4
 
@@ -36,5 +38,7 @@ def test_clients_fare_no_worse_than_with_kafka(folder, checks):
 
 @pytest.mark.skipif(bool(os.environ.get("SEED")), reason="SEED selects one run")
 def test_held_heartbeats_are_noticed(folder):
-    journal = runs.observe(plans.generate(plans.SHORT_SEED), Kind.VLTAVA, folder, {"vltava.heartbeat.hold.ms": 5000})
+    # The other steps wait for the members, which may then never get their work done.
+    plan = replace(plans.generate(plans.SHORT_SEED), steps=[Step.START, *[Step.CHANGE_LEADERS] * 8])
+    journal = runs.observe(plan, Kind.VLTAVA, folder, {"vltava.heartbeat.hold.ms": 5000})
     assert any("Heartbeat" in problem for problem in verdicts.habitual_delays(journal))

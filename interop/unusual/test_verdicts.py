@@ -7,6 +7,7 @@ import pytest
 from unusual import responses, verdicts
 from unusual.connections import EXPIRED_SESSION, UNEXPLAINED
 from unusual.journal import Entry, Event, Journal
+from unusual.programs import Reports
 
 
 def journal_of(event, detail, steps, stalled_steps=()):
@@ -42,6 +43,13 @@ def test_one_disconnect_counts_if_it_has_no_cause():
 def test_failures_count_in_three_steps_without_a_stall(event):
     assert verdicts.recurring_failures(journal_of(event, "", [1, 2, 3]))
     assert not verdicts.recurring_failures(journal_of(event, "", [1, 2, 3], stalled_steps=[2]))
+
+
+def test_errors_count_again_only_after_a_success():
+    reports = Reports(Journal(io.StringIO()))
+    for report in ("error A", "error A", "consumed busy/1", "error A", "committed", "error A"):
+        reports.add(f"client {report}")
+    assert reports.journal.counts() == {(Event.CLIENT_ERROR, "A"): 2, (Event.FURTHER_ERROR, "A"): 2}
 
 
 def test_comparison_leaves_out_the_steps_in_which_either_side_stalled():

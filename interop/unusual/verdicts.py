@@ -16,8 +16,6 @@ RECURRING_STEPS = 3
 # A commit fails if it overlaps a rebalance or a coordinator change. Each library has its own names for that.
 FAILED_COMMITS = {"CommitFailedError", "CommitFailedException", "RebalanceInProgressException", "REBALANCE_IN_PROGRESS",
                   "ILLEGAL_GENERATION", "STALE_MEMBER_EPOCH", "NOT_COORDINATOR"}
-# After one timeout, a static member can be locked out until its old session has expired.
-LOCKOUTS = {"UnreleasedInstanceIdException", "_FATAL"}
 
 
 def calm_entries(journal: Journal) -> list[Entry]:
@@ -57,7 +55,7 @@ def unexplained_disconnects(journal: Journal) -> list[str]:
 
 
 def recurring_failures(journal: Journal) -> list[str]:
-    entries = [entry for entry in calm_entries(journal) if entry.detail not in FAILED_COMMITS | LOCKOUTS]
+    entries = [entry for entry in calm_entries(journal) if entry.detail not in FAILED_COMMITS]
     found = recurring(entries, [Event.TIMEOUT, Event.LOST, Event.CLIENT_ERROR])
     return [f"{client} in steps {steps}: {event} {detail}".rstrip() for (client, event, detail), steps in found.items()]
 

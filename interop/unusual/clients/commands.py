@@ -1,6 +1,7 @@
 """What the two Python programs share: their input, their output, and one thread for each client."""
 
 import itertools
+import os
 import sys
 import threading
 from collections.abc import Callable
@@ -32,7 +33,8 @@ class Task:
         return self.settings[key] == "true"
 
     def new_value(self, topic: str) -> str:
-        return f"{topic}/{self.name}/{next(self.records)}"
+        # The process id keeps values unique if the program is restarted.
+        return f"{topic}/{self.name}/{os.getpid()}/{next(self.records)}"
 
     def report(self, *words: object) -> None:
         line = " ".join(map(str, [self.name, *words])).replace("\n", " ")
