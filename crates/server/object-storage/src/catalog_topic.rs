@@ -7,9 +7,8 @@ use config::Settings;
 use metadata::image::Configs;
 use metadata::{ClusterImage, Refusal};
 use metadata_link::live_config::is_enabled;
+pub use storage::CATALOG_TOPIC;
 use types::{ErrorCode, Str};
-
-pub const CATALOG_TOPIC: &str = "__remote_log_metadata";
 
 /// Kafka's own tools use this client id where they may write to internal topics.
 pub const ADMIN_CLIENT_ID: &str = "__admin_client";

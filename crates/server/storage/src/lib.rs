@@ -72,7 +72,7 @@ pub use log::{
     Isolation, Log, LogMemory, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued,
     ReadBuffer, ReadResult, Removal, Truncated, Verified,
 };
-pub use log::{CleanerPosition, Deletion, LocalSegment, Prefix, StartState, StreamCleaner, Tiering};
+pub use log::{CATALOG_TOPIC, CleanerPosition, Deletion, LocalSegment, Prefix, StartState, StreamCleaner, Tiering};
 pub use log::{FloodedTopic, ProducerPressure};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};

@@ -105,7 +105,7 @@ impl Partition {
     /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.
     pub fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
         let limit = if types::is_internal(self.topic_name()) { Room::Exhausted } else { Room::Scarce };
-        if directory.room() < limit {
+        if directory.room() < limit || self.topic_name() == storage::CATALOG_TOPIC {
             Ok(())
         } else {
             Err(StorageError::NearlyFull { path: directory.path().to_owned() })

@@ -103,6 +103,10 @@ use state::{LogState, Mark, Published, Transactions};
 use tail::Tail;
 use writer::Writer;
 
+/// The catalog of remote segments. No free-space threshold rejects its records, because a segment can leave the disk only
+/// after they have recorded its upload.
+pub const CATALOG_TOPIC: &str = "__remote_log_metadata";
+
 /// Where a batch comes from, which decides what is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -353,8 +357,8 @@ impl Log {
     #[inline]
     fn check_room_for(&self, origin: Origin) -> Result<(), StorageError> {
         match origin.refused_at() {
-            Some(room) => self.home.check_room(room),
-            None => self.home.check(),
+            Some(room) if *self.home.partition.topic != *CATALOG_TOPIC => self.home.check_room(room),
+            _ => self.home.check(),
         }
     }
 
