@@ -81,8 +81,7 @@ fn join(pattern: &str) -> ConsumerHeartbeat {
         client_host: Str::from("/127.0.0.1"),
         new_member_id: Str::EMPTY,
         requires_member_id: true,
-        may_hold: false,
-        interval_is_timeout: false,
+        is_own_client: false,
         viewer: Viewer::of_everything(),
     }
 }

@@ -18,7 +18,8 @@ SMALL_INTERNAL_TOPICS = {
     "share.coordinator.state.topic.min.isr": 1,
 }
 # Each step of a rebalance waits for a heartbeat, and the default interval is 5 s.
-SHORT_HEARTBEATS = {f"group.{kind}.{key}": heartbeat_interval(500) for kind in ("consumer", "streams")
+# librdkafka uses the interval as the timeout of its heartbeats, so a shorter one would fail on a busy machine.
+SHORT_HEARTBEATS = {f"group.{kind}.{key}": heartbeat_interval(1000) for kind in ("consumer", "streams")
                     for key in ("min.heartbeat.interval.ms", "heartbeat.interval.ms")}
 
 

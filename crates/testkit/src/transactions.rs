@@ -17,9 +17,9 @@ use crate::Client;
 
 const LOAD_TIMEOUT: Duration = crate::DEADLINE;
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The coordinator delays a request for a second while the markers of the previous transaction are written. Only then
+/// The coordinator delays a request for 100 ms while the markers of the previous transaction are written. Only then
 /// may it return CONCURRENT_TRANSACTIONS.
-pub const MARKER_WAIT: Duration = Duration::from_millis(990);
+pub const MARKER_WAIT: Duration = Duration::from_millis(90);
 
 /// Why something did not work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

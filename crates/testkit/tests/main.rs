@@ -16,6 +16,7 @@ mod every_api;
 mod every_entry;
 mod flood;
 mod fuzz_lock;
+mod held_heartbeats;
 mod hostile;
 mod kafka_beans;
 mod levels;

@@ -82,6 +82,9 @@ pub(crate) const KEYS: &[Key] = rows! { Group;
          skipped. It requires `share.version` 2."
     "errors.deadletterqueue.copy.record.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether a dead letter contains the key and value of the original record."
+    "vltava.heartbeat.hold.ms" Int = Is("0"), Between(0, 60000), Medium, PerResource, Yes,
+        from [same("vltava.heartbeat.hold.ms")];
+        "The longest time for which the coordinator holds a heartbeat of the group, in milliseconds. 0 turns that off."
     "vltava.share.retry.backoff.ms" Long = Is("0"), AtLeast(0), Medium, PerResource, Yes;
         "The delay before a released or timed-out record is delivered again, in milliseconds. It doubles with each \
          further delivery; 0 turns it off."

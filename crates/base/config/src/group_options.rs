@@ -126,6 +126,8 @@ pub struct GroupOptions {
     pub errors_deadletterqueue_topic_name: String,
     /// Whether a dead letter contains the original key and value.
     pub errors_deadletterqueue_copy_record_enable: bool,
+    /// The longest hold of a heartbeat; 0 for none.
+    pub vltava_heartbeat_hold_ms: i32,
     /// The delay before the second delivery of a record; 0 for none.
     pub vltava_share_retry_backoff_ms: i64,
     /// The limit up to which the retry delay doubles.
@@ -163,6 +165,7 @@ impl GroupOptions {
             streams_session_timeout_ms: group.int("streams.session.timeout.ms"),
             errors_deadletterqueue_topic_name: group.text("errors.deadletterqueue.topic.name"),
             errors_deadletterqueue_copy_record_enable: group.boolean("errors.deadletterqueue.copy.record.enable"),
+            vltava_heartbeat_hold_ms: group.int("vltava.heartbeat.hold.ms"),
             vltava_share_retry_backoff_ms: group.long("vltava.share.retry.backoff.ms"),
             vltava_share_retry_backoff_max_ms: group.long("vltava.share.retry.backoff.max.ms"),
             vltava_share_delivery_delay_ms: group.long("vltava.share.delivery.delay.ms"),

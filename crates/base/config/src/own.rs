@@ -21,6 +21,13 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.fetch.pause.max.ms" Int = Is("8"), Between(0, 100), Medium, ReadOnly, Yes;
         "The longest pause between two small responses to a consumer that fetches at least 100 partitions without a \
          fetch session. The pause saves CPU time on the broker and the client. 0 disables it."
+    "vltava.heartbeat.hold.ms" Int = Is("0"), Between(0, 60000), Medium, ClusterWide, Yes;
+        "The longest time for which a coordinator holds a heartbeat until it has something to report, in \
+         milliseconds. That shortens rebalances, but needs suitable client settings. With 0, heartbeats and their \
+         intervals are Kafka's for all clients except `vltava-client`."
+    "vltava.metrics.naming" Str = Is("strimzi"), OneOf(&["strimzi", "confluent"]), Medium, ReadOnly, Yes;
+        "The rules of the JMX exporter that the names of Kafka's metrics follow. `confluent` adds \
+         Confluent's names to Strimzi's, and puts label names in lower case."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "The `host:port` of the HTTP endpoint for metrics and health checks. An empty value disables it."
     "vltava.metrics.max.lag.series" Int = Is("2000"), Between(0, 1000000), Low, ReadOnly, Yes;

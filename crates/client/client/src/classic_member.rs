@@ -20,7 +20,7 @@ use crate::group::ConsumerGroupMetadata;
 /// The time that a response may take beyond the rebalance timeout.
 const JOIN_MARGIN: Duration = Duration::from_secs(5);
 /// Vltava's coordinator delays a heartbeat for up to half of this, whatever `request.timeout.ms` is.
-const MIN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const MIN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first version of LeaveGroup that has a list of members.
 const LEAVE_LIST_VERSION: i16 = 3;
 

@@ -229,15 +229,23 @@ impl Node {
         tasks::now() + Duration::from_millis(timeout_ms.max(0) as u64).min(LONGEST_WAIT)
     }
 
-    /// What somebody is told who wants a partition that is not among those that are served. One that the cluster's metadata places here is
-    /// offline: its directory has failed or is missing, or its log is damaged. That may pass, so clients try again.
+    /// The error for a partition of which a request has found no local replica.
+    ///
+    /// The publisher opens and removes replicas before it publishes their image. So a replica is offline (its directory
+    /// has failed, or its log is corrupt) only if the images before and after another look both place it here.
     pub fn why_missing(&self, topic: &str, partition: i32) -> ErrorCode {
-        let image = self.cluster.image();
-        match image.partition(topic, partition) {
-            Some(it) if it.replicas.contains(&self.id) => ErrorCode::KafkaStorageError,
-            Some(_) => ErrorCode::NotLeaderOrFollower,
-            None => ErrorCode::UnknownTopicOrPartition,
+        let is_here = |image: &metadata::ClusterImage| {
+            image.partition(topic, partition).is_some_and(|it| it.replicas.contains(&self.id))
+        };
+        let published = self.cluster.image();
+        let local = self.broker().partitions.topic(topic).and_then(|topic| topic.partition(partition));
+        let newest = self.cluster.newest_image();
+
+        if newest.partition(topic, partition).is_none() {
+            return ErrorCode::UnknownTopicOrPartition;
         }
+        let stays_here = is_here(&published) && is_here(&newest) && published.topic_id(topic) == newest.topic_id(topic);
+        if stays_here && local.is_none() { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower }
     }
 
     /// The same for who wants to read, and is told of damage.

@@ -33,6 +33,7 @@ mod coordinator;
 mod delete_groups;
 mod describe;
 mod events;
+mod holding;
 mod list;
 mod offsets;
 mod options;

@@ -6,6 +6,7 @@ use batch::{Codec, Compression, DecompressionLimit};
 use machine::SharedMap;
 use types::Str;
 
+use crate::holding::Holding;
 use crate::{ConsumerOptions, ShareOptions, StreamsOptions};
 
 /// The settings of a coordinator.
@@ -33,11 +34,10 @@ pub struct GroupOptions {
     pub share: ShareOptions,
     /// The same for groups that have settings of their own.
     pub share_of_group: Arc<SharedMap<Str, ShareOptions>>,
-    /// The longest time a heartbeat of the consumer protocol with nothing to say is held, whatever its interval; 0 answers all
-    /// at once. See `consumer::heartbeat`.
-    pub consumer_heartbeat_hold_ms: i32,
-    /// The longest time a heartbeat with nothing to say is held; 0 answers all at once. See `classic::heartbeat`.
+    /// `vltava.heartbeat.hold.ms`: the longest hold of another client's heartbeat; 0 for none. See `holding`.
     pub heartbeat_hold_ms: i32,
+    /// The same for groups that have settings of their own.
+    pub heartbeat_hold_ms_of_group: Arc<SharedMap<Str, i32>>,
     /// `offset.metadata.max.bytes`: the longest metadata of a committed offset, in UTF-16 units as Kafka counts them.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes` in milliseconds: how long offsets outlive their group's last member or their commit.
@@ -76,14 +76,14 @@ impl Default for GroupOptions {
             initial_rebalance_delay_ms: 3_000,
             max_group_size: i32::MAX as usize,
             new_member_join_timeout_ms: 300_000,
-            heartbeat_hold_ms: 5_000,
             consumer: ConsumerOptions::default(),
             consumer_of_group: Arc::default(),
             streams: StreamsOptions::default(),
             streams_of_group: Arc::default(),
             share: ShareOptions::default(),
             share_of_group: Arc::default(),
-            consumer_heartbeat_hold_ms: 10_000,
+            heartbeat_hold_ms: 0,
+            heartbeat_hold_ms_of_group: Arc::default(),
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 10_080 * 60_000,
             retention_check_interval_ms: 600_000,
@@ -119,6 +119,12 @@ impl GroupOptions {
     /// The settings of a group of the consumer protocol.
     pub(crate) fn of_group(&self, group_id: &str) -> &ConsumerOptions {
         self.consumer_of_group.get(group_id).unwrap_or(&self.consumer)
+    }
+
+    /// Whether a member of this group may get held heartbeats and short intervals.
+    pub(crate) fn holding(&self, group_id: &str, is_own_client: bool) -> Option<Holding> {
+        let configured_ms = self.heartbeat_hold_ms_of_group.get(group_id).unwrap_or(&self.heartbeat_hold_ms);
+        Holding::of(is_own_client, *configured_ms)
     }
 
     /// The settings of a share group.

@@ -21,6 +21,7 @@ pub struct Cluster(Arc<Published>);
 #[derive(Debug)]
 struct Published {
     image: ArcSwap<ClusterImage>,
+    newest_image: ArcSwap<ClusterImage>,
     offset: Watched<Offset>,
     announced: Mutex<(Offset, Arc<ClusterImage>)>,
     applying: AtomicI64,
@@ -37,6 +38,7 @@ impl Cluster {
     pub fn new(supported: Vec<FeatureRange>) -> Cluster {
         Cluster(Arc::new(Published {
             image: ArcSwap::from_pointee(ClusterImage::new()),
+            newest_image: ArcSwap::from_pointee(ClusterImage::new()),
             offset: Watched::new(NO_OFFSET),
             announced: Mutex::new((NO_OFFSET, Arc::default())),
             applying: AtomicI64::new(NO_OFFSET),
@@ -51,6 +53,12 @@ impl Cluster {
     /// The last published image.
     pub fn image(&self) -> arc_swap::Guard<Arc<ClusterImage>> {
         self.0.image.load()
+    }
+
+    /// The image that the node is acting on, or else the published one. It explains why a replica has just gone, but
+    /// the replicas that it adds may not exist yet.
+    pub fn newest_image(&self) -> arc_swap::Guard<Arc<ClusterImage>> {
+        self.0.newest_image.load()
     }
 
     /// The offset of the last published record; -1 until the node has caught up with the metadata log.
@@ -68,7 +76,9 @@ impl Cluster {
         *self.0.origin.lock()
     }
 
-    pub fn begin_applying(&self, offset: Offset, origin: Option<u64>) {
+    /// The publisher calls this before it acts on an image.
+    pub fn begin_applying(&self, image: Arc<ClusterImage>, offset: Offset, origin: Option<u64>) {
+        self.0.newest_image.store(image);
         *self.0.origin.lock() = origin;
         self.0.applying.store(offset, Ordering::Release);
     }

@@ -203,8 +203,9 @@ impl StorageError {
             | StorageError::TooManyFiles
             | StorageError::MayOvertake { .. }
             | StorageError::Offline { .. }
-            | StorageError::Occupied { .. }
-            | StorageError::Deleted { .. } => ErrorCode::KafkaStorageError,
+            | StorageError::Occupied { .. } => ErrorCode::KafkaStorageError,
+            // The replica was removed after the request had found it. The disk is healthy.
+            StorageError::Deleted { .. } => ErrorCode::NotLeaderOrFollower,
             StorageError::Damaged { .. } => ErrorCode::CorruptMessage,
             StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             StorageError::BatchTooLarge { .. } => ErrorCode::RecordListTooLarge,

@@ -3,7 +3,7 @@
 //! A producer that has ended its transaction begins the next one at once, often before the markers of the first are written.
 //! Kafka refuses it with CONCURRENT_TRANSACTIONS, and it asks again after a pause. Here the request waits, and is decided in the
 //! same turn that finishes the transaction: both records are written together. It does not wait longer than `hold_ms`, because
-//! answers behind it on its connection wait with it.
+//! the client's request timeout is unknown, and later responses on its connection wait with it.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};

@@ -18,7 +18,8 @@ pub struct TransactionOptions {
     /// Bytes that the transactional ids of all coordinators take together, with the partitions of open transactions. What would take
     /// more is refused with POLICY_VIOLATION.
     pub max_bytes: usize,
-    /// How long a request waits for the transaction before it to be finished, before it is told CONCURRENT_TRANSACTIONS.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a request waits for the previous transaction to complete,
+    /// before it fails with CONCURRENT_TRANSACTIONS.
     pub hold_ms: i64,
     /// Requests of one transactional id that wait so; more are told at once.
     pub max_held: usize,
@@ -34,7 +35,7 @@ impl Default for TransactionOptions {
             max_record_bytes: 1_048_588,
             max_transactional_ids: 1_000_000,
             max_bytes: 1024 * 1024 * 1024,
-            hold_ms: 1_000,
+            hold_ms: 100,
             max_held: 16,
         }
     }

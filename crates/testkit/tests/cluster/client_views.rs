@@ -1,6 +1,7 @@
 //! Responses that third-party clients and Kafka's tools rely on in a cluster.
 
 use testkit::{Client, eventually};
+use types::ErrorCode;
 use vltava_client::{Producer, ProducerConfig, ProducerRecord};
 use wire::{ApiVersionsRequest, DescribeClusterRequest, DescribeProducersRequest, MetadataRequest};
 use wire::{describe_producers_request, metadata_request};
@@ -32,6 +33,30 @@ async fn only_librdkafkas_topic_lookups_list_a_broker_that_has_just_left() {
         assert_eq!(sorted(response.brokers.iter().map(|it| it.node_id)), listed, "{software}");
         assert!(response.topics.iter().all(|topic| topic.partitions[0].offline_replicas == [1]));
         assert_eq!(client.ask(0, &DescribeClusterRequest::default()).await.brokers.len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn librdkafka_must_repeat_its_lookup_of_a_transaction_coordinator_after_a_broker_has_left() {
+    testkit::simulate();
+    let mut cluster = brokers(2).start().await;
+    create(&cluster, types::TRANSACTION_STATE, &[1, 2], &[]).await;
+    cluster.kill(1).await;
+    wait_for_successor(&cluster, types::TRANSACTION_STATE, 1).await;
+
+    let lookup = wire::FindCoordinatorRequest { key: "id".into(), key_type: 1, ..Default::default() };
+    for (software, first) in [("librdkafka", ErrorCode::CoordinatorNotAvailable), ("kgo", ErrorCode::None)] {
+        let mut client = Client::connect(cluster.address(2)).await;
+        let introduction = ApiVersionsRequest {
+            client_software_name: software.into(),
+            client_software_version: "1".into(),
+            ..Default::default()
+        };
+        client.ask(3, &introduction).await;
+
+        assert_eq!(client.ask(3, &lookup).await.error_code, first.code(), "{software}");
+        tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
+        assert_eq!(client.ask(3, &lookup).await.node_id, 2, "{software}");
     }
 }
 

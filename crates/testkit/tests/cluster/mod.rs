@@ -19,6 +19,7 @@ mod probes;
 mod quorum;
 mod racks;
 mod reasons;
+mod removed_replicas;
 mod replication;
 pub(crate) mod secured;
 mod silent_brokers;

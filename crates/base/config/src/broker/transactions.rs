@@ -9,8 +9,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "How often the broker checks for expired producer ids, in milliseconds."
     "add.partitions.to.txn.retry.backoff.ms" Int = Is("20"), AtLeast(1), High, ReadOnly, WAITS;
         "The backoff before adding a partition to a transaction is retried, in milliseconds."
-    "add.partitions.to.txn.retry.backoff.max.ms" Int = Is("100"), AtLeast(0), High, ReadOnly, WAITS;
-        "The maximum total time for retrying to add a partition to a transaction, in milliseconds."
+    "add.partitions.to.txn.retry.backoff.max.ms" Int = Is("100"), AtLeast(0), High, ReadOnly, Yes;
+        "How long a request waits for the producer's previous transaction to complete, in milliseconds. It then fails \
+         with CONCURRENT_TRANSACTIONS, and the client retries."
     "transaction.max.timeout.ms" Int = Is("900000"), AtLeast(1), High, ReadOnly, Yes;
         "The maximum transaction timeout that a producer can request, in milliseconds."
     "transaction.abort.timed.out.transaction.cleanup.interval.ms" Int = Is("10000"), AtLeast(1),

@@ -25,6 +25,7 @@ use wire::consumer_group_heartbeat_response::Assignment;
 use wire::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::membership::{LEAVE_TIMEOUT, Membership, Notice, Order, Wish};
+use crate::classic_member::MIN_HEARTBEAT_TIMEOUT;
 use crate::cluster::{CoordinatorKind, NoCoordinator, Purpose};
 use crate::connection::{Reply, api_versions_request};
 use crate::group::ConsumerGroupMetadata;
@@ -342,7 +343,7 @@ async fn ask(
     statement: &Statement,
     known: Option<&Statement>,
 ) -> Result<ConsumerGroupHeartbeatResponse, NoCoordinator> {
-    let timeout = membership.cluster.config().request_timeout;
+    let timeout = membership.cluster.config().request_timeout.max(MIN_HEARTBEAT_TIMEOUT);
     let connection = membership.link().connect(Purpose::Coordination).await?;
     let version = connection.version::<ConsumerGroupHeartbeatRequest>(i16::MAX).map_err(Ok)?;
     let member = {

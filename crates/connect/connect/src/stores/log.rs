@@ -378,6 +378,7 @@ mod tests {
             producer: client.clone(),
             consumer: client,
             conditions: stall::new_conditions("http://worker"),
+            clients: Clients::default(),
         };
         let first = TopicLog::open(settings.clone(), Box::new(|_| ())).await.unwrap();
         first.claim("task").await.unwrap();

@@ -13,7 +13,7 @@ pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Outc
     if wants_topics && context.node.fitness.misleads_clients() {
         return Outcome::Close;
     }
-    topics::metadata::handle(context, request).await.into()
+    topics::metadata::handle(context, request).await
 }
 
 pub(super) async fn find_coordinator(
@@ -23,5 +23,5 @@ pub(super) async fn find_coordinator(
     if context.node.fitness.misleads_clients() {
         return Outcome::Close;
     }
-    groups::find_coordinator::handle(context, request).await.into()
+    groups::find_coordinator::handle(context, request).await
 }

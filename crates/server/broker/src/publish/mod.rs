@@ -68,7 +68,7 @@ impl Publisher {
         let Committed { image, offset, kraft_version, origin, deleted_topics } = committed;
         let (began, before) = (self.clock.monotonic(), Arc::clone(&self.cluster.image()));
         let changes = Changes::between(&before, &image);
-        self.cluster.begin_applying(offset, origin);
+        self.cluster.begin_applying(image.clone(), offset, origin);
         self.kraft.status().count_elections(&changes, &before, &image);
         // The first image is the replayed log, whose changes happened before this node started.
         if self.cluster.published_offset() != types::NO_OFFSET {

@@ -110,6 +110,8 @@ enum Phase<L: Hosted> {
 pub struct Asked<L: Hosted> {
     /// Names the question.
     pub ticket: Ticket,
+    /// The ledger has put its response off, as for a held heartbeat. A wait for the log does not count.
+    pub is_deferred: bool,
     answer: oneshot::Receiver<L::Answer>,
 }
 
@@ -317,8 +319,13 @@ impl<L: Hosted> Host<L> {
         let (sender, answer) = oneshot::channel();
         state.waiting.insert(ticket, Waiter { sender, reads: L::reads(&command) });
         let now = self.now();
-        self.decide(&mut state, terms, |ledger, soft| ledger.decide(soft, now, ticket, command));
-        Ok(Asked { ticket, answer })
+        let mut is_deferred = false;
+        self.decide(&mut state, terms, |ledger, soft| {
+            let decision = ledger.decide(soft, now, ticket, command);
+            is_deferred = decision.answers.iter().all(|(answered, _)| *answered != ticket);
+            decision
+        });
+        Ok(Asked { ticket, is_deferred, answer })
     }
 
     /// Tells the ledger something that nobody waits for; one that is being loaded, or pauses, hears it afterwards.

@@ -39,6 +39,10 @@ pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImag
         share_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), share_options(settings, own))).collect(),
         ),
+        heartbeat_hold_ms: of_node.vltava_heartbeat_hold_ms,
+        heartbeat_hold_ms_of_group: Arc::new(
+            configured.iter().map(|(name, own)| (Str::clone(name), own.vltava_heartbeat_hold_ms)).collect(),
+        ),
         offset_metadata_max_bytes: settings.get_int("offset.metadata.max.bytes") as usize,
         offsets_retention_ms: i64::from(settings.get_int("offsets.retention.minutes")) * 60_000,
         retention_check_interval_ms: settings.get_long("offsets.retention.check.interval.ms"),
@@ -62,11 +66,13 @@ pub(super) fn update_group(
     let consumers = Arc::make_mut(&mut options.consumer_of_group);
     let streams = Arc::make_mut(&mut options.streams_of_group);
     let shares = Arc::make_mut(&mut options.share_of_group);
+    let holds = Arc::make_mut(&mut options.heartbeat_hold_ms_of_group);
     let set = set_for(image, &ConfigResource::group(name.clone()));
     if set.is_empty() {
         consumers.remove(name);
         streams.remove(name);
         shares.remove(name);
+        holds.remove(name);
         return;
     }
 
@@ -74,6 +80,7 @@ pub(super) fn update_group(
     consumers.insert(name.clone(), consumer_options(settings, &own));
     streams.insert(name.clone(), streams_options(settings, &own));
     shares.insert(name.clone(), share_options(settings, &own));
+    holds.insert(name.clone(), own.vltava_heartbeat_hold_ms);
 }
 
 /// The settings of groups of the consumer protocol, on top of which a group's own stand.
@@ -152,6 +159,7 @@ pub fn transaction_options(settings: &Settings, transaction_version: i16) -> Tra
         transaction_version,
         max_transactional_ids: settings.get_int("vltava.max.transactional.ids") as usize,
         max_bytes: settings.get_long("vltava.transaction.memory.bytes") as usize,
+        hold_ms: settings.get_int("add.partitions.to.txn.retry.backoff.max.ms").into(),
         ..TransactionOptions::default()
     }
 }

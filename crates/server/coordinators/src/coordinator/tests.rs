@@ -288,8 +288,7 @@ async fn stalled_follower_delays_only_responses_that_depend_on_uncommitted_recor
         generation: 1,
         member_id: "m".into(),
         instance_id: None,
-        may_hold: false,
-        precedes_transaction_end: false,
+        is_own_client: false,
     };
     assert!(is_prompt(commit("busy", 0, 1, None)).await && is_prompt(commit("idle", 0, 1, None)).await);
     stall_follower(&partition);

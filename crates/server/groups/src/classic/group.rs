@@ -43,8 +43,6 @@ pub(crate) struct ClassicGroup {
     /// Somebody joined during the step of the initial delay that is under way.
     pub(crate) new_member_added: bool,
     pub(crate) initial_delay: Option<InitialDelay>,
-    /// Members have committed offsets within transactions.
-    pub(crate) commits_in_transactions: bool,
 }
 
 impl ClassicGroup {
@@ -64,7 +62,6 @@ impl ClassicGroup {
             pending_syncs: BTreeSet::new(),
             new_member_added: false,
             initial_delay: None,
-            commits_in_transactions: false,
         }
     }
 

@@ -1,20 +1,12 @@
 //! Heartbeat (12), versions 0-4: a member says that it is alive, and hears whether it must rejoin.
 //!
-//! In a stable group there is nothing to say, so the answer is held: when a rebalance begins within that time, the member
-//! hears of it at once and not at its next heartbeat. Five rules keep holding harmless:
+//! In a stable group, the coordinator can hold the response (`holding.rs`), and sends it when a rebalance begins. The rules:
 //!
-//! - The session runs from the moment a heartbeat arrives. Holding does not prolong it: a client that died behind its held
-//!   heartbeat is dropped as early as one that died behind an answered one.
-//! - A client counts its heartbeat interval (by custom a third of the session timeout) from the answer or from the request.
-//!   Held for at most a third of the session timeout less `HOLD_MARGIN_MS` for the way there and back, two heartbeats are
-//!   never further apart than two thirds of it. `heartbeat_hold_ms` caps that further: it is longer than the three seconds that
-//!   clients have for an interval, so that one heartbeat is held all the time.
-//! - Some members close without a word to the group, static ones and those of Kafka Streams, and Java's client then waits for every
-//!   answer that is owed to it. Theirs are held for a second at most.
-//! - Some clients ask for one more heartbeat before they end a transaction, and wait for the answer. From the first commit within a
-//!   transaction on, theirs are not held in that group.
-//! - One heartbeat per member is held: a newer one releases the one before, and so does every other request of the member,
-//!   because its answer would have to wait behind the held one on their connection.
+//! - The session runs from the moment a heartbeat arrives, so a client that dies behind a held heartbeat is removed no later.
+//! - A client counts its heartbeat interval, usually a third of the session timeout, from the response or from the request.
+//!   The hold is at most a third of the session timeout less `HOLD_MARGIN_MS`, so two heartbeats are never further apart
+//!   than two thirds of it.
+//! - Any other request of the member releases the heartbeat, because its response would wait behind it on the connection.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -27,11 +19,6 @@ use crate::timers::Timer;
 /// What is left of a third of the session timeout for the network.
 const HOLD_MARGIN_MS: i32 = 500;
 
-/// The same for a member that may close without saying so.
-const SILENT_HOLD_MS: i32 = 1_000;
-/// The assignor of Kafka Streams, whose members stay in the group when they close.
-const STREAMS_PROTOCOL: &str = "stream";
-
 /// A member is alive.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
@@ -43,10 +30,8 @@ pub struct Heartbeat {
     pub member_id: Str,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
-    /// Nothing waits behind it on its connection, so its answer may be held.
-    pub may_hold: bool,
-    /// The client waits for such an answer before it ends a transaction.
-    pub precedes_transaction_end: bool,
+    /// The client is `vltava-client`.
+    pub is_own_client: bool,
 }
 
 impl Turn<'_> {
@@ -93,7 +78,7 @@ impl GroupTurn<'_> {
         self.answer_held_heartbeat(&command.member_id, ErrorCode::None);
         match self.group.state() {
             GroupState::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
-            GroupState::Stable if self.may_hold(command) && self.hold(ticket, &command.member_id) => Ok(()),
+            GroupState::Stable if self.hold(ticket, command) => Ok(()),
             _ => {
                 self.answer(ticket, Answer::Heartbeat(ErrorCode::None));
                 Ok(())
@@ -101,16 +86,11 @@ impl GroupTurn<'_> {
         }
     }
 
-    fn may_hold(&self, command: &Heartbeat) -> bool {
-        command.may_hold && !(command.precedes_transaction_end && self.group.commits_in_transactions)
-    }
-
-    /// Holds a heartbeat; false where there is no time for it.
-    fn hold(&mut self, ticket: Ticket, member_id: &Str) -> bool {
-        let Some(member) = self.group.members.get_mut(member_id) else { return false };
-        let hold_ms = self.options.heartbeat_hold_ms.min(member.session_timeout_ms / 3 - HOLD_MARGIN_MS);
-        let is_of_streams = self.group.protocol_name.as_ref().is_some_and(|name| name.as_str() == STREAMS_PROTOCOL);
-        let hold_ms = if is_of_streams || member.is_static() { hold_ms.min(SILENT_HOLD_MS) } else { hold_ms };
+    /// Holds a heartbeat. Returns false if holding is off, or the session leaves no time for it.
+    fn hold(&mut self, ticket: Ticket, command: &Heartbeat) -> bool {
+        let Some(holding) = self.options.holding(&command.group_id, command.is_own_client) else { return false };
+        let Some(member) = self.group.members.get_mut(command.member_id.as_str()) else { return false };
+        let hold_ms = holding.max_ms().min(member.session_timeout_ms / 3 - HOLD_MARGIN_MS);
         if hold_ms <= 0 {
             return false;
         }

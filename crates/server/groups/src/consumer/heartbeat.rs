@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A member that sends the epoch before its own and holds no more than it may is let through: the answer with the new epoch
-//! was probably lost. Where there is nothing to tell, the answer is held for most of the heartbeat interval (`pace.rs`) and leaves as soon
-//! as there is: see `tend.rs`. A member that owes an answer itself, because it must give something up, is never held.
+//! was probably lost. A response without news can be held (`holding.rs`) until there is some: see `tend.rs`. The heartbeat of a
+//! member that must revoke partitions, or confirm its assignment, is never held.
 
 use std::collections::BTreeSet;
 
@@ -57,10 +57,8 @@ pub struct ConsumerHeartbeat {
     pub new_member_id: Str,
     /// Version 1 and later: a member makes its own id.
     pub requires_member_id: bool,
-    /// Nothing waits behind it on its connection, so its answer may be held.
-    pub may_hold: bool,
-    /// The client uses the heartbeat interval as the timeout of this request.
-    pub interval_is_timeout: bool,
+    /// The client is `vltava-client`.
+    pub is_own_client: bool,
     /// Which topics it may describe.
     pub viewer: Viewer,
 }
@@ -209,21 +207,26 @@ impl Turn<'_> {
         self.release_consumer(&group_id, &change.id);
         let living = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
         living.viewer = after.pattern().is_some().then_some(command.viewer);
-        living.may_be_held = command.may_hold;
-        living.interval_is_timeout = command.interval_is_timeout;
+        living.is_own_client = command.is_own_client;
         // A full heartbeat alone is no change: everybody sends one to a new coordinator.
         let has_changed =
             command.member_epoch == JOINS || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
         if has_changed || !is_quiet {
-            living.pace.changed(self.now);
+            living.recent_change.note(self.now);
         }
-        // librdkafka drops a response that comes later than the heartbeat interval, and does not ask for it again.
-        living.is_unconfirmed = match &owned {
-            Some(owned) => *owned != partitions_of(&after.assigned),
-            None => living.is_unconfirmed || has_changed,
+
+        let is_confirmed = match &owned {
+            Some(owned) => *owned == partitions_of(&after.assigned),
+            None => living.unconfirmed_since.is_none() && !has_changed,
         };
-        let has_news = has_news || living.is_unconfirmed;
-        let may_hold = command.may_hold
+        let since = living.unconfirmed_since.filter(|_| !has_changed).unwrap_or(self.now.monotonic);
+        living.unconfirmed_since = (!is_confirmed).then_some(since);
+        // A client may drop a response that takes longer than the interval, and then never requests the assignment again.
+        let unconfirmed_ms = self.now.monotonic.saturating_sub(since).as_millis();
+        let is_overdue = !is_confirmed && unconfirmed_ms >= options.heartbeat_interval_ms as u128;
+        let has_news = has_news || is_overdue;
+
+        let may_hold = is_confirmed
             && is_quiet
             && !has_news
             && command.member_epoch == after.epoch
@@ -304,13 +307,13 @@ impl Turn<'_> {
         self.time_revocation(group_id, &change.id, &change.before, after);
     }
 
-    /// Holds a heartbeat; false where there is no time for it.
+    /// Holds a heartbeat. Returns false if holding is off, or the interval leaves no time for it.
     fn hold_consumer(&mut self, ticket: Ticket, group_id: &Str, member_id: &Str, options: &ConsumerOptions) -> bool {
         let member =
             self.soft.consumers.get_mut(group_id.as_str()).and_then(|members| members.get_mut(member_id.as_str()));
         let Some(member) = member else { return false };
-        let hold_ms = member.pace.hold_ms(member.interval_is_timeout).min(options.session_timeout_ms / 3);
-        let hold_ms = hold_ms.min(self.soft.options.consumer_heartbeat_hold_ms);
+        let Some(holding) = self.soft.options.holding(group_id, member.is_own_client) else { return false };
+        let hold_ms = holding.ms_within(member.interval_ms).min(options.session_timeout_ms / 3);
         if hold_ms <= 0 {
             return false;
         }

@@ -121,11 +121,13 @@ impl Turn<'_> {
         let Some((member, ticket)) = member.and_then(|member| member.held.take().map(|ticket| (member, ticket))) else {
             return;
         };
-        member.pace.changed(self.now);
+        member.recent_change.note(self.now);
         let timer = Timer::HeldHeartbeat { group: group_id.clone(), member: news.member_id.clone() };
         self.soft.timers.cancel(timer);
         let (before, after) = (partitions_of(&news.before.assigned), partitions_of(&news.after.assigned));
-        member.is_unconfirmed |= before != after;
+        if before != after {
+            member.unconfirmed_since = Some(self.now.monotonic);
+        }
         let assignment = (before != after).then_some(after);
         let interval_ms = self.next_interval_ms(group_id, &news.member_id);
         let answer = ConsumerHeartbeatAnswer::told(&news.member_id, news.after.epoch, interval_ms, assignment);

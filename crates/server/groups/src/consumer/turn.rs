@@ -211,10 +211,11 @@ impl<'a> Turn<'a> {
         let configured_ms = self.soft.options.of_group(group_id).heartbeat_interval_ms;
         let Some(members) = self.soft.consumers.get_mut(group_id) else { return configured_ms };
         let count = members.len();
-        match members.get_mut(member_id).filter(|member| member.may_be_held) {
-            Some(member) => member.pace.tell(self.now, configured_ms, count, member.interval_is_timeout),
-            None => configured_ms,
-        }
+        let Some(member) = members.get_mut(member_id) else { return configured_ms };
+
+        let holding = self.soft.options.holding(group_id, member.is_own_client);
+        member.interval_ms = member.recent_change.interval_ms(self.now, holding, configured_ms, count);
+        member.interval_ms
     }
 
     /// Answers the held heartbeat of a member, if there is one: nothing new.

@@ -198,9 +198,6 @@ impl Turn<'_> {
             return Err(ErrorCode::IllegalGeneration);
         }
         if is_transactional {
-            if !std::mem::replace(&mut group.group.commits_in_transactions, true) {
-                group.answer_held_heartbeats(ErrorCode::None);
-            }
             return Ok(());
         }
         group.answer_held_heartbeat(&command.member_id, ErrorCode::None);

@@ -72,6 +72,8 @@ pub struct ShareHeartbeat {
     pub client_id: Str,
     /// "/" and the client's address.
     pub client_host: Str,
+    /// The client is `vltava-client`.
+    pub is_own_client: bool,
 }
 
 /// The response to a [`ShareCommand`].

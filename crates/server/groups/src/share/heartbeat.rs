@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat (76): a member joins, gets its partitions, leaves or times out.
 //!
-//! Only heartbeats compute assignments. Members of a group that is changing get a short heartbeat interval.
+//! Only heartbeats compute assignments. A group that is changing can have a short heartbeat interval (`holding.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,16 +50,17 @@ impl Turn<'_> {
         if reason.is_some() {
             self.recheck_share(&group_id);
         }
+        let holding = self.soft.options.holding(&group_id, request.is_own_client);
         let living = self.soft.shares.entry(group_id).or_default();
         living.is_current = true;
         if has_changed || is_assigning {
-            living.pace.changed(self.now);
+            living.recent_change.note(self.now);
         }
         // A member with the previous epoch has missed a response.
         let is_unknown = is_new || request.topics.is_some() || request.member_epoch != assignment.epoch;
         Ok(ShareAnswer::Heartbeat {
             member_epoch: assignment.epoch,
-            interval_ms: living.pace.tell(self.now, options.heartbeat_interval_ms, members, false),
+            interval_ms: living.recent_change.interval_ms(self.now, holding, options.heartbeat_interval_ms, members),
             assignment: is_unknown.then(|| Arc::unwrap_or_clone(assignment.partitions)),
         })
     }

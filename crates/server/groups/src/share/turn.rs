@@ -7,8 +7,9 @@ use types::{ErrorCode, Str};
 use super::group::{ShareGroup, StateTopics};
 use super::record::{Entry, ShareRecord};
 use super::state::PendingOrder;
-use crate::consumer::{Pace, Refusal};
+use crate::consumer::Refusal;
 use crate::coordinator::Turn;
+use crate::holding::RecentChange;
 use crate::timers::Timer;
 use crate::{EventKind, GroupRecord, RebalanceReason, Topics};
 
@@ -18,7 +19,7 @@ pub(super) const INITIAL_EPOCH: i32 = 1;
 /// The in-memory state of a group that has members or an unfinished change of share state.
 #[derive(Debug, Default)]
 pub(crate) struct LivingShare {
-    pub(super) pace: Pace,
+    pub(super) recent_change: RecentChange,
     /// False if the topics or the initialized partitions may have changed since the last heartbeat.
     pub(super) is_current: bool,
     pub(super) pending: Option<PendingOrder>,

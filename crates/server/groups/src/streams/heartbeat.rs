@@ -26,8 +26,6 @@ use crate::{Answer, GroupRecord, RebalanceReason};
 
 /// The epoch of members that wait for the group's first assignment.
 const INITIAL_EPOCH: i32 = 1;
-/// Members get a short heartbeat interval for this long after a change, because changes seldom come alone.
-const EAGER_MS: i64 = 10_000;
 
 impl Turn<'_> {
     pub(crate) fn streams_heartbeat(&mut self, ticket: Ticket, request: &StreamsHeartbeat) {
@@ -83,7 +81,7 @@ impl Turn<'_> {
 
         let (group_id, group) = (draft.id.clone(), draft.group.clone());
         if !draft.records.is_empty() {
-            living.eager_until = self.now.after_ms(EAGER_MS);
+            living.recent_change.note(self.now);
         }
         if request.shutdown_application {
             living.shutdown_by.get_or_insert_with(|| member_id.clone());
@@ -102,6 +100,7 @@ impl Turn<'_> {
             living: &living,
             topics: &self.soft.topics,
             is_delayed,
+            holding: self.soft.options.holding(&group_id, request.is_own_client),
         };
         let response = outcome.response(&before.assignment, &options, self.now);
         for gone in replaced.iter().chain(&predecessor) {

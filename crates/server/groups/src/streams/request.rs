@@ -50,6 +50,8 @@ pub struct StreamsHeartbeat {
     pub client_id: Str,
     /// "/" and the client's address.
     pub client_host: Str,
+    /// The client is `vltava-client`.
+    pub is_own_client: bool,
 }
 
 impl StreamsHeartbeat {

@@ -13,11 +13,8 @@ use super::request::{JOINS, StreamsHeartbeat};
 use super::topology::{Planned, inputs};
 use super::turn::LivingStreams;
 use crate::consumer::{Refusal, Topics};
+use crate::holding::Holding;
 
-/// The heartbeat interval of a small group that is changing.
-const EAGER_INTERVAL_MS: usize = 100;
-/// In a large group it is this much for each member, which limits the group to 500 heartbeats a second.
-const EAGER_INTERVAL_PER_MEMBER_MS: usize = 2;
 /// The maximum number of topic names in the text of a status.
 const MAX_NAMES: usize = 10;
 
@@ -88,6 +85,7 @@ pub(super) struct Outcome<'a> {
     pub(super) topics: &'a Topics,
     /// The initial rebalance delay has not ended.
     pub(super) is_delayed: bool,
+    pub(super) holding: Option<Holding>,
 }
 
 impl Outcome<'_> {
@@ -117,15 +115,14 @@ impl Outcome<'_> {
     }
 
     fn interval_ms(&self, configured_ms: i32, now: Now) -> i32 {
-        let has_changed = now.monotonic < self.living.eager_until;
-        let is_changing =
-            || matches!(self.group.state(), StreamsGroupState::Assigning | StreamsGroupState::Reconciling);
         // Java stops after two intervals without its source topics, so that interval must not be short.
-        if self.planned.result.is_err() || !(has_changed || is_changing()) {
-            return configured_ms;
+        let Some(holding) = self.holding.filter(|_| self.planned.result.is_ok()) else { return configured_ms };
+
+        let members = self.group.len();
+        if matches!(self.group.state(), StreamsGroupState::Assigning | StreamsGroupState::Reconciling) {
+            return holding.short_interval_ms(configured_ms, members);
         }
-        let eager_ms = (self.group.len() * EAGER_INTERVAL_PER_MEMBER_MS).max(EAGER_INTERVAL_MS);
-        i32::try_from(eager_ms).map_or(configured_ms, |eager_ms| eager_ms.min(configured_ms))
+        self.living.recent_change.interval_ms(now, Some(holding), configured_ms, members)
     }
 
     fn statuses(&self) -> Vec<(StreamsStatus, String)> {

@@ -12,6 +12,7 @@ use super::record::{Entry, StreamsRecord};
 use super::topology::Planned;
 use crate::consumer::Refusal;
 use crate::coordinator::Turn;
+use crate::holding::RecentChange;
 use crate::timers::Timer;
 use crate::{EventKind, GroupRecord, RebalanceReason};
 
@@ -24,8 +25,7 @@ pub(crate) struct LivingStreams {
     pub(super) shutdown_by: Option<Str>,
     /// The end of the initial rebalance delay.
     pub(super) delayed_until: Duration,
-    /// Members get a short heartbeat interval until then.
-    pub(super) eager_until: Duration,
+    pub(super) recent_change: RecentChange,
     /// By member, the epoch that came in one response with its current tasks. A member that sends this epoch cannot
     /// have missed them.
     pub(super) delivered_with: SharedMap<Str, i32>,

@@ -60,8 +60,7 @@ impl Client {
             client_host: Str::from("/127.0.0.1"),
             new_member_id: Str::EMPTY,
             requires_member_id: true,
-            may_hold: true,
-            interval_is_timeout: false,
+            is_own_client: true,
             viewer: Viewer::of_everything(),
         }
     }

@@ -61,10 +61,11 @@ fn a_held_heartbeat_is_answered_within_the_interval() {
 }
 
 #[test]
-fn librdkafka_gets_each_response_a_second_before_its_timeout() {
-    let mut on = Coordinated::with_topics(&[("t", 1)]);
+fn with_holding_another_client_gets_each_response_a_second_before_its_interval_ends() {
+    let mut on = Coordinated::new(GroupOptions { heartbeat_hold_ms: 5_000, ..at_once() });
+    on.set_topic("t", 1);
     let mut a = Client::new("a", &["t"]);
-    let heartbeat = |client: &Client| ConsumerHeartbeat { interval_is_timeout: true, ..client.heartbeat() };
+    let heartbeat = |client: &Client| ConsumerHeartbeat { is_own_client: false, ..client.heartbeat() };
     (0..2).for_each(|_| a.beat(&mut on));
     a.says_all = true;
     let full = heartbeat(&a);
@@ -88,8 +89,8 @@ fn a_client_that_cannot_be_held_is_answered_at_once() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t"]);
     a.beat(&mut on);
-    let told = a.ask(&mut on, ConsumerHeartbeat { may_hold: false, ..a.clone().heartbeat() });
-    assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 2));
+    let told = a.ask(&mut on, ConsumerHeartbeat { is_own_client: false, ..a.clone().heartbeat() });
+    assert_eq!((told.error, told.member_epoch, told.heartbeat_interval_ms), (ErrorCode::None, 2, 5_000));
 }
 
 #[test]
@@ -117,7 +118,7 @@ fn a_member_that_does_not_give_up_in_time_is_dropped() {
     on.pass(0);
     // It goes on with its heartbeats, and never says that it has given anything up.
     for _ in 0..13 {
-        let quiet = ConsumerHeartbeat { may_hold: false, owned: None, topics: None, ..a.heartbeat() };
+        let quiet = ConsumerHeartbeat { is_own_client: false, owned: None, topics: None, ..a.heartbeat() };
         on.told(Command::ConsumerHeartbeat(ConsumerHeartbeat { rebalance_timeout_ms: None, ..quiet }));
         on.pass(5_000);
     }
@@ -218,7 +219,7 @@ fn a_topic_that_is_made_later_gets_no_memory_that_is_not_there() {
     assert_eq!(on.soft.take_tally().targets_put_off, 1);
     assert_eq!(on.soft.unassigned_groups(&on.coordinator).len(), 1);
     assert_eq!(on.group().target("a").map_or(0, |target| target.len()), 0);
-    let beat = ConsumerHeartbeat { may_hold: false, ..a.heartbeat() };
+    let beat = ConsumerHeartbeat { is_own_client: false, ..a.heartbeat() };
     assert_eq!(a.ask(&mut on, beat).error, ErrorCode::None, "who is there goes on");
     let mut c = Client::new("c", &["large"]);
     assert_eq!(c.ask(&mut on, c.clone().heartbeat()).error, ErrorCode::GroupMaxSizeReached);
@@ -320,12 +321,16 @@ fn an_assignment_whose_response_was_lost_is_repeated() {
 
     on.take(a.ticket.take().unwrap()).expect("the revocation, which a never gets");
     a.beat(&mut on);
+    assert_eq!(a.count(), 4, "as in Kafka, a member has an interval to confirm its assignment");
+    on.pass(5_000);
+    a.beat(&mut on);
     assert_eq!(a.count(), 2);
 
     b.beat(&mut on);
     a.beat(&mut on);
     on.pass(0);
     on.take(b.ticket.take().unwrap()).expect("the new partitions, which b never gets");
+    on.pass(5_000);
     b.beat(&mut on);
     assert_eq!(b.count(), 2);
 

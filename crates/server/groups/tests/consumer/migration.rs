@@ -80,8 +80,7 @@ impl Classic {
             generation: self.generation,
             member_id: self.id.clone(),
             instance_id: None,
-            may_hold: false,
-            precedes_transaction_end: false,
+            is_own_client: false,
         };
         let Answer::Heartbeat(code) = on.told(Command::Heartbeat(command)) else { panic!("not a heartbeat") };
         code

@@ -106,7 +106,7 @@ fn topics_for_which_there_was_no_memory_are_assigned_when_there_is() {
     assert_eq!(on.group().regex("t.*").map(|it| it.topics.len()), Some(1));
     let consumer = ConsumerOptions { regex_refresh_interval_ms: 0, ..at_once().consumer };
     on.soft.set_options(GroupOptions { max_member_bytes: 1, consumer, ..at_once() });
-    let refreshing = ConsumerHeartbeat { may_hold: false, ..a.heartbeat() };
+    let refreshing = ConsumerHeartbeat { is_own_client: false, ..a.heartbeat() };
     assert_eq!(a.clone().ask(&mut on, refreshing).error, ErrorCode::None, "it goes on with what it has");
     on.soft.set_options(at_once());
     on.pass(6_000);

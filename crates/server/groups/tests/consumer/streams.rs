@@ -39,7 +39,14 @@ fn tasks(active: &[i32], standby: &[i32]) -> Option<TaskSets> {
 }
 
 fn beat(member: &str, member_epoch: i32, owned: Option<TaskSets>) -> StreamsHeartbeat {
-    StreamsHeartbeat { group_id: "g".into(), member_id: member.into(), member_epoch, owned, ..Default::default() }
+    StreamsHeartbeat {
+        group_id: "g".into(),
+        member_id: member.into(),
+        member_epoch,
+        owned,
+        is_own_client: true,
+        ..Default::default()
+    }
 }
 
 /// Each member is a process of its own.

@@ -78,8 +78,7 @@ pub fn heartbeat(name: &str, generation: i32) -> Heartbeat {
         generation,
         member_id: Str::from(name),
         instance_id: None,
-        may_hold: true,
-        precedes_transaction_end: false,
+        is_own_client: true,
     }
 }
 

@@ -1,13 +1,13 @@
 //! Heartbeats are held while there is nothing to say, and harm nobody by it.
 
-use groups::{Command, CommitOffsets, GroupOptions, Heartbeat, JoinGroup, Producer};
+use groups::{Command, GroupOptions, Heartbeat, JoinGroup};
 use types::Str;
 
-use super::commands::{assign, heartbeat, join, leave, member_commit, subscription};
+use super::commands::{assign, heartbeat, join, leave, member_commit};
 use super::play::{Play, expect, stable_group};
 
-fn at_once(name: &str) -> Command {
-    Command::Heartbeat(Heartbeat { may_hold: false, ..heartbeat(name, 1) })
+fn of_other_client(name: &str) -> Command {
+    Command::Heartbeat(Heartbeat { is_own_client: false, ..heartbeat(name, 1) })
 }
 
 fn release(name: &str, held: u64) -> Command {
@@ -38,21 +38,6 @@ fn held_heartbeat_is_answered_when_its_time_is_over() {
 }
 
 #[test]
-fn a_member_that_may_close_without_a_word_is_held_for_a_second_only() {
-    let mut play = Play::new(GroupOptions { initial_rebalance_delay_ms: 0, ..GroupOptions::default() });
-    let protocols = vec![(Str::from("stream"), subscription(&["t"]))];
-    play.ask("a joins", Command::Join(JoinGroup { protocols, ..join("a") }));
-    play.until(0);
-    play.ask("a syncs", Command::Sync(assign("a", 1, &["a"])));
-    play.said();
-    play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
-    play.until(999);
-    expect(&mut play, &[]);
-    play.until(1_000);
-    expect(&mut play, &["1000 a beats: NONE"]);
-}
-
-#[test]
 fn a_short_session_leaves_little_time_to_hold() {
     for (session_timeout_ms, answered_at_ms) in [(1_500, 0), (2_100, 200)] {
         let options =
@@ -69,27 +54,38 @@ fn a_short_session_leaves_little_time_to_hold() {
 }
 
 #[test]
-fn holding_can_be_switched_off() {
-    let mut play = stable_group(GroupOptions { heartbeat_hold_ms: 0, ..GroupOptions::default() }, &["a"]);
-    play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
-    expect(&mut play, &["10000 a beats: NONE"]);
+fn heartbeat_of_another_client_is_held_only_as_configured() {
+    for (heartbeat_hold_ms, response) in [(0, "10000 a beats: NONE"), (2_000, "12000 a beats: NONE")] {
+        let mut play = stable_group(GroupOptions { heartbeat_hold_ms, ..GroupOptions::default() }, &["a"]);
+        play.ask("a beats", of_other_client("a"));
+        play.until(20_000);
+        expect(&mut play, &[response]);
+    }
+}
+
+#[test]
+fn hold_ends_within_a_third_of_the_session() {
+    let mut play = stable_group(GroupOptions { heartbeat_hold_ms: 60_000, ..GroupOptions::default() }, &["a"]);
+    play.ask("a beats", of_other_client("a"));
+    play.until(30_000);
+    expect(&mut play, &["19500 a beats: NONE"]);
 }
 
 #[test]
 fn held_heartbeat_does_not_prolong_the_session() {
-    let mut play = stable_group(GroupOptions { heartbeat_hold_ms: 60_000, ..GroupOptions::default() }, &["a", "b"]);
+    let mut play = stable_group(GroupOptions::default(), &["a", "b"]);
     play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
     play.until(30_000);
-    play.ask("b beats", at_once("b"));
+    play.ask("b beats", of_other_client("b"));
     play.until(39_999);
-    play.ask("b beats", at_once("b"));
+    play.ask("b beats", of_other_client("b"));
     play.until(40_000);
-    play.ask("b beats", at_once("b"));
-    play.ask("a beats", at_once("a"));
+    play.ask("b beats", of_other_client("b"));
+    play.ask("a beats", of_other_client("a"));
     expect(
         &mut play,
         &[
-            "19500 a beats: NONE",
+            "15000 a beats: NONE",
             "30000 b beats: NONE",
             "39999 b beats: NONE",
             "40000 b beats: REBALANCE_IN_PROGRESS",
@@ -119,23 +115,6 @@ fn a_commit_does_not_wait_behind_a_held_heartbeat() {
 }
 
 #[test]
-fn who_ends_transactions_behind_a_heartbeat_is_not_held_up() {
-    let beat = || Command::Heartbeat(Heartbeat { precedes_transaction_end: true, ..heartbeat("a", 1) });
-    let mut play = stable_group(GroupOptions::default(), &["a"]);
-    play.ask("before", beat());
-    play.until(10_100);
-    expect(&mut play, &[]);
-    let transaction = Some(Producer { id: 7, epoch: 0 });
-    play.ask("commits", Command::CommitOffsets(CommitOffsets { transaction, ..member_commit("a", 1, "t", 5) }));
-    assert!(play.said().contains(&"10100 before: NONE".to_owned()));
-    play.ask("at the end", beat());
-    expect(&mut play, &["10100 at the end: NONE"]);
-    // Who does not wait for it is held as ever.
-    play.ask("beside work", Command::Heartbeat(heartbeat("a", 1)));
-    expect(&mut play, &[]);
-}
-
-#[test]
 fn the_driver_releases_the_heartbeat_that_it_means() {
     let mut play = stable_group(GroupOptions::default(), &["a"]);
     let held = play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
@@ -146,7 +125,7 @@ fn the_driver_releases_the_heartbeat_that_it_means() {
 }
 
 #[test]
-fn a_member_that_is_removed_hears_of_it_at_once() {
+fn a_member_that_is_removed_hears_of_it_of_other_client() {
     let mut play = stable_group(GroupOptions::default(), &["a", "b"]);
     play.ask("b beats", Command::Heartbeat(heartbeat("b", 1)));
     play.ask("b is removed", Command::Leave(leave(&["b"])));

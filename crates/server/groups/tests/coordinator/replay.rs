@@ -17,7 +17,7 @@ enum Step {
     JoinStatic { instance: usize },
     Rejoin { member: usize },
     Sync { member: usize },
-    Beat { member: usize, may_hold: bool },
+    Beat { member: usize, is_own_client: bool },
     Leave { member: usize },
     Commit { member: usize, topic: usize, offset: i64 },
     CommitSimple { topic: usize, retention_ms: Option<i64> },
@@ -36,7 +36,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0..2usize).prop_map(|instance| Step::JoinStatic { instance }),
         4 => member.clone().prop_map(|member| Step::Rejoin { member }),
         6 => member.clone().prop_map(|member| Step::Sync { member }),
-        6 => (member.clone(), any::<bool>()).prop_map(|(member, may_hold)| Step::Beat { member, may_hold }),
+        6 => (member.clone(), any::<bool>()).prop_map(|(member, is_own_client)| Step::Beat { member, is_own_client }),
         1 => member.clone().prop_map(|member| Step::Leave { member }),
         3 => (member, topic.clone(), 0..100i64)
             .prop_map(|(member, topic, offset)| Step::Commit { member, topic, offset }),
@@ -87,8 +87,8 @@ fn perform(play: &mut Play, number: usize, step: &Step, options: &GroupOptions) 
         }),
         Step::Rejoin { member } => Command::Join(JoinGroup { rebalance_timeout_ms: 3_000, ..rejoin(NAMES[member]) }),
         Step::Sync { member } => Command::Sync(assign(NAMES[member], generation, &NAMES)),
-        Step::Beat { member, may_hold } => {
-            Command::Heartbeat(Heartbeat { may_hold, ..heartbeat(NAMES[member], generation) })
+        Step::Beat { member, is_own_client } => {
+            Command::Heartbeat(Heartbeat { is_own_client, ..heartbeat(NAMES[member], generation) })
         }
         Step::Leave { member } => Command::Leave(leave(&[NAMES[member]])),
         Step::Commit { member, topic, offset } => {

@@ -20,7 +20,7 @@ fn group_with_static_leader() -> Play {
 }
 
 fn static_heartbeat(name: &str) -> Heartbeat {
-    Heartbeat { instance_id: Some(Str::from("one")), may_hold: false, ..heartbeat(name, 1) }
+    Heartbeat { instance_id: Some(Str::from("one")), is_own_client: false, ..heartbeat(name, 1) }
 }
 
 #[test]

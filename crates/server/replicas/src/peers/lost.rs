@@ -66,8 +66,8 @@ impl LostBrokers {
         refused.map(|(&id, loss)| (id, loss.broker_epoch)).collect()
     }
 
-    /// Returns when no recently lost broker is still unfenced, or after a short time.
-    pub async fn await_failover(&self) {
+    /// Returns when no recently lost broker is still unfenced, or after a short time. The result is the wait.
+    pub async fn await_failover(&self) -> Duration {
         let is_settled = |image: &ClusterImage| {
             let is_open = |(&id, loss): (&NodeId, &Loss)| {
                 tasks::now() - loss.since < DELAY_PERIOD && is_unfenced(image, id, loss)
@@ -75,18 +75,19 @@ impl LostBrokers {
             !self.losses.lock().iter().any(is_open)
         };
         if is_settled(&self.cluster.image()) {
-            return;
+            return Duration::ZERO;
         }
-        let deadline = tasks::now() + MAX_DELAY;
+        let began = tasks::now();
         loop {
             let found = self.found.notified();
             tokio::select! {
                 biased;
-                () = self.cluster.wait_for(is_settled) => return,
-                () = tasks::sleep_until(deadline) => return,
+                () = self.cluster.wait_for(is_settled) => break,
+                () = tasks::sleep_until(began + MAX_DELAY) => break,
                 () = found => {}
             }
         }
+        tasks::now() - began
     }
 }
 

@@ -13,7 +13,7 @@ mod tcp;
 mod tests;
 
 pub use brokers::BrokerClient;
-pub use connection::Connection;
+pub use connection::{Connection, Transferred};
 pub use lost::LostBrokers;
 pub use pool::Pool;
 pub use security::client_config;
@@ -34,6 +34,8 @@ use wire::{Api, ApiVersionsResponse};
 
 /// The client software name that a node sends in ApiVersions.
 pub const SOFTWARE_NAME: &str = "vltava-node";
+/// The name of Vltava's client library in ApiVersions.
+pub const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
 
 /// A connection whose peer acknowledges nothing for this long is replaced. `None` without failure detection.
 pub(crate) fn half_open_limit(settings: &Settings) -> Option<Duration> {

@@ -110,7 +110,10 @@ impl Limits {
             (&Part::Nobody, &id, &of_id),
             (&Part::Nobody, &Part::Others, &of_id),
         ];
-        order.into_iter().find_map(|(user, id, shared)| {
+        // As in Kafka, no quota of client ids applies to a client without one.
+        let mut order =
+            order.into_iter().filter(|(_, id, _)| !client.client_id.is_empty() || matches!(id, Part::Nobody));
+        order.find_map(|(user, id, shared)| {
             let limit = self.clients.get(&(key, user.clone(), id.clone()))?;
             Some((*limit, shared()))
         })
@@ -204,6 +207,16 @@ mod tests {
         assert_eq!(all.of_client(KEY, &client("b", "d")), Some((4.0, client("b", "d"))));
         assert_eq!(all.of_client(QuotaKey::ConsumerByteRate, &client("a", "c")), None);
         assert!(all.limit_any(KEY) && !all.limit_any(QuotaKey::ConnectionCreationRate));
+    }
+
+    #[test]
+    fn client_without_an_id_has_only_the_quotas_of_its_user() {
+        let mut quotas: Vec<Limit<'_>> =
+            vec![(&[(CLIENT_ID, None)], KEY, 1.0), (&[(USER, None), (CLIENT_ID, None)], KEY, 2.0)];
+        assert_eq!(limits(&quotas).of_client(KEY, &client("a", "")), None);
+
+        quotas.push((&[(USER, None)], KEY, 3.0));
+        assert_eq!(limits(&quotas).of_client(KEY, &client("a", "")), Some((3.0, client("a", ""))));
     }
 
     #[test]

@@ -19,6 +19,8 @@ pub enum Outcome<M> {
     Respond(M),
     /// The response, and the file slices that its deferred records stand for.
     RespondWith(M, Vec<FileSlice>),
+    /// The response, which the broker chose to delay for this long. The request metrics leave that time out.
+    RespondDelayed(M, Duration),
     /// The response in another version than the request's.
     RespondAs(M, i16),
     /// The response, and then the connection ends.
@@ -50,6 +52,7 @@ impl<M: Message> Outcome<M> {
         match self {
             Outcome::Respond(response) => Outcome::Respond(response),
             Outcome::RespondWith(response, slices) => Outcome::RespondWith(response, std::mem::take(slices)),
+            Outcome::RespondDelayed(response, delay) => Outcome::RespondDelayed(response, *delay),
             Outcome::RespondAs(response, version) => Outcome::RespondAs(response, *version),
             Outcome::RespondLast(response) => Outcome::RespondLast(response),
             Outcome::Pause(outcome, throttle) => Outcome::Pause(Box::new(outcome.as_any()), *throttle),
@@ -150,12 +153,15 @@ impl Finish {
 
     fn encode(&self, outcome: Outcome<&mut dyn AnyResponse>, throttle: Duration) -> Answer {
         let is_last = matches!(outcome, Outcome::RespondLast(_));
+        let delay = if let Outcome::RespondDelayed(_, delay) = outcome { delay } else { Duration::ZERO };
         let (response, slices, version) = match outcome {
-            Outcome::Respond(response) | Outcome::RespondLast(response) => (response, Vec::new(), self.version),
+            Outcome::Respond(response) | Outcome::RespondLast(response) | Outcome::RespondDelayed(response, _) => {
+                (response, Vec::new(), self.version)
+            }
             Outcome::RespondWith(response, slices) => (response, slices, self.version),
             Outcome::RespondAs(response, version) => (response, Vec::new(), version),
             Outcome::Nothing => {
-                self.record_metrics(throttle);
+                self.record_metrics(throttle, delay);
                 return Answer::Nothing;
             }
             Outcome::Close | Outcome::Pause(..) => return Answer::Close,
@@ -172,7 +178,7 @@ impl Finish {
             Ok(segments) => segments,
             Err(error) => return self.close_unencodable(&error, version),
         };
-        self.record_metrics(throttle);
+        self.record_metrics(throttle, delay);
         if is_last { Answer::Last(segments) } else { Answer::Send(segments) }
     }
 
@@ -205,11 +211,11 @@ impl Finish {
         self.api != Api::ApiVersions || !self.session.peer().is_peer()
     }
 
-    fn record_metrics(&self, throttle: Duration) {
+    fn record_metrics(&self, throttle: Duration, delay: Duration) {
         if !self.is_counted() {
             return;
         }
-        let took = self.node.clock.monotonic().saturating_sub(self.started);
+        let took = self.node.clock.monotonic().saturating_sub(self.started).saturating_sub(delay);
         let answered =
             Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause: throttle };
         self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api, &answered);

@@ -218,6 +218,11 @@ impl Session {
         self.software.get().map(|it| it.version().as_str())
     }
 
+    /// True for `vltava-client`.
+    pub fn is_own_client(&self) -> bool {
+        self.software() == Some(replicas::peers::CLIENT_SOFTWARE_NAME)
+    }
+
     /// True for librdkafka and its bindings.
     pub fn is_librdkafka(&self) -> bool {
         self.software().is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka-"))

@@ -6,7 +6,7 @@
 //! From 5 the client may name the cluster and node that it expects, and gets REBOOTSTRAP_REQUIRED from others (KIP-1242).
 //! Authorization: none, except for the probes and reports between nodes (`probe.rs`, `fitness.rs`).
 
-use replicas::peers::SOFTWARE_NAME;
+use replicas::peers::{CLIENT_SOFTWARE_NAME, SOFTWARE_NAME};
 use request_path::request::Context;
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
@@ -14,9 +14,6 @@ use wire::tags::VLTAVA_TAG;
 use wire::{Api, ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::api::{supported_rows, telemetry};
-
-/// Vltava's client library. Other clients see exactly the APIs that Apache Kafka has.
-const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
 
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if controller::detector::tag::is_in(&request.unknown_tags) {
@@ -46,6 +43,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     ApiVersionsResponse {
         api_keys: supported_rows(context.session.is_for_controllers())
             .iter()
+            // Other clients see exactly the APIs that Apache Kafka has.
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .filter(|row| !telemetry::is_hidden(&context, row.api))
             .map(|row| range(row.api, row.advertised()))

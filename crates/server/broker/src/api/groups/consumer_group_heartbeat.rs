@@ -1,13 +1,12 @@
 //! ConsumerGroupHeartbeat (68), versions 0–1: a member of a group whose coordinator assigns (KIP-848).
 //!
-//! Behaviour: where there is nothing to tell, the answer is held and leaves the instant there is; see `heartbeat` for which
-//! clients that is safe with, and what ends it. Version notes: 1 patterns of topics that the coordinator resolves, and members
-//! that make their own ids (KIP-1082).
+//! Behaviour: the coordinator can hold a response without news, as for `heartbeat`.
+//! Version notes: 1 patterns of topics that the coordinator resolves, and members that make their own ids (KIP-1082).
 //! Authorization: Read on the group, Describe on each topic that is named; a pattern stands for topics that may be described.
 
 use groups::{Answer, Command, ConsumerHeartbeat, ConsumerHeartbeatAnswer, Viewer};
 use request_path::api::groups::ask;
-use request_path::request::Context;
+use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str, Uuid};
 use wire::consumer_group_heartbeat_response::{Assignment, TopicPartition};
@@ -15,7 +14,10 @@ use wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::heartbeat;
 
-pub(crate) async fn handle(context: Context, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
+pub(crate) async fn handle(
+    context: Context,
+    request: ConsumerGroupHeartbeatRequest,
+) -> Outcome<ConsumerGroupHeartbeatResponse> {
     if !ask::serves_consumer_protocol(&context) {
         return refused(ErrorCode::UnsupportedVersion);
     }
@@ -30,8 +32,8 @@ pub(crate) async fn handle(context: Context, request: ConsumerGroupHeartbeatRequ
     let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
     let command = Command::ConsumerHeartbeat(command(&context, request));
     match heartbeat::answered(&context, group_id, member_id, command).await {
-        Ok(Answer::ConsumerHeartbeat(answer)) => told(answer),
-        Ok(Answer::Done(code)) | Err(code) => refused(code),
+        Ok((Answer::ConsumerHeartbeat(answer), held)) => Outcome::RespondDelayed(told(answer), held),
+        Ok((Answer::Done(code), _)) | Err(code) => refused(code),
         Ok(_) => refused(ask::UNEXPECTED),
     }
 }
@@ -55,8 +57,7 @@ fn command(context: &Context, request: ConsumerGroupHeartbeatRequest) -> Consume
         client_host: format!("/{}", context.session.host()).into(),
         new_member_id: Str::from(Uuid::from_random(context.node.random.next_16()).to_string()),
         requires_member_id: context.version() >= 1,
-        may_hold: heartbeat::may_hold_consumer(context.session.software()),
-        interval_is_timeout: heartbeat::interval_is_timeout(context.session.software()),
+        is_own_client: context.session.is_own_client(),
         viewer: viewer(context),
     }
 }
@@ -93,6 +94,6 @@ fn told(answer: ConsumerHeartbeatAnswer) -> ConsumerGroupHeartbeatResponse {
     }
 }
 
-fn refused(code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
-    ConsumerGroupHeartbeatResponse { error_code: code.code(), ..ConsumerGroupHeartbeatResponse::default() }
+fn refused(code: ErrorCode) -> Outcome<ConsumerGroupHeartbeatResponse> {
+    ConsumerGroupHeartbeatResponse { error_code: code.code(), ..ConsumerGroupHeartbeatResponse::default() }.into()
 }

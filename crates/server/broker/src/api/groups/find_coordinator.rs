@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use coordinators::coordinator::partition_of;
-use request_path::request::Context;
+use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use shares::coordinator::ShareKey;
 use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
@@ -20,28 +20,28 @@ use crate::survey;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
-/// librdkafka's minimum interval between two lookups of a group coordinator.
-const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
-/// That interval, plus the time that a busy client needs to notice a disconnect.
+/// librdkafka's minimum interval between two lookups of a group coordinator, which is 1 s, plus the time that a busy
+/// client needs to notice a disconnect.
 const RECENT: Duration = Duration::from_millis(1_300);
 
-pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) -> Outcome<FindCoordinatorResponse> {
     // librdkafka retries a failed OffsetCommit after `retry.backoff.ms`. If it learns the coordinator only after that,
     // it fails the queued commit while it connects, discards the coordinator and starts again. Behind a parked fetch,
     // every lookup would be that late. Other requests release no fetch, so an idle consumer cannot spin.
     context.session.release_fetches();
-    context.node.lost_brokers.await_failover().await;
-    if request.key_type == TRANSACTION && context.session.is_librdkafka() {
-        outlast_lookup_interval(&context).await;
-    }
+    let delay = context.node.lost_brokers.await_failover().await;
+    Outcome::RespondDelayed(respond(&context, request).await, delay)
+}
+
+async fn respond(context: &Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     if context.version() >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            coordinators.push(find(&context, request.key_type, key).await);
+            coordinators.push(find(context, request.key_type, key).await);
         }
         return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
     }
-    let found = find(&context, request.key_type, request.key).await;
+    let found = find(context, request.key_type, request.key).await;
     FindCoordinatorResponse {
         error_code: found.error_code,
         error_message: found.error_message,
@@ -52,17 +52,16 @@ pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) ->
     }
 }
 
-/// Delays the response if a broker has just left, or if the client has just connected after that.
+/// Whether a broker has just left, or the client has just connected after that.
 ///
 /// A librdkafka producer that waits for a destroyed group coordinator handle (see `add_offsets_to_txn.rs`) repeats the
 /// lookup only when a connection opens or closes, and at most once a second. In a failover it can waste that attempt on
 /// the dead broker, or while it has no connection. Its last chance is the new connection to the transaction
-/// coordinator, so that must open a second later.
-async fn outlast_lookup_interval(context: &Context) {
-    let is_new = context.session.usage().age(context.node.clock.now_ms()) < RECENT;
-    if context.node.cluster.any_left_within(if is_new { GRACE_PERIOD } else { RECENT }) {
-        tasks::sleep(LOOKUP_INTERVAL).await;
-    }
+/// coordinator, so that must open a second later. The client retries an error, whereas a delay could exceed its timeout.
+fn is_too_early_for_librdkafka(context: &Context) -> bool {
+    let is_new = || context.session.usage().age(context.node.clock.now_ms()) < RECENT;
+    context.session.is_librdkafka()
+        && context.node.cluster.any_left_within(if is_new() { GRACE_PERIOD } else { RECENT })
 }
 
 async fn find(context: &Context, key_type: i8, key: Str) -> Coordinator {
@@ -88,6 +87,9 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (E
         TRANSACTION if !context.allows(Operation::Describe, Resource::transactional_id(key)) => {
             let message = "not authorized to describe the transactional id";
             return Err((ErrorCode::TransactionalIdAuthorizationFailed, message));
+        }
+        TRANSACTION if is_too_early_for_librdkafka(context) => {
+            return Err((ErrorCode::CoordinatorNotAvailable, "a broker has just left; retry"));
         }
         TRANSACTION => TRANSACTION_STATE,
         SHARE if context.version() >= 6 => {

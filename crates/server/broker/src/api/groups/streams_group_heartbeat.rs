@@ -140,6 +140,7 @@ async fn submit(context: &Context, request: StreamsGroupHeartbeatRequest) -> Str
         shutdown_application: request.shutdown_application,
         client_id: context.client_id().into(),
         client_host: format!("/{}", context.session.host()).into(),
+        is_own_client: context.session.is_own_client(),
     };
     match ask::ask(context, &request.group_id, Command::StreamsHeartbeat(Box::new(heartbeat))).await {
         Ok(Answer::StreamsHeartbeat(answer)) => *answer,

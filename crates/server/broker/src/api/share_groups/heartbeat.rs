@@ -39,6 +39,7 @@ async fn heartbeat(
         topics: request.subscribed_topic_names,
         client_id: context.client_id().into(),
         client_host: format!("/{}", context.session.host()).into(),
+        is_own_client: context.session.is_own_client(),
     });
     let ShareAnswer::Heartbeat { member_epoch, interval_ms, assignment } =
         ask::ask(context, &request.group_id, command).await?

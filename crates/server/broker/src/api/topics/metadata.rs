@@ -11,8 +11,8 @@
 use metadata::ClusterImage;
 use metadata::image::Topic;
 use object_storage::catalog_topic::CATALOG_TOPIC;
-use request_path::request::Context;
 use request_path::request::Mutations;
+use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, ErrorCode, Str};
 use wire::metadata_request::Topic as Asked;
@@ -27,14 +27,14 @@ use crate::api::once::once;
 /// Topics can be asked for by id from this version on.
 const FIRST_BY_ID: i16 = 12;
 
-pub(crate) async fn handle(context: Context, request: MetadataRequest) -> MetadataResponse {
+pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcome<MetadataResponse> {
     let version = context.version();
     let all = match &request.topics {
         None => true,
         Some(topics) => version == 0 && topics.is_empty(),
     };
     let may_create = request.allow_auto_topic_creation || version < 4;
-    context.node.lost_brokers.await_failover().await;
+    let delay = context.node.lost_brokers.await_failover().await;
     let mut topics = Vec::new();
     if all {
         let image = context.node.cluster.image();
@@ -49,14 +49,15 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Metada
             topics.push(one(&context, asked, &request, may_create).await);
         }
     }
-    MetadataResponse {
+    let response = MetadataResponse {
         brokers: listed_brokers(&context, &request),
         cluster_id: Some(context.node.cluster_id.clone()),
         controller_id: context.node.advertised_controller(),
         topics,
         cluster_authorized_operations: cluster_operations(&context, &request),
         ..MetadataResponse::default()
-    }
+    };
+    Outcome::RespondDelayed(response, delay)
 }
 
 async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_create: bool) -> response::Topic {

@@ -11,22 +11,29 @@ use wire::{FetchResponse, ProduceResponse, fetch_response, produce_response};
 
 use crate::request::Context;
 
+/// The error of a request whose topic was deleted while it waited. Its replica only knows that it no longer leads.
+const DELETED: ErrorCode = ErrorCode::UnknownTopicOrPartition;
+
 const PRODUCE_SINCE: i16 = 10;
 const FETCH_SINCE: i16 = 12;
 const FETCH_ENDPOINTS_SINCE: i16 = 16;
 
 pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) {
-    if context.version() < PRODUCE_SINCE {
-        return;
-    }
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
         for partition in topic.partition_responses.iter_mut().filter(|it| has_moved(it.error_code)) {
-            let image = context.node.cluster.image();
+            let image = context.node.cluster.newest_image();
             let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.name));
             let hint = &mut partition.current_leader;
-            (hint.leader_id, hint.leader_epoch) = newest((hint.leader_id, hint.leader_epoch), found, partition.index);
-            leaders.insert(hint.leader_id);
+            if found.is_none() {
+                partition.error_code = DELETED.code();
+                partition.error_message = None;
+                *hint = Default::default();
+            } else if context.version() >= PRODUCE_SINCE {
+                let local = (hint.leader_id, hint.leader_epoch);
+                (hint.leader_id, hint.leader_epoch) = newest(local, found, partition.index);
+                leaders.insert(hint.leader_id);
+            }
         }
     }
     let endpoint = |(node_id, host, port, rack)| produce_response::NodeEndpoint {
@@ -40,20 +47,20 @@ pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) 
 }
 
 pub(super) fn add_to_fetch(context: &Context, response: &mut FetchResponse) {
-    if context.version() < FETCH_SINCE {
-        // These versions have no field for the hint, and a response with one cannot be encoded.
-        let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
-        return partitions.for_each(|partition| partition.current_leader = Default::default());
-    }
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
         for partition in topic.partitions.iter_mut().filter(|it| has_moved(it.error_code)) {
-            let image = context.node.cluster.image();
+            let image = context.node.cluster.newest_image();
             let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.topic));
-            let hint = &mut partition.current_leader;
-            (hint.leader_id, hint.leader_epoch) =
-                newest((hint.leader_id, hint.leader_epoch), found, partition.partition_index);
-            leaders.extend((context.version() >= FETCH_ENDPOINTS_SINCE).then_some(hint.leader_id));
+            let local = std::mem::take(&mut partition.current_leader);
+            if found.is_none() {
+                partition.error_code = DELETED.code();
+            } else if context.version() >= FETCH_SINCE {
+                let hint = &mut partition.current_leader;
+                (hint.leader_id, hint.leader_epoch) =
+                    newest((local.leader_id, local.leader_epoch), found, partition.partition_index);
+                leaders.extend((context.version() >= FETCH_ENDPOINTS_SINCE).then_some(hint.leader_id));
+            }
         }
     }
     let endpoint =
@@ -65,14 +72,14 @@ fn has_moved(code: i16) -> bool {
     code == ErrorCode::NotLeaderOrFollower.code() || code == ErrorCode::FencedLeaderEpoch.code()
 }
 
-/// A local replica learns of a new leader just before the image is published; without one, only the image knows.
+/// The later of the leaders that the local replica and the image know. A removed replica never learns of its successor.
 pub(crate) fn newest(local: (NodeId, LeaderEpoch), topic: Option<&Arc<Topic>>, number: i32) -> (NodeId, LeaderEpoch) {
     let registered = topic.and_then(|topic| topic.partitions.get(&number));
     registered.filter(|it| it.leader_epoch > local.1).map_or(local, |it| (it.leader, it.leader_epoch))
 }
 
 pub(crate) fn endpoint_of(context: &Context, id: NodeId) -> Option<(NodeId, Str, i32, Option<Str>)> {
-    let image: &ClusterImage = &context.node.cluster.image();
+    let image: &ClusterImage = &context.node.cluster.newest_image();
     let broker = image.broker(id)?;
     let endpoint = broker.endpoint(context.session.listener())?;
     Some((id, endpoint.host.clone(), endpoint.port.into(), broker.rack.clone()))

@@ -70,7 +70,7 @@ impl LeaderHints {
         }
         let local = context.node.broker().partitions.topic_by_id(id.0).and_then(|topic| topic.partition(id.1));
         let local = local.map_or((NO_NODE, NO_EPOCH), |partition| partition.current_leader());
-        let hint = leader_hints::newest(local, context.node.cluster.image().topic_by_id(id.0), id.1);
+        let hint = leader_hints::newest(local, context.node.cluster.newest_image().topic_by_id(id.0), id.1);
         self.0.insert(hint.0);
         hint
     }

@@ -31,7 +31,7 @@ impl World {
     }
 
     /// Leaves this fraction of a broker's disk free. The metadata log can still be written.
-    fn leave_free(&self, broker: NodeId, divisor: u64) {
+    pub(crate) fn leave_free(&self, broker: NodeId, divisor: u64) {
         let simulated = &self.machine(broker).simulated;
         let (disk, directory) = (simulated.disk(), Path::new(LOG_DIR));
         disk.write_durably(&directory.join("filler"), &vec![1; 1 << 20]).unwrap();
@@ -186,7 +186,7 @@ fn broker_that_applies_a_large_change_is_stale_only_much_later() {
     world.stall_publisher(A, 40_000);
     world.change_metadata();
     let cluster = world.machine(A).node().unwrap().cluster.clone();
-    cluster.begin_applying(cluster.published_offset() + 1, cluster.origin());
+    cluster.begin_applying(cluster.announced().1, cluster.published_offset() + 1, cluster.origin());
     world.run_for(2 * STEP_ASIDE_MS);
     assert_eq!((world.registration(), world.causes(A)), (before, vec![]));
     world.run_for(26_000);

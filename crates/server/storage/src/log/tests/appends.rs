@@ -317,7 +317,7 @@ fn queue_of_a_deleted_log_is_refused() {
     let bench = Bench::new(LogOptions::default());
     let queued = bench.log().queue(&Append::from_client(plain(1, 10, 1), 0)).unwrap();
     drop(bench.log().delete().unwrap());
-    assert_eq!(queued.written().unwrap_err().code(), ErrorCode::KafkaStorageError);
+    assert_eq!(queued.written().unwrap_err().code(), ErrorCode::NotLeaderOrFollower);
 }
 
 #[test]

@@ -158,7 +158,7 @@ fn deleted_log_is_out_of_the_way_at_once() {
     assert!(!bench.disk.exists(Path::new("/logs/orders-3")));
     assert!(slice.read().is_ok(), "a read in flight goes on");
     let refused = bench.log().append(Append::from_client(plain(1, 1, 1), 0)).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::KafkaStorageError);
+    assert_eq!(refused.code(), ErrorCode::NotLeaderOrFollower);
     let directory = bench.directory.as_ref().unwrap();
     assert_eq!(directory.log_count(), 0);
     let again = directory.create_log(partition(), Uuid::from_bytes([8; 16]), bench.options.clone());

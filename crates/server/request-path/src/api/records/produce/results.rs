@@ -94,11 +94,12 @@ impl Results {
         let record_errors = record_errors(error, MAX_RECORD_ERRORS - self.record_errors);
         self.record_errors += record_errors.len();
 
+        let code = sequences::error_code(context, self, slot, error);
         let result = PartitionResponse {
             record_errors,
             error_message: Some(error.to_string().into()),
-            current_leader: current_leader(context, error.code(), partition),
-            ..error_result(error.code())
+            current_leader: current_leader(context, code, partition),
+            ..error_result(code)
         };
         self.set_error(context, slot, Some(partition), result);
     }

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use replicas::partition::Partition;
+use replicas::partition::{AppendError, Partition};
+use storage::StorageError;
 use types::ErrorCode;
 use wire::produce_response::PartitionResponse;
 
@@ -43,6 +44,16 @@ pub(super) fn note_accepted(context: &Context, results: &Results, slot: Slot) {
     {
         rejected.accepted(batch);
     }
+}
+
+/// The code for a batch that the partition has rejected. One that must only wait for its predecessor gets the
+/// predecessor's error, because the log's own code would report a disk failure.
+pub(super) fn error_code(context: &Context, results: &Results, slot: Slot, error: &AppendError) -> ErrorCode {
+    let must_wait = matches!(error, AppendError::Storage(StorageError::MayOvertake { .. }));
+    let batch = results.idempotent_batch(slot).filter(|_| must_wait);
+    let rejected = context.session.rejected_batches();
+
+    batch.and_then(|batch| rejected.earlier_error(batch, context.node.clock.monotonic())).unwrap_or(error.code())
 }
 
 /// Remembers a batch's retriable error, and repeats it for the later batches that it has put out of order.
