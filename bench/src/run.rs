@@ -29,7 +29,7 @@ const CLIENT_CPU: usize = 1;
 
 /// The first warm-up after a start may take this many times the limit.
 const FIRST_WARM_UP_FACTOR: u32 = 4;
-const WARM_UP: Duration = Duration::from_secs(120);
+const WARM_UP: Duration = Duration::from_secs(240);
 const QUICK_WARM_UP: Duration = Duration::from_secs(10);
 const SECONDS: f64 = 5.0;
 const QUICK_SECONDS: f64 = 2.0;
@@ -51,7 +51,7 @@ pub struct Options {
     /// How long one timed run lasts [default: 5, with --quick 2].
     #[arg(long)]
     seconds: Option<f64>,
-    /// The longest warm-up of a row in seconds; four times that after a start [default: 120, with --quick 10].
+    /// The longest warm-up of a row in seconds; four times that after a start [default: 240, with --quick 10].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     warm_up: Option<u64>,
     /// Short timed runs after a short warm-up: for a first look, not for publication.

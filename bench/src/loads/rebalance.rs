@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use crate::failure::Failure;
 use crate::leg::{Leg, Measurement, Rebalances};
 use crate::raw::member::{self, Farewell, Group, Protocol};
+use crate::raw::topics;
+use crate::servers::Program;
 
 const PARTITIONS: i32 = 200;
 /// A group that has not settled by then has failed.
@@ -20,10 +22,15 @@ struct Running {
     thread: JoinHandle<Result<(), Failure>>,
 }
 
-/// So many members by this protocol.
-pub fn run(leg: &Leg<'_>, members: usize, protocol: Protocol) -> Result<Measurement, Failure> {
+/// So many members by this protocol. `holds` turns on held heartbeats in Vltava; Kafka has none.
+pub fn run(leg: &Leg<'_>, members: usize, protocol: Protocol, holds: bool) -> Result<Measurement, Failure> {
     leg.with_topic(PARTITIONS, |topic| {
-        let group = Arc::new(Group::new(format!("group-{topic}"), topic.to_owned(), PARTITIONS as usize));
+        let name = format!("group-{topic}");
+        if holds && matches!(leg.program, Program::Vltava(_)) {
+            topics::set_for_group(&mut leg.connect()?, &name, "vltava.heartbeat.hold.ms", "5000")?;
+        }
+
+        let group = Arc::new(Group::new(name, topic.to_owned(), PARTITIONS as usize));
         let meter = leg.meter()?;
         let (begin, mut running) = start(leg, &group, protocol, members)?;
         group.settle(members, LIMIT)?;

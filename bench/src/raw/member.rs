@@ -15,7 +15,7 @@ use wire::FindCoordinatorRequest;
 use super::connection::Connection;
 use crate::failure::Failure;
 
-/// What servers know Java's client by.
+/// The members behave like Java's client.
 const SOFTWARE: &str = "apache-kafka-java";
 const FIND_VERSION: i16 = 4;
 /// A coordinator that is not there yet is looked for again after this, so often.

@@ -98,18 +98,30 @@ fn submit(connection: &mut Connection, topic: create_topics_request::Topic) -> R
 /// Changes one setting of a topic.
 pub fn set(connection: &mut Connection, topic: &str, name: &str, value: &str) -> Result<(), Failure> {
     const TOPIC: i8 = 2;
+    set_key(connection, TOPIC, topic, name, value)
+}
+
+/// Sets one key of a group.
+pub fn set_for_group(connection: &mut Connection, group: &str, name: &str, value: &str) -> Result<(), Failure> {
+    const GROUP: i8 = 32;
+    set_key(connection, GROUP, group, name, value)
+}
+
+fn set_key(
+    connection: &mut Connection,
+    resource_type: i8,
+    owner: &str,
+    name: &str,
+    value: &str,
+) -> Result<(), Failure> {
     let config = alter::Config { name: name.into(), value: Some(value.into()), ..Default::default() };
-    let resource = alter::Resource {
-        resource_type: TOPIC,
-        resource_name: topic.into(),
-        configs: vec![config],
-        ..Default::default()
-    };
+    let resource =
+        alter::Resource { resource_type, resource_name: owner.into(), configs: vec![config], ..Default::default() };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     let response = connection.call(ALTER_VERSION, &request)?;
     match response.responses.first().map(|answer| ErrorCode::from_code(answer.error_code)) {
         Some(ErrorCode::None) => Ok(()),
-        code => Err(Failure::new(format!("setting {name} of {topic} failed with {code:?}"))),
+        code => Err(Failure::new(format!("setting {name} of {owner} failed with {code:?}"))),
     }
 }
 

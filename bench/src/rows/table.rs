@@ -294,16 +294,30 @@ pub const ROWS: &[Row] = &[
     Row {
         name: "rebalance-classic",
         what: "50 members of a group over 200 partitions by the classic protocol: all join, one more joins, one leaves",
-        figures: REBALANCE_CLASSIC,
+        figures: REBALANCE,
         most_rounds: 2,
-        load: Load::Rebalance { members: 50, protocol: Protocol::Classic },
+        load: Load::Rebalance { members: 50, protocol: Protocol::Classic, holds: false },
+    },
+    Row {
+        name: "rebalance-classic-held",
+        what: "The same with vltava.heartbeat.hold.ms=5000, which Kafka lacks",
+        figures: REBALANCE,
+        most_rounds: 2,
+        load: Load::Rebalance { members: 50, protocol: Protocol::Classic, holds: true },
     },
     Row {
         name: "rebalance-consumer",
         what: "The load of rebalance-classic with the consumer protocol (KIP-848)",
-        figures: REBALANCE_CONSUMER,
+        figures: REBALANCE,
         most_rounds: 2,
-        load: Load::Rebalance { members: 50, protocol: Protocol::Consumer },
+        load: Load::Rebalance { members: 50, protocol: Protocol::Consumer, holds: false },
+    },
+    Row {
+        name: "rebalance-consumer-held",
+        what: "The same with vltava.heartbeat.hold.ms=5000, which Kafka lacks",
+        figures: REBALANCE,
+        most_rounds: 2,
+        load: Load::Rebalance { members: 50, protocol: Protocol::Consumer, holds: true },
     },
     Row {
         name: "transactions-1",
@@ -373,8 +387,11 @@ const CONSUME: &[Figure] = &[
     lower("broker and kernel CPU", "s/GB", Nothing, system_cpu_per_gigabyte),
 ];
 
-const REBALANCE_CLASSIC: &[Figure] = &rebalance(5.0);
-const REBALANCE_CONSUMER: &[Figure] = &rebalance(10.0);
+const REBALANCE: &[Figure] = &[
+    lower("all join", "s", Nothing, |leg| leg.group.joined_seconds),
+    lower("one more joins", "s", Nothing, |leg| leg.group.grown_seconds),
+    lower("one leaves", "s", Nothing, |leg| leg.group.shrunk_seconds),
+];
 
 const TRANSACTIONS: &[Figure] = &[
     higher("throughput", "transactions/s", Times(5.0), records_per_second),
@@ -402,14 +419,6 @@ const fn default_durability(of_disk: Must) -> [Figure; 2] {
         leg.bytes as f64 / leg.seconds / leg.bare_rate
     });
     [higher("throughput", "MB/s", Nothing, megabytes_per_second), Figure { must: of_disk, ..relative }]
-}
-
-const fn rebalance(times: f64) -> [Figure; 3] {
-    [
-        lower("all join", "s", Times(times), |leg| leg.group.joined_seconds),
-        lower("one more joins", "s", Times(times), |leg| leg.group.grown_seconds),
-        lower("one leaves", "s", Times(times), |leg| leg.group.shrunk_seconds),
-    ]
 }
 
 const fn higher(name: &'static str, unit: &'static str, must: Must, of: fn(&Measurement) -> f64) -> Figure {

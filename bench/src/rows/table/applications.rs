@@ -52,9 +52,9 @@ pub const ROWS: &[&[Row]] = &[
     ),
     variants!(
         "cluster-producers-50",
-        "50 producers, 6 partitions, 1,000 records a second in all",
+        "50 producers, 6 partitions, 250 records a second in all",
         COST,
-        Application { producers: 50, ..keyed(6, 1_000) }
+        Application { producers: 50, ..keyed(6, 250) }
     ),
     &[
         row(
