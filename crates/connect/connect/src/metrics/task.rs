@@ -32,6 +32,8 @@ pub(crate) struct TaskMetrics {
     pub commits: Counter,
     pub commit_times: Window,
     pub commit_failures: Counter,
+    /// 1 for each commit that failed, and 0 for each other.
+    commit_outcomes: Window,
     pub restarts: Counter,
     pub failures: Counter,
     pub errors: Counter,
@@ -46,7 +48,6 @@ pub(crate) struct TaskMetrics {
     read_rate: Recent,
     write_rate: Recent,
     commit_rate: Recent,
-    commit_failure_ratio: Recent,
 }
 
 /// A task's state, and the time that it has spent in each.
@@ -112,6 +113,13 @@ impl TaskMetrics {
     pub fn add_commit(&self, began: Instant) {
         self.commits.add(1);
         self.commit_times.record_since(began);
+        self.commit_outcomes.record(0.0);
+    }
+
+    /// Counts a commit of offsets that failed.
+    pub fn add_commit_failure(&self) {
+        self.commit_failures.add(1);
+        self.commit_outcomes.record(1.0);
     }
 
     /// Enters the current value of `active` into its average and maximum.
@@ -153,11 +161,8 @@ impl TaskMetrics {
             gauge("running_ratio", times.running.div_duration_f64(times.total));
             gauge("pause_ratio", times.paused.div_duration_f64(times.total));
         }
-        let failures = self.commit_failures.value() as f64;
-        let attempts = failures + self.commits.value() as f64;
-        if attempts > 0.0 {
-            // Counting the failures keeps an idle task at 100%.
-            let failed = self.commit_failure_ratio.ratio(times.total, failures, attempts);
+        // The value stays until the next commit, so that a pause between two failures resets no alert.
+        if let Some(failed) = self.commit_outcomes.last_average() {
             gauge("offset_commit_success_percentage", 1.0 - failed);
             gauge("offset_commit_failure_percentage", failed);
         }
@@ -194,5 +199,28 @@ pub(super) fn state_name(state: TaskState) -> &'static str {
         TaskState::Running => "running",
         TaskState::Paused => "paused",
         TaskState::Failed => "failed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_commit_stays_in_the_percentage_until_the_next_commit() {
+        let metrics = Arc::new(TaskMetrics::default());
+        let registry = observe::Registry::default();
+        let printed = metrics.clone();
+        registry.collect_with(move |page| printed.print(TaskState::Running, &[], page));
+
+        metrics.add_commit_failure();
+        for _ in 0..5 {
+            assert!(registry.print().contains("offset_commit_failure_percentage 1\n"));
+            tokio::time::advance(Duration::from_secs(20)).await;
+        }
+        metrics.add_commit(Instant::now());
+        assert!(registry.print().contains("offset_commit_failure_percentage 0\n"));
     }
 }

@@ -39,6 +39,12 @@ impl Window {
         self.record(began.elapsed().as_secs_f64() * 1_000.0);
     }
 
+    /// The average of the newer sample, however old that is.
+    pub(super) fn last_average(&self) -> Option<f64> {
+        let [_, newer] = *self.0.lock();
+        newer.map(|sample| sample.sum / sample.count as f64)
+    }
+
     /// Prints two gauges, with `avg` and `max` for the `*` in `name`. Without recent values, it prints nothing.
     pub(super) fn print(&self, name: &str, labels: &[(&str, &str)], page: &mut Page) {
         let samples = *self.0.lock();

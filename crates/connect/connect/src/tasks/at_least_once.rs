@@ -188,7 +188,7 @@ impl Acknowledger {
             };
             if let Err(error) = monitor.watch(KAFKA_PATIENCE, "the write of its offsets does not return", writing).await
             {
-                metrics.commit_failures.add(1);
+                metrics.add_commit_failure();
                 self.offsets.add(changes);
                 if error.kind != ErrorKind::Retriable {
                     self.shared.control.note_records_to_repeat();

@@ -142,7 +142,7 @@ impl ExactlyOnce {
         let Some(mut open) = self.open.take() else { return Ok(()) };
         let metrics = self.shared.control.metrics.clone();
         let began = Instant::now();
-        self.write_offsets_and_commit(&mut open).await.inspect_err(|_| metrics.commit_failures.add(1))?;
+        self.write_offsets_and_commit(&mut open).await.inspect_err(|_| metrics.add_commit_failure())?;
         metrics.add_commit(began);
         metrics.written.add(open.records as u64);
         metrics.active.set(0);

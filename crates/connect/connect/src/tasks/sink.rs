@@ -567,7 +567,7 @@ impl Sink {
         };
         match outcome {
             Err(error) if error.kind == ErrorKind::Retriable => {
-                self.control.metrics.commit_failures.add(1);
+                self.control.metrics.add_commit_failure();
                 self.errors.warn(&error.message, "cannot commit the offsets; retrying");
                 let what = "it cannot flush its records or commit their offsets";
                 self.control.monitor.failed(&mut self.failed_commits, what, &error.message);
