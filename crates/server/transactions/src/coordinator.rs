@@ -12,6 +12,10 @@ use crate::timers::Timer;
 use crate::transaction::LAST_EPOCH;
 use crate::{Answer, Command, Decision, Soft, Transaction, TransactionOptions, TransactionRecord, TransactionState};
 
+/// A coordinator that has just loaded an open transaction aborts it no sooner than this. Its producer may have been
+/// looking for the coordinator, which must not use up a short timeout. Kafka's first check can take 10 s.
+const GRACE_AFTER_LOAD_MS: i64 = 3_000;
+
 /// The transactions of one partition of the transaction topic, as its log has them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TransactionCoordinator {
@@ -27,7 +31,10 @@ impl TransactionCoordinator {
         let mut soft = Soft::new(options, now);
         soft.bytes.set(self.bytes);
         for (id, transaction) in &self.transactions {
-            soft.watch(id, transaction, now);
+            if transaction.state == TransactionState::Ongoing {
+                let left_ms = left_ms(transaction, now).max(GRACE_AFTER_LOAD_MS);
+                soft.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms));
+            }
             if transaction.state.is_prepared() {
                 soft.timers.schedule(Timer::Markers(id.clone()), now.monotonic);
             }
@@ -66,13 +73,7 @@ impl Soft {
     /// Sets the deadline of a transaction that is open.
     fn watch(&mut self, id: &Str, transaction: &Transaction, now: Now) {
         if transaction.state == TransactionState::Ongoing {
-            let left_ms = transaction
-                .start_ms
-                .saturating_add(i64::from(transaction.timeout_ms))
-                .saturating_sub(now.wall_ms)
-                // Who sets the clock back does not make transactions last longer.
-                .min(i64::from(transaction.timeout_ms));
-            self.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms));
+            self.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms(transaction, now)));
         }
     }
 
@@ -242,4 +243,11 @@ impl<'a> Turn<'a> {
         }
         size <= options.max_record_bytes
     }
+}
+
+/// The time until an open transaction times out.
+fn left_ms(transaction: &Transaction, now: Now) -> i64 {
+    let timeout_ms = i64::from(transaction.timeout_ms);
+    // Who sets the clock back does not make transactions last longer.
+    transaction.start_ms.saturating_add(timeout_ms).saturating_sub(now.wall_ms).min(timeout_ms)
 }

@@ -126,7 +126,11 @@ impl Member {
             let Some((generation, confirmed)) = *self.session.borrow() else { continue };
             let (sent, expiry) = (Instant::now(), confirmed + config.session_timeout());
             match timeout_at(expiry, self.group.heartbeat()).await {
-                Ok(Ok(())) => self.confirm(sent),
+                Ok(Ok(())) => {
+                    self.confirm(sent);
+                    // The session counts from the request, so a held response must not postpone the next one.
+                    delay = delay.saturating_sub(sent.elapsed());
+                }
                 // The generation also ends while the response to this worker's own JoinGroup is under way.
                 Ok(Err(MemberError::Rebalance | MemberError::Lost(ErrorCode::IllegalGeneration))) => {
                     self.ended.send_replace(Some(generation));

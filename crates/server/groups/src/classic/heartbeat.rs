@@ -6,6 +6,7 @@
 //! - A client counts its heartbeat interval, usually a third of the session timeout, from the response or from the request.
 //!   The hold is at most a third of the session timeout less `HOLD_MARGIN_MS`, so two heartbeats are never further apart
 //!   than two thirds of it.
+//! - The first heartbeat after a change of coordinator is not held, because the client's own session timer is running out.
 //! - Any other request of the member releases the heartbeat, because its response would wait behind it on the connection.
 
 use machine::Ticket;
@@ -91,7 +92,7 @@ impl GroupTurn<'_> {
         let Some(holding) = self.options.holding(&command.group_id, command.is_own_client) else { return false };
         let Some(member) = self.group.members.get_mut(command.member_id.as_str()) else { return false };
         let hold_ms = holding.max_ms().min(member.session_timeout_ms / 3 - HOLD_MARGIN_MS);
-        if hold_ms <= 0 {
+        if std::mem::take(&mut member.is_unheard) || hold_ms <= 0 {
             return false;
         }
         member.held_heartbeat = Some(ticket);

@@ -332,6 +332,7 @@ impl GroupTurn<'_> {
             awaiting_join: Some(ticket),
             awaiting_sync: None,
             held_heartbeat: None,
+            is_unheard: false,
             is_new: true,
         });
         // It cannot heartbeat yet: its join itself must be answered, or sent again, within this time.

@@ -43,6 +43,8 @@ pub(crate) struct Member {
     pub(super) awaiting_join: Option<Ticket>,
     pub(crate) awaiting_sync: Option<Ticket>,
     pub(crate) held_heartbeat: Option<Ticket>,
+    /// It was loaded from the log, and has sent this coordinator no heartbeat yet.
+    pub(crate) is_unheard: bool,
     /// Its first join is not answered yet, so it does not know that it is a member.
     pub(crate) is_new: bool,
 }
@@ -62,6 +64,7 @@ impl Member {
             awaiting_join: None,
             awaiting_sync: None,
             held_heartbeat: None,
+            is_unheard: true,
             is_new: false,
         }
     }

@@ -203,6 +203,7 @@ mod tests {
             awaiting_join: None,
             awaiting_sync: None,
             held_heartbeat: None,
+            is_unheard: false,
             is_new: false,
         }
     }

@@ -95,6 +95,16 @@ fn held_heartbeat_does_not_prolong_the_session() {
 }
 
 #[test]
+fn first_heartbeat_at_a_new_coordinator_is_not_held() {
+    let mut play = stable_group(GroupOptions::default(), &["a"]);
+    play.fail_over(GroupOptions::default());
+    play.ask("first", Command::Heartbeat(heartbeat("a", 1)));
+    expect(&mut play, &["10000 first: NONE"]);
+    play.ask("second", Command::Heartbeat(heartbeat("a", 1)));
+    expect(&mut play, &[]);
+}
+
+#[test]
 fn a_newer_heartbeat_releases_the_one_before() {
     let mut play = stable_group(GroupOptions::default(), &["a"]);
     play.ask("first", Command::Heartbeat(heartbeat("a", 1)));

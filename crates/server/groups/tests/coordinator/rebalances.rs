@@ -244,7 +244,7 @@ fn members_are_stored_with_the_coordinator_and_get_a_fresh_session() {
     play.ask("a beats again", Command::Heartbeat(heartbeat("a", 1)));
     play.until(68_999);
     play.ask("b syncs", Command::Sync(sync("b", 1)));
-    expect(&mut play, &["39000 a beats: NOT_COORDINATOR", "44000 a beats again: NONE", "68999 b syncs: assigned b"]);
+    expect(&mut play, &["39000 a beats: NOT_COORDINATOR", "39000 a beats again: NONE", "68999 b syncs: assigned b"]);
     play.until(69_000);
     play.ask("b beats", Command::Heartbeat(heartbeat("b", 1)));
     expect(&mut play, &["69000 log: g generation 2 led by nobody of []", "69000 b beats: UNKNOWN_MEMBER_ID"]);

@@ -160,6 +160,18 @@ fn the_deadline_counts_from_the_beginning_also_when_the_coordinator_moves() {
 }
 
 #[test]
+fn new_coordinator_leaves_the_producer_time_to_find_it() {
+    let mut play = open(2);
+    play.until(59_000);
+    play.fail_over();
+    play.said();
+    play.until(61_999);
+    expect(&mut play, &[]);
+    play.until(62_000);
+    assert_eq!(play.said().len(), 2);
+}
+
+#[test]
 fn a_transaction_that_ended_in_time_has_no_deadline() {
     let mut play = open(2);
     play.ask("a commits", commit(producer(7, 0), 2));
