@@ -153,7 +153,7 @@ async fn dashboards_for_kafka_find_what_they_ask_for() {
         ("kafka_network_requestmetrics_errors_total{request=\"Produce\",error=\"NONE\"}", 1.0),
         ("kafka_network_requestmetrics_errors_total{request=\"Produce\",error=\"UNKNOWN_TOPIC_OR_PARTITION\"}", 1.0),
         ("kafka_network_requestmetrics_requests_total{request=\"Produce\",version=\"9\"}", 3.0),
-        ("kafka_server_brokertopicmetrics_failedproducerequests_total", 2.0),
+        ("kafka_server_brokertopicmetrics_failedproducerequests_total", 1.0),
         ("kafka_server_brokertopicmetrics_failedproducerequests_total{topic=\"t\"}", 1.0),
         ("kafka_server_brokertopicmetrics_invalidmessagecrcrecords_total", 1.0),
         ("kafka_server_brokertopicmetrics_messagesin_total{topic=\"t\"}", 2.0),

@@ -94,15 +94,15 @@ async fn controller_is_healthy_while_it_has_a_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sum_over_all_nodes_counts_an_offline_partition_once() {
+async fn broker_leaves_offline_partitions_to_the_controller_if_a_naming_is_chosen() {
     testkit::simulate();
-    let mut cluster = separate(1, 2).start().await;
+    let mut cluster = separate(1, 3).set_for(1, "vltava.metrics.naming", "strimzi").start().await;
     create(&cluster, "t", &[2], &[]).await;
     cluster.kill(2).await;
     wait_for(&cluster, "t", "the partition is offline", |state| state.leader < 0).await;
     let offline = |id| cluster.metric(id, "kafka_controller_kafkacontroller_offlinepartitionscount");
     testkit::eventually_eq("the controller reports it", async || offline(FIRST_CONTROLLER), Some(1.0)).await;
-    assert_eq!(offline(1), None);
+    assert_eq!([1, 3].map(offline), [None, Some(1.0)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use testkit::{Client, TestCluster, produce_request};
 use types::{ErrorCode, NodeId};
-use wire::{FetchRequest, fetch_request, fetch_response};
+use wire::{FetchRequest, alter_replica_log_dirs_request as alter, fetch_request, fetch_response};
 
 use crate::cluster::support::*;
 
@@ -45,6 +45,7 @@ async fn reassigned_replica_reports_its_new_leader_and_no_disk_error() {
         let result = fetch.result().await;
         assert_eq!(ErrorCode::from_code(result.error_code), ErrorCode::NotLeaderOrFollower);
         assert_eq!(result.current_leader.leader_id, new);
+        assert_eq!(cluster.metric(old, "kafka_server_brokertopicmetrics_failedfetchrequests_total"), Some(0.0));
     }
 }
 
@@ -67,4 +68,18 @@ async fn requests_that_wait_while_their_topic_is_deleted_get_unknown_topic() {
     let unknown = (ErrorCode::UnknownTopicOrPartition.code(), -1);
     assert_eq!((fetched.error_code, fetched.current_leader.leader_id), unknown);
     assert_eq!((produced.error_code, produced.current_leader.leader_id), unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn move_of_a_replica_that_is_not_here_yet_gets_the_code_that_kafkas_tool_retries() {
+    testkit::simulate();
+    let cluster = brokers(2).start().await;
+    create(&cluster, "t", &[1], &[]).await;
+
+    let topics = vec![alter::Topic { name: "t".into(), partitions: vec![0], ..Default::default() }];
+    let path = cluster.data(2).to_string_lossy().into_owned().into();
+    let dirs = vec![alter::Dir { path, topics, ..Default::default() }];
+    let request = wire::AlterReplicaLogDirsRequest { dirs, ..Default::default() };
+    let response = Client::connect(cluster.address(2)).await.ask(2, &request).await;
+    assert_eq!(ErrorCode::from_code(response.results[0].partitions[0].error_code), ErrorCode::ReplicaNotAvailable);
 }

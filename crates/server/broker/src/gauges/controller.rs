@@ -38,8 +38,9 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
     gauge("controlledshutdownbrokercount", leaving);
     gauge("globaltopiccount", image.topic_count());
     gauge("globalpartitioncount", image.partition_count());
-    // Dashboards add these two up over all nodes, and Kafka's brokers do not report them.
-    if node.settings.is_controller() {
+    // Kafka's dashboards add these two up over all nodes, and its brokers do not report them. A broker omits them only
+    // if its operator has chosen such dashboards, because other alerts may scrape only the brokers.
+    if node.settings.is_controller() || node.settings.explicit("vltava.metrics.naming").is_none() {
         gauge("offlinepartitionscount", leaderless);
         gauge("preferredreplicaimbalancecount", elsewhere);
     }

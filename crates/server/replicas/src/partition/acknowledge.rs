@@ -40,8 +40,10 @@ impl Partition {
         }
 
         match self.synced(end, deadline).await {
-            // After the term, other records may be at these offsets.
-            ErrorCode::None if self.epoch_in(term).is_none() => ErrorCode::NotLeaderOrFollower,
+            // After the term, other records may be at these offsets, and the fsync fails if the replica was removed.
+            ErrorCode::None | ErrorCode::KafkaStorageError if self.epoch_in(term).is_none() => {
+                ErrorCode::NotLeaderOrFollower
+            }
             code => code,
         }
     }

@@ -119,8 +119,10 @@ impl Partition {
     /// Runs a requested fsync. Returns true if the caller must run another.
     fn sync_now(&self) -> bool {
         if let Err(error) = self.log.sync() {
-            // The directory is offline by now, so nothing more is acknowledged from it.
-            tracing::error!(partition = %self, %error, "cannot fsync a log");
+            // The log is deleted or its directory is offline by now, so nothing more is acknowledged from it.
+            if !matches!(error, storage::StorageError::Deleted { .. }) {
+                tracing::error!(partition = %self, %error, "cannot fsync a log");
+            }
             self.syncs.fail();
         }
         self.finish_sync()

@@ -124,9 +124,9 @@ impl RejectedBatches {
         state.entries.get(&batch.key).filter(|it| it.precedes(batch.sequence, now)).map(|it| it.sequence.base)
     }
 
-    /// The error of the rejected batch that this one could overtake.
+    /// The last error of this batch's producer and partition.
     pub fn earlier_error(&self, batch: SentBatch, now: Duration) -> Option<ErrorCode> {
-        self.state.lock().entries.get(&batch.key).filter(|it| it.precedes(batch.sequence, now)).map(|it| it.code)
+        self.state.lock().entries.get(&batch.key).filter(|it| now < it.until).map(|it| it.code)
     }
 
     /// The log has taken a batch, so its producer is in order again.

@@ -188,6 +188,9 @@ impl Log {
     /// Deletes the log: its directory gets another name at once, and is removed later. `None`: there was nothing on disk.
     pub fn delete(&self) -> Result<Option<Removal>, StorageError> {
         let mut writer = self.writer.lock();
+        if let Some(open) = writer.opened() {
+            open.queue.fail(StorageError::Deleted { partition: self.home.partition.to_string() });
+        }
         if writer.delete() {
             self.home.health().remove_log();
         }

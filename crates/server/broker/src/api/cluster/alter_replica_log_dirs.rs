@@ -1,7 +1,7 @@
 //! AlterReplicaLogDirs (34), versions 1–2: moves replicas between directories of this node.
 //!
-//! Behaviour: a directory that is not one of `log.dirs` is LOG_DIR_NOT_FOUND; a partition that is not here is
-//! UNKNOWN_TOPIC_OR_PARTITION, as far as its directory is known; one that is where it shall be is done. Where a directory or the partition is
+//! Behaviour: a directory that is not one of `log.dirs` is LOG_DIR_NOT_FOUND; an unknown partition is
+//! UNKNOWN_TOPIC_OR_PARTITION, and one without a replica here REPLICA_NOT_AVAILABLE; one that is where it shall be is done. Where a directory or the partition is
 //! offline: KAFKA_STORAGE_ERROR. The answer comes when the moves have begun; DescribeLogDirs tells how far they are. Another directory replaces a
 //! move that is under way, the present one ends it. Authorization: Alter on the cluster. Skipped: the directory of a replica that this
 //! node is still to get.
@@ -40,7 +40,11 @@ fn move_replica(context: &Context, target: Option<usize>, topic: &str, number: i
     let Some(target) = target else { return ErrorCode::LogDirNotFound };
     let partition = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number));
     match partition {
-        None => context.node.why_missing(topic, number),
+        None => match context.node.why_missing(topic, number) {
+            // Kafka's reassignment tool retries only this code while it waits for a new replica.
+            ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
+            code => code,
+        },
         Some(partition) => moves::begin(&context.node.broker().moves, &partition, target),
     }
 }

@@ -68,6 +68,13 @@ pub(super) fn add_to_fetch(context: &Context, response: &mut FetchResponse) {
     response.node_endpoints = leaders.into_iter().filter_map(|id| endpoint_of(context, id)).map(endpoint).collect();
 }
 
+/// Whether an error counts as a failed request of its topic. As in Kafka, one that only sends the client to fresh
+/// metadata does not, because every change of leader causes some.
+pub(super) fn is_failure(code: ErrorCode) -> bool {
+    let is_redirection = code.refreshes_metadata() || code == ErrorCode::UnknownLeaderEpoch;
+    !is_redirection || code == ErrorCode::KafkaStorageError
+}
+
 fn has_moved(code: i16) -> bool {
     code == ErrorCode::NotLeaderOrFollower.code() || code == ErrorCode::FencedLeaderEpoch.code()
 }

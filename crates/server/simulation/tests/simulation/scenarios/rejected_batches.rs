@@ -48,7 +48,7 @@ fn batch_after_a_rejected_one_gets_a_retriable_error_when_the_cause_has_ended() 
         // The errors could wait behind a delayed response for this long.
         world.run_for(15_000);
         assert_eq!([known.send(&mut world, 2), known.send(&mut world, 3)], [error; 2]);
-        assert_eq!(new.send(&mut world, 1), error);
+        assert_eq!([new.send(&mut world, 1), new.send(&mut world, 1)], [error; 2]);
         for sequence in 0..2 {
             assert_eq!([known.send(&mut world, sequence + 1), new.send(&mut world, sequence)], [ErrorCode::None; 2]);
         }

@@ -14,6 +14,7 @@ use super::authorize::{AuthorizedTopic, AuthorizedTopics};
 use super::results::{Results, Slot};
 use super::sequences;
 use super::transaction::{Guards, Verified};
+use crate::api::records::leader_hints::is_failure;
 use crate::request::rejected_batches::Sequence;
 use crate::request::{Context, limits};
 
@@ -86,7 +87,7 @@ impl Queued {
                 (Ok(topic), Ok(_), None) => context.node.why_missing(topic.name(), data.index),
                 (&Err(code), ..) | (_, Err(code), _) => code,
             };
-            counts.failed_produce.add(1);
+            counts.failed_produce.add(is_failure(code).into());
             self.results.reject(context, slot, partition.map(Arc::as_ref), code);
         }
     }
@@ -135,7 +136,7 @@ pub(super) fn counts_of<'a>(context: &'a Context, topic: &'a AuthorizedTopic) ->
 fn count_rejection(context: &Context, topic: &Topic, bytes: usize, error: &AppendError) {
     limits::note_batch(&context.node, topic.name(), error);
 
-    topic.counts().failed_produce.add(1);
+    topic.counts().failed_produce.add(is_failure(error.code()).into());
     if error.code() == ErrorCode::MessageTooLarge {
         topic.counts().bytes_rejected.add(bytes as u64);
     }

@@ -12,6 +12,7 @@ use super::authorize::AuthorizedTopic;
 use super::order::RequestOrder;
 use super::queue::{Queued, QueuedEntry, counts_of};
 use super::results::Slot;
+use crate::api::records::leader_hints::is_failure;
 use crate::request::Context;
 
 impl Queued {
@@ -53,7 +54,8 @@ impl Queued {
                     note_requirements(&mut appended, slot, partition, &batch, &options);
                 }
                 Err(error) => {
-                    counts_of(context, &topics[slot.position.topic]).failed_produce.add(1);
+                    let counts = counts_of(context, &topics[slot.position.topic]);
+                    counts.failed_produce.add(is_failure(error.code()).into());
                     appended.results.reject_batch(context, slot, &partition, &error);
                 }
             }

@@ -11,7 +11,7 @@ use super::read::{Pass, offsets_of};
 use super::session::ConsumerFetch;
 use super::wait::{FinalRead, pause_after};
 use crate::api::records::fetch::response::{PartitionResult, ResponseTopics, Slices};
-use crate::api::records::leader_hints;
+use crate::api::records::leader_hints::{self, is_failure};
 use crate::request::Outcome;
 
 pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
@@ -113,7 +113,9 @@ fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pa
         let (topic_number, _) = results[0].0;
         let Some(topic) = partitions.topics.get(&topic_number) else { continue };
         let bytes: u64 = results.iter().map(|(_, result)| result.record_bytes() as u64).sum();
-        let failures = results.iter().filter(|(_, result)| matches!(result, PartitionResult::Failed { .. })).count();
+        let has_failed =
+            |result: &PartitionResult| matches!(result, PartitionResult::Failed { code, .. } if is_failure(*code));
+        let failures = results.iter().filter(|(_, result)| has_failed(result)).count();
 
         let local = topic.local.upgrade();
         let counts = local.as_ref().map_or(unknown_topics, |local| local.counts());
