@@ -60,8 +60,9 @@ class Lake:
         await_leaders(self.nodes, name, partitions)
         return Topic(name, partitions, is_upsert)
 
-    def send(self, topic: Topic, samples: Iterable[Sample], partition: int | None = None, producer: Any = None) -> None:
-        """Writes the samples with random keys, headers and timestamps."""
+    def send(self, topic: Topic, samples: Iterable[Sample], partition: int | None = None, producer: Any = None,
+             is_lasting: bool = False) -> None:
+        """Writes the samples with random keys, headers and timestamps. No later record replaces a lasting one."""
         producer = producer if producer is not None else self.producer
         errors: list[object] = []
         for sample in samples:
@@ -69,6 +70,7 @@ class Lake:
             target = topic.chance.randrange(topic.partitions) if partition is None else partition
             # A key stays in its partition, because the random timestamps would not order its records.
             name = b"k%d-%d" % (target, topic.chance.randrange(KEYS))
+            name += b"-lasting-%d" % len(topic.samples) if is_lasting else b""
             key = topic.chance.choice([name, *([] if topic.is_upsert else [None])])
             producer.produce(topic.name, sample.value, key, target,
                              timestamp=int(time.time() * 1000) - topic.chance.randrange(MAX_AGE_MS),
@@ -76,9 +78,12 @@ class Lake:
         expect(producer.flush(TIMEOUT_SECONDS) == 0 and not any(errors), f"cannot write to {topic.name}: {errors}")
 
     def fill(self, topic: Topic, source: Source, count: int, producer: Any = None) -> None:
-        """Each partition first gets a value that shows the types of all fields, because JSON's are inferred."""
+        """Each partition first gets a value that shows the types of all fields, because JSON's are inferred.
+
+        Compaction must not remove that value before the table has read it.
+        """
         for partition in range(topic.partitions):
-            self.send(topic, [source.sample(is_full=True)], partition, producer)
+            self.send(topic, [source.sample(is_full=True)], partition, producer, is_lasting=True)
         samples = [TOMBSTONE if topic.chance.random() < 0.15 else source.sample() for _ in range(count)]
         self.send(topic, samples, producer=producer)
 
