@@ -141,6 +141,7 @@ def combined_settings(nodes: Sequence[Node]) -> dict[str, object]:
         "transaction.state.log.replication.factor": replicas,
         "transaction.state.log.min.isr": max(replicas - 1, 1),
         "group.initial.rebalance.delay.ms": 0,
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
         # A busy machine must not fence a broker.
         "broker.session.timeout.ms": 90000,
         # With the default timeouts, injected stalls cause one failover after another.

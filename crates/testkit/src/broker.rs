@@ -85,6 +85,7 @@ impl TestBroker {
         put("log.dirs", &files.path.display().to_string());
         put("vltava.metrics.listener", "");
         put("offsets.topic.num.partitions", "3");
+        put("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1");
         put("transaction.state.log.num.partitions", "3");
         let host = Simulation::current().map(|simulation| simulation.new_host());
         if host.is_some() {

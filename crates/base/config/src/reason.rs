@@ -24,7 +24,6 @@ pub(crate) const ONE_TIMEOUT: Acted =
 pub(crate) const WAITS_FOR_QUORUM: Acted =
     Inert("a node waits for its quorum without a timeout, and logs which nodes it is waiting for");
 pub(crate) const COMMIT_NOW: Acted = Inert("records are written immediately, and batched only while the disk is busy");
-pub(crate) const DEADLINES: Acted = Inert("each transaction is aborted as soon as its own timeout expires");
 pub(crate) const WAITS: Acted = Inert("a request waits until the previous transaction completes, and is not retried");
 pub(crate) const EVENTS: Acted = Inert("delayed operations are completed by events and leave nothing to purge");
 pub(crate) const BY_SIZE: Acted = Inert("snapshots and retention of the metadata log depend only on its size");

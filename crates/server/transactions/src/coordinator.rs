@@ -32,8 +32,7 @@ impl TransactionCoordinator {
         soft.bytes.set(self.bytes);
         for (id, transaction) in &self.transactions {
             if transaction.state == TransactionState::Ongoing {
-                let left_ms = left_ms(transaction, now).max(GRACE_AFTER_LOAD_MS);
-                soft.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms));
+                soft.schedule_abort(id, left_ms(transaction, now).max(GRACE_AFTER_LOAD_MS), now);
             }
             if transaction.state.is_prepared() {
                 soft.timers.schedule(Timer::Markers(id.clone()), now.monotonic);
@@ -73,8 +72,15 @@ impl Soft {
     /// Sets the deadline of a transaction that is open.
     fn watch(&mut self, id: &Str, transaction: &Transaction, now: Now) {
         if transaction.state == TransactionState::Ongoing {
-            self.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms(transaction, now)));
+            self.schedule_abort(id, left_ms(transaction, now), now);
         }
+    }
+
+    /// Kafka aborts at its next periodic check, and applications whose transactions overrun a little depend on that.
+    fn schedule_abort(&mut self, id: &Str, left_ms: i64, now: Now) {
+        let deadline_ms = now.wall_ms.saturating_add(left_ms);
+        let until_check_ms = deadline_ms.saturating_neg().rem_euclid(self.options.abort_interval_ms.max(1));
+        self.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms.saturating_add(until_check_ms)));
     }
 
     /// The epoch that the client of a transaction that ended had before.

@@ -5,6 +5,9 @@
 pub struct TransactionOptions {
     /// `transaction.max.timeout.ms`: a producer that asks for more is refused.
     pub max_timeout_ms: i32,
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: a transaction is aborted at the first multiple of
+    /// this after its deadline. The default here is the deadline itself; a broker passes its setting.
+    pub abort_interval_ms: i64,
     /// `transactional.id.expiration.ms`: how long an unused transactional id is remembered.
     pub id_expiration_ms: i64,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`: how often unused ids are looked for.
@@ -29,6 +32,7 @@ impl Default for TransactionOptions {
     fn default() -> Self {
         TransactionOptions {
             max_timeout_ms: 900_000,
+            abort_interval_ms: 1,
             id_expiration_ms: 7 * 24 * 3_600_000,
             expiration_check_interval_ms: 3_600_000,
             transaction_version: 2,

@@ -59,6 +59,7 @@ impl ClusterBuilder {
             .set("share.coordinator.state.topic.num.partitions", "3")
             .set("share.coordinator.state.topic.replication.factor", &replicas)
             .set("share.coordinator.state.topic.min.isr", &min_isr)
+            .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1")
             .set("group.initial.rebalance.delay.ms", "0")
             .set("group.consumer.assignment.interval.ms", "0")
             .set("group.streams.initial.rebalance.delay.ms", "0")

@@ -15,8 +15,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "transaction.max.timeout.ms" Int = Is("900000"), AtLeast(1), High, ReadOnly, Yes;
         "The maximum transaction timeout that a producer can request, in milliseconds."
     "transaction.abort.timed.out.transaction.cleanup.interval.ms" Int = Is("10000"), AtLeast(1),
-        Low, ReadOnly, DEADLINES;
-        "How often the coordinator aborts transactions that have timed out, in milliseconds."
+        Low, ReadOnly, Yes;
+        "How often the coordinator aborts transactions that have timed out, in milliseconds. With 1, it aborts each \
+         at its deadline, at no extra cost."
     "transaction.remove.expired.transaction.cleanup.interval.ms" Int = Is("3600000"), AtLeast(1),
         Low, ReadOnly, Yes;
         "How often the coordinator removes expired transactional ids, in milliseconds."

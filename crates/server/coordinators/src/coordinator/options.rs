@@ -152,6 +152,7 @@ pub fn share_coordinator_options(settings: &Settings) -> CoordinatorOptions {
 pub fn transaction_options(settings: &Settings, transaction_version: i16) -> TransactionOptions {
     TransactionOptions {
         max_timeout_ms: settings.get_int("transaction.max.timeout.ms"),
+        abort_interval_ms: settings.get_int("transaction.abort.timed.out.transaction.cleanup.interval.ms").into(),
         id_expiration_ms: settings.get_int("transactional.id.expiration.ms").into(),
         expiration_check_interval_ms: settings
             .get_int("transaction.remove.expired.transaction.cleanup.interval.ms")

@@ -22,6 +22,7 @@ const COMMON: &[(&str, &str)] = &[
     ("vltava.log.padding.writes.per.second", "5"),
     ("vltava.log.journal.bytes", "16384"),
     ("num.recovery.threads.per.data.dir", "1"),
+    ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500"),
     ("group.initial.rebalance.delay.ms", "100"),
     ("group.consumer.min.session.timeout.ms", "5000"),
     ("group.consumer.session.timeout.ms", "10000"),

@@ -100,6 +100,19 @@ fn a_transaction_that_takes_too_long_is_aborted_at_its_deadline() {
 }
 
 #[test]
+fn a_transaction_that_overruns_is_aborted_at_the_next_check() {
+    let mut play = Play::new(TransactionOptions { abort_interval_ms: 10_000, ..TransactionOptions::default() });
+    play.until(1_000);
+    play.ask("a", Command::InitProducerId(init(Some(7))));
+    play.ask("a", add(producer(7, 0), &[0], 2));
+
+    play.until(69_999);
+    assert_eq!(play.x().state, TransactionState::Ongoing);
+    play.until(70_000);
+    assert_eq!(play.x().state, TransactionState::PrepareAbort);
+}
+
+#[test]
 fn many_transactions_that_time_out_at_once_are_aborted_in_turns_that_the_log_takes() {
     let mut play = Play::new(TransactionOptions { max_record_bytes: 1_000, ..TransactionOptions::default() });
     for number in 0..20 {
