@@ -1,4 +1,4 @@
-"""The records that must survive an incident, and the incident that both suites of this folder cause."""
+"""The records that must survive an incident, and the incidents that the default suite of this folder causes."""
 
 from harness.pages import Step
 from manual.machines import Machines
@@ -22,5 +22,22 @@ def replace_machine(machines: Machines) -> None:
     acknowledged += write_orders(machines, "during")
 
     machines.follow("how-to/replace-a-machine.md")
+
+    assert read_orders(machines) == sorted(acknowledged)
+
+
+def survive_bucket_outage(machines: Machines) -> None:
+    page = "how-to/bucket-outage.md"
+    acknowledged = read_orders(machines)
+    machines.minio.kill()
+    acknowledged += write_orders(machines, "without-bucket")
+    machines.run(Step("until vltava cluster conditions | grep store-failing; do sleep 1; done\n"))
+
+    printed = machines.follow(f"{page}#1-see-what-is-affected")
+    assert printed.count("error: ") == 1, printed
+    machines.follow(f"{page}#3-watch-the-disks")
+    machines.minio.start()
+    machines.follow(f"{page}#2-find-the-cause")
+    machines.follow(f"{page}#check-the-result")
 
     assert read_orders(machines) == sorted(acknowledged)

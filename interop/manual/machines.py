@@ -67,7 +67,7 @@ class Machines:
         self.minio = minio
         self.replacements = {"my-bucket": BUCKET, "MY_KEY_ID": ACCESS_KEY,
                              "MY_SECRET_KEY": f"{SECRET_KEY}\nvltava.store.endpoint=http://{minio.address}"}
-        self.ports = {usual: reserve_port() for usual in (8083, 9090, 9092, 9093, 9094, 9644)}
+        self.ports = {usual: reserve_port() for usual in (8083, 9080, 9090, 9092, 9093, 9094, 9644)}
         environment = {
             "PATH": f"{INTEROP / 'manual/bin'}:{VLTAVA.parent}:{os.environ['PATH']}",
             "MACHINES": str(folder),
@@ -102,6 +102,8 @@ class Machines:
         text = text.replace("\nlog.dirs=", f"\n{settings}log.dirs=")
         text = text.replace("scrape_interval: 15s", "scrape_interval: 1s")
         text = text.replace("connect serve", "connect serve --set listeners=http://localhost:8083")
+        # The machines share `localhost`. Each shell's directory has its machine's address as its name.
+        text = text.replace("console.listener=localhost", "console.listener=${PWD##*/}")
         return with_ports(text, self.ports)
 
     def run(self, step: Step) -> str:

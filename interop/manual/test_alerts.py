@@ -38,12 +38,16 @@ class Cluster:
         return self
 
     def report(self, node, metric, value=1, end=END + 1, **of):
-        self.extras.append((node, metric, of, value, end))
+        self.extras.append((node, metric, of, value, range(FAULT, end)))
         return self
 
     def condition(self, node, name, problem, end=END + 1, **of):
         self.report(node, "vltava_condition", end=end, name=name)
         return self.report(node, "vltava_condition_problem", end=end, name=name, problem=problem, **of)
+
+    def effect(self, node, name, cause):
+        """What the node's judgement reports."""
+        return self.report(node, "vltava_problem_effect", name=name, cause=cause)
 
     def samples(self):
         """Yields the second, the node, the metric, its labels and its value."""
@@ -76,8 +80,8 @@ class Cluster:
         if in_sync:
             yield "kafka_cluster_partition_insyncreplicascount", partition, in_sync
             yield "kafka_server_replicamanager_underreplicatedpartitions", {}, int(in_sync < len(self.nodes))
-        for reporter, metric, of, value, end in self.extras:
-            if reporter == node and FAULT <= now < end:
+        for reporter, metric, of, value, seconds in self.extras:
+            if reporter == node and now in seconds:
                 yield metric, of, value
 
     def series(self, **target):
@@ -102,11 +106,14 @@ def node_down(node):
     return alert("NodeDown", instance=f"vltava-{node}:9644")
 
 
-def with_dead_third(size=3, job="vltava"):
+def with_dead_third(size=3, job="vltava", explained=(1, 2)):
     cluster = Cluster(size, job).stop(3)
     for node in (1, 2):
         cluster.condition(node, "leader-unreachable", f"broker {node} cannot fetch from broker 3", broker=3)
         cluster.condition(node, "compaction-waits", f"compacted logs grow on broker {node}", broker=3)
+        cluster.effect(node, "compaction-waits", "broker-down")
+        if node in explained:
+            cluster.effect(node, "leader-unreachable", "broker-down")
     return cluster
 
 
@@ -115,6 +122,30 @@ def without_quorum():
     cluster.condition(1, "controller-failing", "requests of broker 1 to the controller fail")
     cluster.condition(1, "store-catalog-unavailable", "broker 1 cannot use the list of remote segments")
     return cluster.condition(1, "leader-unreachable", "broker 1 cannot fetch from broker 2", broker=2)
+
+
+def without_bucket():
+    """Each node has noticed it in another way."""
+    cluster = Cluster()
+    for node, names in {1: ["store-failing", "denied-store"], 2: ["store-failing"], 3: ["denied-store"]}.items():
+        for name in [*names, "backup-behind", "tiering-stalled"]:
+            cluster.condition(node, name, f"broker {node} has {name}")
+            if name != names[0]:
+                cluster.effect(node, name, names[0])
+    return cluster
+
+
+def flapping_cause():
+    cluster = Cluster().condition(1, "backup-behind", "behind")
+    for start in range(FAULT, END, 2 * STEP):
+        cluster.extras.append((2, "vltava_condition", {"name": "store-failing"}, 1, range(start, start + STEP)))
+    return cluster
+
+
+def disk(cluster, node, available, evictable=0):
+    for name, value in {"size": 1000, "available": available, "evictable": evictable}.items():
+        cluster.report(node, f"vltava_log_directory_{name}_bytes", value, logDirectory="/data")
+    return cluster
 
 
 def crash_loop():
@@ -134,6 +165,8 @@ def rolling_restart():
 
 THIRD_DOWN = alert("BrokerDown", broker=3)
 OFFLINE = "kafka_controller_kafkacontroller_offlinepartitionscount"
+UNDER_MIN_ISR = "kafka_server_replicamanager_underminisrpartitioncount"
+FULL_IN = "vltava_log_directory_full_seconds"
 LAG = "vltava_group_lag_seconds"
 BILLING = {"group": "billing", "topic": "orders", "type": "consumer"}
 STALLED = "mirror dr cannot copy from its source"
@@ -150,29 +183,47 @@ CASES = {
     "a crash loop": ([crash_loop()], [THIRD_DOWN]),
     "a rolling restart": ([rolling_restart()], []),
     "two of five dead": ([with_dead_third(5).stop(4)], [THIRD_DOWN, alert("BrokerDown", broker=4)]),
-    "two of three dead": ([without_quorum()], [alert("NoQuorum"), node_down(2), node_down(3)]),
-    "a second death": ([Cluster().stop(3).stop(2, start=600)], [THIRD_DOWN, alert("NoQuorum"), node_down(2)]),
-    "all dead": ([Cluster().stop(1).stop(2).stop(3)], [alert("NoQuorum"), *map(node_down, (1, 2, 3))]),
+    "two of three dead": ([without_quorum()], [alert("NoQuorum")]),
+    "a second death": ([Cluster().stop(3).stop(2, start=600)], [THIRD_DOWN, alert("NoQuorum")]),
+    "all dead": ([Cluster().stop(1).stop(2).stop(3)], [alert("NoQuorum")]),
     "all pods deleted": ([Cluster().stop(1).stop(2).stop(3).without_targets()], [alert("NoQuorum")]),
     "a dead single node": ([Cluster(1).stop(1)], [node_down(1)]),
     "a dead node and a slow replica": ([with_dead_third().lag(2)], [THIRD_DOWN, alert("UnderReplicated")]),
-    "a dead node and an offline partition": (
+    "a dead node and its offline partition": (
+        [with_dead_third().report(1, OFFLINE).report(2, OFFLINE).effect(1, "offline", "broker-down")], [THIRD_DOWN]),
+    "a dead node and another offline partition": (
         [with_dead_third().report(1, OFFLINE).report(2, OFFLINE)], [THIRD_DOWN, alert("Offline")]),
-    "a dead node and rejected writes": (
-        [with_dead_third().report(1, "kafka_server_replicamanager_underminisrpartitioncount")],
-        [THIRD_DOWN, alert("UnderMinIsr")]),
+    "a dead node and its rejected writes": (
+        [with_dead_third().report(1, UNDER_MIN_ISR).effect(1, "under-min-isr", "broker-down")], [THIRD_DOWN]),
+    "an effect whose cause has no alert": (
+        [Cluster().report(1, UNDER_MIN_ISR).effect(1, "under-min-isr", "hung-disk")], [alert("UnderMinIsr")]),
+    "an outage of the bucket": ([without_bucket()], [alert("StoreFailing")]),
+    "a cause that keeps ending": (
+        [flapping_cause()], [alert("BackupBehind", instance="vltava-1:9644", problem="behind")]),
+    "a stuck follower": (
+        [Cluster().lag(2).condition(2, "replica-stuck", STUCK)],
+        [alert("ReplicaStuck", instance="vltava-2:9644", problem=STUCK)]),
+    "a stuck follower and more partitions that lack a replica": (
+        [Cluster().lag(2).condition(2, "replica-stuck", STUCK)
+         .report(3, "kafka_server_replicamanager_underreplicatedpartitions", 4, topic="others")],
+        [alert("ReplicaStuck", instance="vltava-2:9644", problem=STUCK), alert("UnderReplicated")]),
+    "disks with 9 % free, of which eviction frees one": (
+        [disk(disk(disk(Cluster(), 1, 90), 2, 90, evictable=500), 3, 110)], [alert("DiskLow", instance="vltava-1:9644")]),
+    "disks that are full in five and in seven hours": (
+        [disk(Cluster(), 1, 500).report(1, FULL_IN, 5 * 3600, logDirectory="/data")
+         .report(2, FULL_IN, 7 * 3600, logDirectory="/data")], [alert("DiskLow", instance="vltava-1:9644")]),
     "a dead node and lost records": (
         [with_dead_third().condition(1, "records-lost", "lost", end=FAULT + STEP)],
         [THIRD_DOWN, alert("RecordsLost", problem="lost")]),
     "a dead node and another unreachable leader": (
-        [with_dead_third().condition(1, "leader-unreachable", UNREACHABLE, broker=2)],
+        [with_dead_third(explained=[2]).condition(1, "leader-unreachable", UNREACHABLE, broker=2)],
         [THIRD_DOWN, alert("LeaderUnreachable", instance="vltava-1:9644", broker=2, problem=UNREACHABLE)]),
     "a dead node in another cluster": (
         [with_dead_third(job="standby"), Cluster().lag(3)],
         [alert("BrokerDown", job="standby", broker=3), alert("UnderReplicated")]),
     "a full disk and a stuck replica on another node": (
         [Cluster().condition(3, "full-disk", FULL).condition(3, "replica-stuck", "broker 3 cannot replicate partitions")
-         .condition(2, "replica-stuck", STUCK)],
+         .effect(3, "replica-stuck", "full-disk").condition(2, "replica-stuck", STUCK)],
         [alert("FullDisk", instance="vltava-3:9644", problem=FULL),
          alert("ReplicaStuck", instance="vltava-2:9644", problem=STUCK)]),
     "a follower with old metadata": ([Cluster().report(3, OFFLINE)], []),
@@ -186,7 +237,8 @@ CASES = {
          .condition(1, "producers-evicted", "evicts", end=FAULT + 300)], []),
     "a lagging group": (
         [Cluster().report(1, LAG, 900, **BILLING).report(1, LAG, 20, group="audit")
-         .report(2, LAG, 900, end=FAULT + 240, group="batch")],
+         .report(2, LAG, 900, end=FAULT + 240, group="batch")
+         .report(2, LAG, 900, group="new").report(2, "vltava_group_lag_predates_assignment", group="new")],
         [alert("GroupLagging", group="billing")]),
 }
 
@@ -212,22 +264,37 @@ def test_alerts_that_fire(tmp_path):
     run(tmp_path, [{"interval": f"{STEP}s", "input_series": series, "promql_expr_test": queries}])
 
 
+def listing_of(name):
+    return (f"`vltava cluster conditions --name {name}` prints each subject with its cause and its whole remedy. "
+            "So does the log of the process that reports it.")
+
+
 def test_texts_have_the_subject_and_the_runbook(tmp_path):
     cluster = with_dead_third().condition(1, "mirror-paused", "mirror dr is paused").report(1, LAG, 900, **BILLING)
+    for node, clients in ((1, "not affected"), (2, "affected")):
+        cluster.report(node, "vltava_problem", name="broker-down", clients=clients)
+        cluster.condition(node, "denied-store", f"broker {node} cannot write to the object store")
+    store = listing_of("denied-store")
     health = "`vltava cluster health` prints the cause and the whole remedy."
-    listing = ("`vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole "
-               "remedy. So does the log of the process that reports it.")
+    listing = listing_of("mirror-paused")
     groups = "`vltava groups list` shows the groups, and the runbook finds the cause."
     expected = {
         "BrokerDown": ({"broker": "3", "condition": "broker-down", "severity": "error"}, {
-            "summary": "Broker 3 (vltava-3:9644) of cluster vltava is down",
+            "summary": "Clients are affected. Broker 3 (vltava-3:9644) of cluster vltava is down",
             "description": "A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. "
                            "`cluster health` only warns if it holds no replica. Start it; if its machine is lost for "
                            "good, format a new one with node.id=3, the same host name and the cluster id that "
-                           "`vltava cluster describe` shows, and start that; if VltavaNoQuorum fires too, format "
-                           f"nothing and follow docs/how-to/repair-the-quorum.md. {health}",
+                           "`vltava cluster describe` shows, and start that; if only its disk has failed, follow "
+                           f"docs/how-to/replace-a-disk.md. {health}",
             "details": health,
             "runbook_url": f"{MANUAL}/how-to/replace-a-machine.md",
+        }),
+        "DeniedStore": ({"condition": "denied-store", "severity": "error"}, {
+            "summary": "In cluster vltava: broker 1 cannot write to the object store (2 nodes report this)",
+            "description": "A broker's writes to the object store fail or hang, so it is unfit. Restore the store's "
+                           f"service, or correct the node's credentials or its network. {store}",
+            "details": store,
+            "runbook_url": f"{MANUAL}/how-to/bucket-outage.md",
         }),
         "MirrorPaused": ({"problem": "mirror dr is paused", "condition": "mirror-paused", "severity": "warning"}, {
             "summary": "In cluster vltava: mirror dr is paused",
@@ -237,8 +304,9 @@ def test_texts_have_the_subject_and_the_runbook(tmp_path):
         }),
         "GroupLagging": ({**BILLING, "severity": "warning"}, {
             "summary": "Group billing of cluster vltava is 15m 0s behind in topic orders",
-            "description": "The group's consumers have stopped, are stuck, or are slower than the producers. Start or "
-                           f"add consumers, or delete the group if it is no longer used. {groups}",
+            "description": "The group's consumers have stopped, are stuck, are slower than the producers, or wait for "
+                           "an open transaction. Start or add consumers, end that transaction, or delete the group if "
+                           f"it is no longer used. {groups}",
             "details": groups,
             "runbook_url": f"{MANUAL}/how-to/lagging-group.md",
         }),

@@ -62,9 +62,7 @@ def small_disk(machines: Machines, node: int) -> Iterator[Path]:
 
 def test_full_disk(production):
     acknowledged = fill_orders(production)
-    # By default, retention runs every five minutes.
-    production.run(Step("# On each node\nsystemctl stop vltava\n"
-                        "echo log.retention.check.interval.ms=1000 >> /etc/vltava/server.properties\n"))
+    production.run(Step("# On each node\nsystemctl stop vltava\n"))
     with small_disk(production, 2):
         production.run(Step("# On each node\nsystemctl start vltava\n"))
         production.run(Step(f"""\

@@ -1,6 +1,7 @@
 """Follows the operator's pages to a secured, monitored, backed-up cluster, and then maintains it."""
 
 import socket
+import urllib.request
 from contextlib import closing
 
 import pytest
@@ -8,21 +9,28 @@ import pytest
 from harness.expectations import CheckError
 from harness.node import SLOW_FAILOVER
 from harness.pages import Shell, Step, missing_line, steps
-from manual.incidents import replace_machine
-from manual.machines import AWAIT_METADATA, TO_PRODUCTION
+from harness.waiting import TIMEOUT_SECONDS
+from manual.incidents import replace_machine, survive_bucket_outage
+from manual.machines import AWAIT_METADATA, NETWORK, TO_PRODUCTION
 from manual.rehearsal import rehearse
 
 MAINTENANCE = ["resize-and-restart.md#add-a-broker", "resize-and-restart.md#remove-a-node",
                "size-and-tune.md", "run-connect.md", "resize-and-restart.md#changing-the-voters"]
 RUNBOOKS = ["replace-a-machine.md", "replace-a-disk.md", "full-disk.md", "repair-the-quorum.md", "power-cut.md",
             "upgrading.md", "rotate-certificates.md", "restore.md", "rehearse-a-restore.md", "fail-over.md",
-            "fail-back.md", "lagging-group.md"]
+            "fail-back.md", "lagging-group.md", "bucket-outage.md"]
 
 
 def test_operator(machines, checks):
     for page in TO_PRODUCTION:
         with checks.step(page):
             machines.follow(f"how-to/{page}")
+    with checks.step("the console asks for a login"):
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+                f"http://{NETWORK}1:{machines.ports[9080]}/", timeout=TIMEOUT_SECONDS) as response:
+            assert b'type="password"' in response.read()
+    with checks.step("bucket-outage.md"):
+        survive_bucket_outage(machines)
     with checks.step("rehearse-a-restore.md"):
         rehearse(machines)
     with checks.step("replace-a-machine.md"):

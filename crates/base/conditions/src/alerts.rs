@@ -1,18 +1,25 @@
-//! The Prometheus alert rules, from the table. One cause is one alert, however many nodes report it.
+//! The Prometheus alert rules, from the table. One cause is one alert, however many nodes report it: a rule omits what
+//! [`judgement`] calls an effect, as long as the alert of its cause is pending or firing.
 //!
 //! interop/manual/test_alerts.py runs the rules in `promtool`.
 
 use std::time::Duration;
 
 use crate::generate::{capitalized, sentence};
-use crate::table::{self, logs, nodes, store};
-use crate::{Kind, Severity, Source, runbooks, template};
+use crate::{Kind, Severity, Source, judgement, runbooks, table, template};
 
 /// Where the packages install the manual. The chart replaces it with `prometheusRule.manualUrl`.
 const MANUAL: &str = "file:///usr/share/doc/vltava/docs";
 
 /// The abbreviations in expressions. Each may use those below it.
-const TERMS: [(&str, &str); 11] = [
+const TERMS: [(&str, &str); 13] = [
+    ("$QUORUM_ALERT", r#"($ALERTED and on (condition) ALERTS{condition="no-quorum"})"#),
+    // The alerts that hide their effects. One that keeps ending before it fires must not hide a lasting effect.
+    (
+        "$ALERTED",
+        "(ALERTS{condition!=\"\",alertstate=\"firing\"} \
+         or ALERTS_FOR_STATE{condition!=\"\"} and changes(ALERTS_FOR_STATE{condition!=\"\"}[15m]) < 3)",
+    ),
     // The scrape targets of the brokers that are down.
     ("$DOWN_TARGETS", "($IDS and on ($CLUSTER, broker) $DOWN)"),
     // One series for each broker that is fenced, or is fenced again and again. One restart is up to three changes.
@@ -61,14 +68,26 @@ const VALUES: [(&str, &str); 9] = [
     ("{duration}", "{{ $value | humanizeDuration }}"),
 ];
 
-/// A target that fails, unless `VltavaBrokerDown` stands for it. If Prometheus does not know the ids of the failing
+/// A target that fails, unless `VltavaBrokerDown` or `VltavaNoQuorum` stands for it. If Prometheus does not know the ids of the failing
 /// targets, it compares their number with that of the brokers that are down.
-const NODE_DOWN: &str = "(up{} == 0 and on ($TARGET) $IDS unless on ($TARGET) $DOWN_TARGETS) \
+const NODE_DOWN: &str = "((up{} == 0 and on ($TARGET) $IDS unless on ($TARGET) $DOWN_TARGETS) \
      or (up{$SCOPE,job=\"vltava\"} == 0 unless on ($TARGET) $IDS \
-     unless on ($CLUSTER) (count by ($CLUSTER) (up{} == 0) <= count by ($CLUSTER) ($DOWN)))";
+     unless on ($CLUSTER) (count by ($CLUSTER) (up{} == 0) <= count by ($CLUSTER) ($DOWN)))) \
+     unless on ($CLUSTER) $QUORUM_ALERT";
 
 /// It has no `instance`, so it continues when another broker takes over the series.
-const GROUP_LAGGING: &str = "max by ($CLUSTER, group, topic, type) (vltava_group_lag_seconds{}) > 300";
+const GROUP_LAGGING: &str = "max by ($CLUSTER, group, topic, type) (vltava_group_lag_seconds{} \
+     unless vltava_group_lag_predates_assignment{}) > 300";
+
+/// The start of a summary: the worst that any node has found out about the clients. NAME stands for the condition.
+const CLIENTS: &str = "{{ with printf \"vltava_problem{namespace=%q,job=%q,cluster=%q,name='NAME'}\" \
+     $labels.namespace $labels.job $labels.cluster | query }}\
+     Clients are {{ . | sortByLabel \"clients\" | first | label \"clients\" }}. {{ end }}";
+/// The problem of the first node among those that share it, and their number.
+const SHARED_PROBLEM: &str = "{{ with printf \"vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name='NAME'}\" \
+     $labels.namespace $labels.job $labels.cluster | query }}\
+     {{ . | sortByLabel \"problem\" | first | label \"problem\" }}{{ else }}NAME{{ end }}\
+     {{ if gt $value 1.0 }} ({count} nodes report this){{ end }}";
 
 const HEALTH: &str = "`vltava cluster health` prints the cause and the whole remedy.";
 
@@ -104,7 +123,10 @@ fn rule(kind: &Kind) -> Option<Rule> {
             (expression?.to_owned(), filled(&capitalized(kind.problem)), filled(&remedy), HEALTH.to_owned())
         }
         Source::Node | Source::Service => {
-            let problem = ["{{ with $labels.problem }}{{ . }}{{ else }}", name, " on {instance}{{ end }}"].concat();
+            let problem = match judgement::is_shared(name) {
+                true => SHARED_PROBLEM.replace("NAME", name),
+                false => ["{{ with $labels.problem }}{{ . }}{{ else }}", name, " on {instance}{{ end }}"].concat(),
+            };
             let summary = filled(&["In cluster {cluster}: ", problem.as_str()].concat());
             let details = format!(
                 "`vltava cluster conditions --name {name}` prints each subject with its cause and its whole remedy. So \
@@ -113,6 +135,9 @@ fn rule(kind: &Kind) -> Option<Rule> {
             (raised(kind), summary, plain_clauses(kind.remedy, &[]), details)
         }
     };
+
+    let expression = without_effects(name, &expression);
+    let summary = CLIENTS.replace("NAME", name) + &summary;
 
     // Many notification templates show only the summary and the description.
     let parts = [meaning.as_str(), remedy.as_str(), details.as_str()];
@@ -123,29 +148,43 @@ fn rule(kind: &Kind) -> Option<Rule> {
 /// The expression for a condition that a process raises: one alert for each problem.
 fn raised(kind: &Kind) -> String {
     let name = kind.name;
+    let reports = format!("vltava_condition{{$SCOPE,name=\"{name}\"}} > 0");
+    if judgement::is_shared(name) {
+        return format!("count by ($CLUSTER) ({reports} $UNLESS_EFFECT)");
+    }
+
     let series = format!("vltava_condition_problem{{$SCOPE,name=\"{name}\"}}");
     let is_about_reporter =
         kind.source == Source::Node && template::placeholders(kind.problem).any(|it| matches!(it, "reporter" | "node"));
-    let mut problems =
-        if is_about_reporter { series.clone() } else { format!("max by ($CLUSTER, problem) ({series})") };
-    // For an earlier build, or a scrape configuration that drops the problems.
-    let mut others = format!("vltava_condition{{$SCOPE,name=\"{name}\"}} > 0 unless on ($TARGET) {series}");
+    let grouping = if is_about_reporter { "" } else { "max by ($CLUSTER, problem) " };
+    // The second part is for an earlier build, or a scrape configuration that drops the problems.
+    format!("{grouping}({series} $UNLESS_EFFECT) or ({reports} unless on ($TARGET) {series} $UNLESS_EFFECT)")
+}
 
-    if [logs::LEADER_UNREACHABLE.name, logs::COMPACTION_WAITS.name].contains(&name) {
-        problems += " unless on ($CLUSTER, broker) $DOWN";
-        others += " unless on ($CLUSTER) $DOWN";
+/// Makes an expression omit the effects of other alerts. Its `$UNLESS_EFFECT` follows a vector of the nodes' series.
+fn without_effects(name: &str, expression: &str) -> String {
+    if !judgement::can_be_effect(name) {
+        return expression.replace(" $UNLESS_EFFECT", "");
+    }
+    let by_node = format!(
+        "unless on ($TARGET) (vltava_problem_effect{{$SCOPE,name=\"{name}\"}} \
+         and on ($CLUSTER, cause) label_replace($ALERTED, \"cause\", \"$1\", \"condition\", \"(.+)\"))"
+    );
+    let mut expression = expression.replace("$UNLESS_EFFECT", &by_node);
+    let alerted = |causes: &str| format!("$ALERTED and on (condition) ALERTS{{condition=~\"{causes}\"}}");
+
+    let causes = judgement::causes_on_other_nodes(name).join("|");
+    if !causes.is_empty() {
+        expression = format!("({expression}) unless on ($CLUSTER) ({})", alerted(&causes));
     }
 
-    let expression = format!("({problems}) or ({others})");
-    // The replicas on a full disk cannot append.
-    if name == logs::REPLICA_STUCK.name {
-        return format!("({expression}) unless on ($TARGET) vltava_condition{{$SCOPE,name=\"full-disk\"}} > 0");
-    }
-    // Without a quorum, a dead leader is not fenced or replaced.
-    let quorum_effects =
-        [logs::LEADER_UNREACHABLE.name, nodes::CONTROLLER_FAILING.name, store::STORE_CATALOG_UNAVAILABLE.name];
-    if quorum_effects.contains(&name) {
-        return format!("({expression}) unless on ($CLUSTER) $NO_QUORUM");
+    // One damaged log must not hide all other partitions, so the numbers are compared.
+    let causes = judgement::causes_in_single_logs(name).join("|");
+    if !causes.is_empty() {
+        let partitions = "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{})";
+        let explained = format!("sum by ($CLUSTER) (vltava_condition{{$SCOPE,name=~\"{causes}\"}})");
+        let yields = format!("{} and on ($CLUSTER) ({partitions} <= {explained})", alerted(&causes));
+        expression = format!("({expression}) unless on ($CLUSTER) ({yields})");
     }
     expression
 }
@@ -159,8 +198,7 @@ fn node_down() -> Rule {
         summary: filled("Node {instance} of cluster {cluster} does not respond"),
         description: format!(
             "Prometheus cannot scrape the node. Start it, or correct the network or its vltava.metrics.listener. If its \
-             machine is lost for good, format a new one with the same node.id. If VltavaNoQuorum fires too, format \
-             nothing and follow docs/how-to/repair-the-quorum.md. {HEALTH}"
+             machine is lost for good, format a new one with the same node.id. {HEALTH}"
         ),
         details: HEALTH.to_owned(),
     }
@@ -176,8 +214,8 @@ fn group_lagging() -> Rule {
         wait: Duration::from_secs(300),
         summary: filled("Group {group} of cluster {cluster} is {duration} behind in topic {topic}"),
         description: format!(
-            "The group's consumers have stopped, are stuck, or are slower than the producers. Start or add consumers, or \
-             delete the group if it is no longer used. {details}"
+            "The group's consumers have stopped, are stuck, are slower than the producers, or wait for an open transaction. \
+             Start or add consumers, end that transaction, or delete the group if it is no longer used. {details}"
         ),
         details: details.to_owned(),
     }

@@ -10,14 +10,17 @@ use runtime::{Clock, Random};
 use serde::{Deserialize, Serialize};
 use types::{Backoff, NodeId, TimestampMs};
 
+use crate::finding::{self, Finding};
 use crate::problems::Problems;
 use crate::reports::Reports;
-use crate::{Active, Condition, Raiser, Rejected, Report, Retry, Severity, Source, Subject, table};
+use crate::{Active, Condition, Kind, Raiser, Rejected, Report, Retry, Severity, Source, Subject, judgement, table};
 
 /// A process lists this many conditions with one name, and only counts further ones.
 pub const MAX_PER_NAME: usize = 1_000;
 /// The log lines for one name in a minute.
 const LINES_PER_MINUTE: u32 = 20;
+/// A disk that is a cache is repaired all the time.
+const REPAIR_LINES_PER_MINUTE: u32 = 3;
 
 /// The conditions of a process. Clones share them.
 #[derive(Clone, Debug)]
@@ -40,6 +43,8 @@ struct State {
     /// The values of placeholders that are the same for all conditions.
     values: BTreeMap<&'static str, String>,
     names: BTreeMap<&'static str, OfName>,
+    /// How often each kind has been repaired, and the limit of its log lines.
+    repairs: BTreeMap<&'static str, (u64, Arc<Seldom>)>,
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +72,9 @@ pub struct Listing {
     pub conditions: Vec<Active>,
     /// The conditions beyond the limit.
     pub unlisted: Vec<Unlisted>,
+    /// The value of `{file}` on the node that sends this listing, for the remedies of checks.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub file: String,
 }
 
 /// The number of further conditions with one name.
@@ -119,6 +127,25 @@ impl Conditions {
     /// with which commands find its configuration.
     pub fn set_value(&self, name: &'static str, value: &str) {
         self.0.state.lock().values.insert(name, value.to_owned());
+    }
+
+    /// The value that [`Conditions::set_value`] has given a placeholder.
+    pub fn value(&self, name: &str) -> Option<String> {
+        self.0.state.lock().values.get(name).cloned()
+    }
+
+    /// Counts and logs what this process has done in place of an operator. It may wait for the log's disk.
+    pub fn repaired(&self, kind: &'static Kind, what: impl std::fmt::Display) {
+        debug_assert!(!kind.repair.is_empty(), "the row of {} names no repair", kind.name);
+        let limit = {
+            let mut state = self.0.state.lock();
+            let (count, limit) = state.repairs.entry(kind.name).or_default();
+            *count += 1;
+            limit.clone()
+        };
+        limit.say_up_to(REPAIR_LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| {
+            tracing::info!(target: "conditions", repair = kind.name, left_out, "{what}");
+        });
     }
 
     /// The number of conditions that this process holds, announced or not.
@@ -188,6 +215,10 @@ impl Conditions {
     /// The conditions of this process, and those that services have reported to it.
     pub fn list(&self) -> Listing {
         self.announce();
+        self.announced()
+    }
+
+    fn announced(&self) -> Listing {
         let mut listing = Listing::default();
         let state = self.0.state.lock();
         for (name, of_name) in &state.names {
@@ -210,6 +241,17 @@ impl Conditions {
 
     /// Prints one series for each name that this process can have, and a start time and the problems for each that it has.
     pub fn print(&self, page: &mut Page) {
+        self.print_with(Vec::new(), page);
+    }
+
+    /// The same for a node, whose judgement also covers what it knows of the cluster.
+    pub fn print_with(&self, mut findings: Vec<Finding>, page: &mut Page) {
+        // A check knows more about the clients than the row of the same condition.
+        let mut raised = finding::findings(self.announced());
+        raised.retain(|it| !findings.iter().any(|check| check.check == it.check && check.nodes == it.nodes));
+        findings.extend(raised);
+        judgement::print(&findings, page);
+
         let mut found: BTreeMap<&str, (usize, TimestampMs)> = BTreeMap::new();
         let mut add = |name, count: usize, since_ms: TimestampMs| {
             let (sum, first_ms) = found.entry(name).or_insert((0, since_ms));
@@ -228,6 +270,10 @@ impl Conditions {
             }
         }
         let is_node = state.node.is_some();
+        for kind in table::all().filter(|it| is_node && !it.repair.is_empty()) {
+            let count = state.repairs.get(kind.name).map_or(0, |(count, _)| *count);
+            page.counter("vltava_repairs_total", &[("name", kind.name)], count);
+        }
         drop(state);
         for active in self.0.reports.lock().conditions() {
             let Some(kind) = table::kind(&active.name) else { continue };

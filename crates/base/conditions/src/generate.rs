@@ -12,13 +12,14 @@ pub fn manual() -> String {
                 0 => String::new(),
                 seconds => format!(" A failure that may pass is reported after {seconds} s."),
             };
+            let repair = if kind.repair.is_empty() { String::new() } else { format!(" {}", kind.repair) };
             let alert = if kind.needs_operator { " Its alert fires at once." } else { "" };
             let (name, severity, meaning) = (kind.name, kind.severity.name(), kind.meaning.trim());
             let runbook =
                 runbooks::page(name).map(|page| format!(" See the [runbook](../{page}).")).unwrap_or_default();
             // Alerts link to the anchor.
             text += &format!(
-                "| `{name}` | {severity} | <a id=\"{name}\"></a>{meaning}{patience}{alert} | {}{runbook} |\n",
+                "| `{name}` | {severity} | <a id=\"{name}\"></a>{meaning}{repair}{patience}{alert} | {}{runbook} |\n",
                 sentence(&kind.general_remedy())
             );
         }

@@ -31,6 +31,36 @@ impl Severity {
     }
 }
 
+/// What the cluster's clients notice of a condition. The worst comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Clients {
+    /// Requests fail or wait, or records are gone.
+    Affected,
+    /// The text continues "affected only if".
+    AffectedIf(&'static str),
+    /// They notice nothing.
+    Unaffected,
+}
+
+impl Clients {
+    /// The name in metrics and JSON. The names sort as the variants do, which the alert rules use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Clients::Affected => "affected",
+            Clients::AffectedIf(_) => "maybe affected",
+            Clients::Unaffected => "not affected",
+        }
+    }
+
+    /// The text that continues "clients are".
+    pub fn describe(self) -> String {
+        match self {
+            Clients::AffectedIf(case) => format!("affected only if {case}"),
+            _ => self.name().to_owned(),
+        }
+    }
+}
+
 /// Who finds a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
@@ -64,6 +94,13 @@ pub struct Kind {
     pub usual_cause: &'static str,
     /// What to do. The first text in backticks is a whole command.
     pub remedy: &'static str,
+    /// The remedy has a way to continue before the cause is repaired, so it also applies where this is an effect.
+    pub has_stopgap: bool,
+    /// What clients notice of it alone, without its effects.
+    pub clients: Clients,
+    /// What a node does about it by itself, for the manual. [`Conditions::repaired`](crate::Conditions::repaired)
+    /// counts that.
+    pub repair: &'static str,
     /// How long it must last before it is announced.
     pub patience: Duration,
     /// The cause can quote a node's configuration, so only callers with DescribeConfigs on the cluster see it.
@@ -84,6 +121,9 @@ impl Kind {
             problem: "",
             usual_cause: "",
             remedy: "",
+            has_stopgap: false,
+            clients: Clients::Unaffected,
+            repair: "",
             patience: Duration::ZERO,
             has_private_cause: false,
             needs_operator: false,
@@ -109,6 +149,22 @@ impl Kind {
 
     pub(crate) const fn remedy(self, remedy: &'static str) -> Kind {
         Kind { remedy, ..self }
+    }
+
+    pub(crate) const fn with_stopgap(self) -> Kind {
+        Kind { has_stopgap: true, ..self }
+    }
+
+    pub(crate) const fn affects_clients(self) -> Kind {
+        Kind { clients: Clients::Affected, ..self }
+    }
+
+    pub(crate) const fn affects_clients_if(self, case: &'static str) -> Kind {
+        Kind { clients: Clients::AffectedIf(case), ..self }
+    }
+
+    pub(crate) const fn repair(self, repair: &'static str) -> Kind {
+        Kind { repair, ..self }
     }
 
     pub(crate) const fn after_seconds(self, seconds: u64) -> Kind {

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! the affected part ─▶ Raiser or Retry ─▶ Conditions ─▶ a log line each way, and vltava_condition{name, severity}
-//!                                                    └▶ Listing ─▶ cluster health, `describe`, the console
+//!                                                    └▶ Listing ─▶ findings ─▶ judgement ─▶ health, the console, alerts
 //! ```
 //!
 //! The affected part raises it, because only that part knows the cause. Each [`Kind`] is a row of the [`table`], from
@@ -12,7 +12,9 @@
 mod alerts;
 mod board;
 mod condition;
+pub mod finding;
 mod generate;
+pub mod judgement;
 mod kind;
 mod problems;
 mod raiser;
@@ -26,9 +28,9 @@ pub use alerts::alert_rules;
 pub use board::{Conditions, Listing, MAX_PER_NAME, Unlisted};
 pub use condition::{Active, Condition, Subject};
 pub use generate::manual;
-pub use kind::{Kind, Severity, Source};
+pub use kind::{Clients, Kind, Severity, Source};
 pub use raiser::Raiser;
 pub use reports::{MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Rejected, Report};
 pub use retry::Retry;
 pub use runbooks::page as runbook;
-pub use template::is_last_resort;
+pub use template::{is_last_resort, quoted};

@@ -5,6 +5,17 @@ const RUNBOOKS: &[(&str, &[&str])] = &[
     ("replace-a-machine", &["broker-down", "node-down"]),
     ("replace-a-disk", &["disk-failed", "hung-disk"]),
     ("full-disk", &["disk-low", "disk-full", "full-disk"]),
+    (
+        "bucket-outage",
+        &[
+            "store-failing",
+            "denied-store",
+            "backup-behind",
+            "tiering-stalled",
+            "diskless-backlog",
+            "store-cleanup-failing",
+        ],
+    ),
     ("repair-the-quorum", &["no-quorum"]),
     ("power-cut", &["corrupt-journal"]),
     ("rotate-certificates", &["certificate-expiring"]),

@@ -77,7 +77,8 @@ fn fill(mut template: &str, is_command: bool, values: Values<'_>) -> String {
     text + template
 }
 
-fn quoted(value: &str) -> String {
+/// A value as one word for a POSIX shell.
+pub fn quoted(value: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-./:=@%+,".contains(it);
     if !value.is_empty() && value.chars().all(is_plain) {
         value.to_owned()

@@ -25,9 +25,16 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The longest time for which a coordinator holds a heartbeat until it has something to report, in \
          milliseconds. That shortens rebalances, but needs suitable client settings. With 0, heartbeats and their \
          intervals are Kafka's for all clients except `vltava-client`."
+    "vltava.librdkafka.workarounds.enable" Bool = Is("true"), Any, Low, ClusterWide, Yes;
+        "Whether the broker keeps a transactional producer of librdkafka from hanging after a failover. For that, it \
+         briefly rejects the lookup of a coordinator, and closes a connection that is idle before a commit."
+    "vltava.auto.repair.enable" Bool = Is("true"), Any, Medium, ClusterWide, Yes;
+        "Whether a node applies the remedies that lose nothing and need no decision, such as another attempt at a \
+         failed compaction. If not, it only raises their conditions."
     "vltava.metrics.naming" Str = Is("strimzi"), OneOf(&["strimzi", "confluent"]), Medium, ReadOnly, Yes;
         "The rules of the JMX exporter that the names of Kafka's metrics follow. `confluent` adds \
-         Confluent's names to Strimzi's, and puts label names in lower case."
+         Confluent's names to Strimzi's, and puts label names in lower case. If this key is set at all, only \
+         controllers report offline partitions, as in Kafka."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "The `host:port` of the HTTP endpoint for metrics and health checks. An empty value disables it."
     "vltava.metrics.max.lag.series" Int = Is("2000"), Between(0, 1000000), Low, ReadOnly, Yes;
@@ -146,6 +153,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.log.truncated.max.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;
         "The size limit for the copies of truncated records in each log directory. Half of it is reserved for records \
          that are known to have been committed."
+    "vltava.disk.eviction.enable" Bool = Is("true"), Any, Medium, ClusterWide, Yes;
+        "Whether a broker whose disk runs short removes local segments that the object store has, the oldest first, \
+         whatever their local retention. Consumers then read those records from the store."
     "vltava.disk.warn.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;
         "The free disk space of a log directory below which the node logs a warning and reports it in the metrics. \
          Capped at a tenth of the disk."

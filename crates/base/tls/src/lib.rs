@@ -32,7 +32,7 @@ pub use names::{Choice, NamesError};
 pub use rustls;
 pub use server::{ClientAuth, ServerTls, Shared, server_config};
 pub use store::{Identity, Roots, StoreError, StoreKind};
-pub use validity::{day, reason, valid_until};
+pub use validity::{day, first_expiring_issuer, reason, valid_until};
 
 /// Settings that rustls cannot work with.
 #[derive(Debug, thiserror::Error)]

@@ -5,12 +5,47 @@ use std::time::Duration;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ParsedExtension;
 use x509_parser::time::ASN1Time;
 
 /// The end of a certificate (DER), in seconds since 1970; nothing if it cannot be read.
 pub fn valid_until(certificate: &[u8]) -> Option<i64> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(certificate.validity().not_after.timestamp())
+}
+
+/// The name and the end of the CA that expires first, of those from a certificate up to its root. `known` has the
+/// certificates of the chain and of the trust store. All certificates are DER.
+pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(String, i64)> {
+    let parse = |der| x509_parser::parse_x509_certificate(der).ok().map(|(_, parsed)| parsed);
+    let end = |it: &X509Certificate<'_>| it.validity().not_after.timestamp();
+    let own = parse(certificate)?;
+    let known: Vec<X509Certificate<'_>> = known.iter().copied().filter_map(parse).collect();
+
+    let mut issuers = Vec::new();
+    let mut current = &own;
+    // The limit ends a cycle of CAs that have signed each other.
+    while issuers.len() < known.len() && !is_issuer_of(current, current) {
+        // While a CA is renewed, both of its certificates are known, and clients accept the later one.
+        let Some(issuer) = known.iter().filter(|it| is_issuer_of(it, current)).max_by_key(|it| end(it)) else { break };
+        issuers.push(issuer);
+        current = issuer;
+    }
+    issuers.into_iter().min_by_key(|it| end(it)).map(|it| (it.subject().to_string(), end(it)))
+}
+
+/// A new CA often has the name of the old one, so the key ids must match too where both certificates have them.
+fn is_issuer_of(issuer: &X509Certificate<'_>, signed: &X509Certificate<'_>) -> bool {
+    let own_key = issuer.iter_extensions().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(key) => Some(key.0),
+        _ => None,
+    });
+    let signing_key = signed.iter_extensions().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref().map(|key| key.0),
+        _ => None,
+    });
+    let has_other_key = own_key.zip(signing_key).is_some_and(|(own, signing)| own != signing);
+    issuer.subject().as_raw() == signed.issuer().as_raw() && !has_other_key
 }
 
 /// Is a certificate valid at this time?
@@ -60,5 +95,33 @@ mod tests {
         assert_eq!(day(valid_until(certificate.der()).unwrap()), "2020-02-29");
         assert_eq!(valid_until(b"no certificate"), None);
         assert!(day(i64::MAX).starts_with("9223372036854775807"));
+    }
+
+    type Signer = rcgen::Issuer<'static, rcgen::KeyPair>;
+
+    fn issue(name: &str, year: i32, signer: Option<&Signer>) -> (Vec<u8>, Signer) {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.use_authority_key_identifier_extension = true;
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let certificate = signer.map_or_else(|| params.self_signed(&key), |it| params.signed_by(&key, it));
+        (certificate.expect("a certificate").der().to_vec(), rcgen::Issuer::new(params, key))
+    }
+
+    #[test]
+    fn only_the_cas_that_have_signed_a_certificate_count() {
+        let (root, root_signer) = issue("root", 2040, None);
+        let (middle, middle_signer) = issue("middle", 2035, Some(&root_signer));
+        let (own, _) = issue("node", 2031, Some(&middle_signer));
+        let (unrelated, _) = issue("other", 2030, None);
+        let (same_name, _) = issue("middle", 2050, Some(&root_signer));
+        let first = |own: &[u8], known: &[&[u8]]| first_expiring_issuer(own, known).map(|(name, end)| (name, day(end)));
+
+        let expected = Some(("CN=middle".to_owned(), "2035-01-01".to_owned()));
+        assert_eq!(first(&own, &[&own, &unrelated, &same_name, &middle, &root]), expected);
+        assert_eq!(first(&middle, &[&root]), Some(("CN=root".to_owned(), "2040-01-01".to_owned())));
+        assert_eq!([first(&own, &[&unrelated]), first(&root, &[&root])], [None, None]);
     }
 }

@@ -82,13 +82,15 @@ pub struct GroupLag {
     pub members: usize,
     /// The topic.
     pub topic: String,
-    /// The unfinished offsets in the partitions with a committed offset, from the oldest unread record on. Transaction
+    /// The unfinished offsets in the partitions with a committed offset or an owner, from the oldest unread record on. Transaction
     /// markers behind that record count too.
     pub offsets: i64,
     /// The offsets that the group finishes per second.
     pub rate: f32,
     /// For how long the coordinator has seen offsets that are still unfinished.
     pub waited_ms: i64,
+    /// Whether it is behind only by records that are older than the assignment of their partition, without a commit there.
+    pub predates_assignment: bool,
 }
 
 impl GroupLag {

@@ -11,6 +11,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use testkit::{Client, TestBroker, produce_request, wait_until};
 use wire::{FindCoordinatorRequest, OffsetCommitRequest};
@@ -174,7 +175,12 @@ fn steady(text: &str, broker: &TestBroker, files: &Path) -> String {
             if character.is_ascii_alphanumeric() || "-_:.".contains(character) {
                 word.push(character);
             } else {
-                steady.push_str(replaced(&word, &port));
+                let replacement = replaced(&word, &port);
+                if replacement == "AGE" {
+                    // Its padding depends on the number of its digits.
+                    steady = format!("{} ", steady.trim_end());
+                }
+                steady.push_str(replacement);
                 word.clear();
                 steady.extend(Some(character).filter(|it| *it != '\n'));
             }
@@ -192,8 +198,12 @@ fn replaced<'a>(word: &'a str, port: &str) -> &'a str {
             && word.bytes().any(|byte| byte.is_ascii_lowercase())
     };
     let is_time = word.len() == 24 && word.ends_with('Z') && word.starts_with("20");
-    let is_recent_ms = word.len() == 13 && word.starts_with("17") && word.bytes().all(|byte| byte.is_ascii_digit());
+    let is_recent_ms = word.len() == 13 && word.parse().is_ok_and(|ms: u64| ms >= 1_700_000_000_000);
+    // The seconds since the time that the test's records carry.
+    let age = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_secs() - 1_700_000_000;
+    let is_age = word.parse().is_ok_and(|seconds: u64| seconds.abs_diff(age) < 3_600);
     match word {
+        _ if is_age => "AGE",
         _ if word == port => "PORT",
         // The time that the test's records carry.
         "1700000000000" | "2023-11-14T22:13:20.000Z" => word,

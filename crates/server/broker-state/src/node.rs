@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use conditions::{Conditions, Raiser};
-use config::Settings;
+use config::{Settings, key};
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
 use controller::kraft::{Kraft, Liveness};
@@ -19,6 +19,7 @@ use log_upkeep::scrub::Scrubber;
 use machine::limits::Rejections;
 use metadata_link::controller_link::ControllerLink;
 use metadata_link::isr::IsrManager;
+use metadata_link::live_config;
 use metadata_link::producer_ids::ProducerIds;
 use mirrors::Mirrors;
 use object_storage::remote::Remote;
@@ -106,6 +107,8 @@ pub struct Surveyed {
     pub missing_topics: Mutex<BTreeMap<&'static str, MissingTopic>>,
     /// What the handlers of requests have rejected at a limit.
     pub rejections: Rejections,
+    /// By the index of a log directory: the time until it is full, if it is filling.
+    pub full_in: Mutex<Vec<Option<Duration>>>,
 }
 
 /// An internal topic that could not be created.
@@ -119,7 +122,8 @@ pub struct MissingTopic {
 impl Surveyed {
     pub fn new(conditions: &Conditions) -> Surveyed {
         let [logs, strays] = std::array::from_fn(|_| conditions.raiser());
-        Surveyed { logs, strays, missing_topics: Mutex::default(), rejections: Rejections::default() }
+        let (missing_topics, rejections, full_in) = Default::default();
+        Surveyed { logs, strays, missing_topics, rejections, full_in }
     }
 }
 
@@ -163,6 +167,16 @@ impl Node {
     #[inline]
     pub fn broker(&self) -> &Broker {
         self.broker.as_ref().expect("only a node with the broker role opens broker listeners")
+    }
+
+    /// Whether the node may do what an operator would do about a condition.
+    pub fn may_repair(&self) -> bool {
+        self.is_on(key!("vltava.auto.repair.enable"))
+    }
+
+    /// The present value of a boolean key.
+    pub fn is_on(&self, key: &str) -> bool {
+        live_config::is_on(&self.cluster.image(), &self.settings, key)
     }
 
     /// All replicas on this node.

@@ -3,6 +3,7 @@
 use types::{Str, Uuid};
 
 use crate::classic::{CONSUMER, GroupState};
+use crate::consumer::assignment;
 use crate::{GroupCoordinator, GroupType, ListedGroup, OffsetAndMetadata, Soft};
 
 impl GroupCoordinator {
@@ -42,6 +43,28 @@ impl GroupCoordinator {
             (GroupType::Classic, protocol_type.clone().unwrap_or_default(), state.name(), members)
         };
         Some((ListedGroup { group_id: group_id.clone(), protocol_type, group_type, state }, members))
+    }
+
+    /// The partitions that the members of a group own now. Those of a share group have no owner.
+    pub fn assigned_partitions(&self, soft: &Soft, group_id: &Str) -> Vec<(Uuid, i32)> {
+        let mut assigned = Vec::new();
+        let id_of = |topic: &Str| soft.topics.topic(topic).map(|it| it.id);
+        if let Some(group) = self.consumers.get(group_id) {
+            for (topic, numbers) in group.members().flat_map(|(_, member)| &member.assigned) {
+                assigned.extend(numbers.keys().map(|number| (*topic, *number)));
+            }
+        } else if let Some(group) = self.streams.get(group_id) {
+            assigned
+                .extend(group.active_inputs().into_iter().filter_map(|(topic, number)| Some((id_of(topic)?, number))));
+        } else if let Some(group) = soft.groups.get(group_id.as_str())
+            && group.protocol_type.as_deref() == Some(CONSUMER)
+        {
+            let assignments = group.members.iter().filter_map(|member| assignment(&member.assignment).ok());
+            for (topic, numbers) in assignments.flat_map(|it| it.topics) {
+                assigned.extend(id_of(&topic).into_iter().flat_map(|id| numbers.iter().map(move |it| (id, *it))));
+            }
+        }
+        assigned
     }
 
     /// The partitions in which an open transaction has committed an offset of the group.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use conditions::Conditions;
-use config::Settings;
+use config::{Settings, key};
 use metadata::image::Partition as Registration;
-use metadata_link::live_config::LiveConfig;
+use metadata_link::live_config::{self, LiveConfig};
 use replicas::cluster::Cluster;
 use replicas::directories::Directories;
 use replicas::partition::{Durability, Partition, Partitions};
@@ -30,6 +30,16 @@ impl LogManager {
     /// A replica's partition in the current metadata.
     pub fn registration(&self, replica: &Partition) -> Option<Arc<Registration>> {
         self.cluster.image().topic_by_id(replica.topic_id())?.partitions.get(&replica.number()).cloned()
+    }
+
+    /// Whether the node may do what an operator would do about a condition.
+    pub fn may_repair(&self) -> bool {
+        self.is_on(key!("vltava.auto.repair.enable"))
+    }
+
+    /// The present value of a boolean key.
+    pub fn is_on(&self, key: &str) -> bool {
+        live_config::is_on(&self.cluster.image(), &self.settings, key)
     }
 
     /// The settings with the dynamic ones on top.

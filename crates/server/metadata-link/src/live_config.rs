@@ -82,6 +82,13 @@ pub fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<Stri
     .unwrap_or_default()
 }
 
+/// Is this boolean key of a node true now? It copies nothing, so a request can ask.
+pub fn is_on(image: &ClusterImage, settings: &Settings, key: &str) -> bool {
+    let layers = [ConfigResource::broker(settings.node_id()), ConfigResource::cluster()];
+    let dynamic = layers.iter().find_map(|resource| image.config(resource, key));
+    dynamic.map_or_else(|| settings.get_bool(key), |it| it.trim().eq_ignore_ascii_case("true"))
+}
+
 /// Does the topic set this key to true?
 pub fn is_enabled(image: &ClusterImage, topic: &types::Str, key: &str) -> bool {
     image.config(&ConfigResource::topic(topic.clone()), key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use config::{Settings, TopicOptions};
+use config::{RemoteOptions, Settings, TopicOptions};
 use metadata::image::{Partition, ResourceType};
 use metadata::{ClusterImage, ConfigResource};
 use metadata_link::live_config::{LiveConfig, set_for};
+use replicas::partition::TierRules;
 use types::{ErrorCode, NodeId, Offset, Str, TimestampMs};
 use wire::{DescribeConfigsRequest, describe_configs_request, list_offsets_request};
 
@@ -56,23 +57,39 @@ pub fn without_implied(mut set: Overrides) -> Overrides {
     set
 }
 
-/// Would this change make a compacted topic classic, and delete its remote segments?
-pub fn ends_compacted_tiering(
+/// What a topic would lose without its remote segments, although its settings keep it on the disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtStake {
+    /// The keys of a compacted topic.
+    Keys,
+    /// The records that a full disk has evicted. The topic has no local retention of its own that would explain a loss.
+    Records,
+}
+
+/// `None` unless this change makes a topic classic, deletes its remote segments, and needs a check of the replicas.
+pub fn ends_tiering(
     image: &ClusterImage,
     (node, settings): (NodeId, &Settings),
     name: &Str,
     change: impl FnOnce(&mut Overrides),
-) -> bool {
+) -> Option<AtStake> {
     let before = set_for(image, &ConfigResource::topic(name.clone()));
     let mut after = before.clone();
     change(&mut after);
     let is_tiered = |set: &Overrides| is_true(set, DISKLESS) || is_true(set, REMOTE);
     // The controller rejects the change without this key.
     if !is_tiered(&before) || is_tiered(&after) || !is_true(&after, "remote.log.delete.on.disable") {
-        return false;
+        return None;
     }
+
     let live = LiveConfig::of(image, node);
-    TopicOptions::resolve(&before, |key| live.layers(settings).value(key)).cleanup_policy.compact
+    let options = TopicOptions::resolve(&before, |key| live.layers(settings).value(key));
+    let rules = TierRules::of(&options, RemoteOptions::default());
+    let keeps_all =
+        (rules.local_retention_ms, rules.local_retention_bytes) == (options.retention_ms, options.retention_bytes);
+    // A topic that has stopped copying must have such settings, whatever its local retention was.
+    let keeps_all = keeps_all && !options.remote_log_copy_disable;
+    if options.cleanup_policy.compact { Some(AtStake::Keys) } else { keeps_all.then_some(AtStake::Records) }
 }
 
 /// The ISR, which includes the leader, and the eligible leader replicas.
@@ -105,8 +122,24 @@ impl Remote {
             )));
         }
         for (&number, partition) in topic.partitions.iter() {
-            let Err(problem) = self.check_replicas(name, number, partition).await else { continue };
+            let Err(problem) = self.check_replicas(name, number, partition, "keys").await else { continue };
             return Err(rejection(format!("partition {number} of the compacted topic {name} {problem}")));
+        }
+        Ok(())
+    }
+
+    /// Fails if a replica that can be elected has some records only in the store. As the leader, it would make the others
+    /// delete them too.
+    pub async fn check_all_records_local(&self, name: &Str) -> Result<(), String> {
+        let image = self.logs.cluster.announced().1;
+        let Some(topic) = image.topic(name) else { return Ok(()) };
+        for (&number, partition) in topic.partitions.iter() {
+            let Err(problem) = self.check_replicas(name, number, partition, "records").await else { continue };
+            return Err(format!(
+                "partition {number} of {name} {problem}, as after a full disk; run `vltava configs alter --topic {name} --set \
+                 remote.log.copy.disable=true` and wait until they have expired. To lose them, repeat this change \
+                 right after that command"
+            ));
         }
         Ok(())
     }
@@ -135,14 +168,14 @@ impl Remote {
         }))
     }
 
-    async fn check_replicas(&self, topic: &Str, number: i32, partition: &Partition) -> Result<(), String> {
+    async fn check_replicas(&self, topic: &Str, number: i32, partition: &Partition, what: &str) -> Result<(), String> {
         if partition.leader < 0 {
-            return Err("may have keys that are only in the object store (it has no leader)".to_owned());
+            return Err(format!("may have {what} that are only in the object store (it has no leader)"));
         }
         for broker in electable(partition) {
-            let unknown = |code| format!("may have keys that are only in the object store (broker {broker}: {code})");
+            let unknown = |code| format!("may have {what} that are only in the object store (broker {broker}: {code})");
             if self.has_remote_only_records(topic, number, broker).await.map_err(unknown)? {
-                return Err(format!("has keys that are only in the object store, and not on broker {broker}"));
+                return Err(format!("has {what} that are only in the object store, and not on broker {broker}"));
             }
         }
         Ok(())

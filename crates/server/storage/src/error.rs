@@ -266,7 +266,7 @@ pub enum DirectoryError {
         reason: String,
     },
     /// The operating system refused.
-    #[error("cannot {operation} {}: {source}; check that the directory exists, and that it and its files belong to this user", .path.display())]
+    #[error("cannot {operation} {}: {source}; {}", .path.display(), advice(.source))]
     Io {
         /// What was tried.
         operation: &'static str,
@@ -275,6 +275,17 @@ pub enum DirectoryError {
         /// What the system said.
         source: Arc<io::Error>,
     },
+}
+
+fn advice(error: &io::Error) -> &'static str {
+    /// The same on all Unix systems. The standard library has no stable kind for it.
+    const EIO: i32 = 5;
+
+    if error.raw_os_error() == Some(EIO) {
+        "the disk has probably failed; check the kernel log, and follow docs/how-to/replace-a-disk.md"
+    } else {
+        "check that the directory exists, and that it and its files belong to this user"
+    }
 }
 
 impl DirectoryError {

@@ -10,6 +10,7 @@ use serde::Serialize;
 use types::SharedSort;
 
 use crate::frame::{Context, Error, fmt, url};
+use crate::manual;
 use crate::pages::Pages;
 
 pub(crate) const STYLE: Style = Style { error: |error| error.to_string(), size: fmt::bytes, progress: |_, _, _| () };
@@ -54,6 +55,12 @@ pub(crate) struct Row {
     effect_of: Option<usize>,
     /// The page of the manual, if it is a problem of a health check.
     runbook: Option<String>,
+    /// What clients notice of such a problem and its effects.
+    clients: Option<&'static str>,
+    #[serde(skip)]
+    pub(crate) clients_sentence: Option<String>,
+    /// False for an effect whose remedy could contradict that of its problem.
+    has_own_remedy: bool,
 }
 
 impl Findings {
@@ -69,8 +76,18 @@ impl Findings {
         for problem in problems::group(&findings) {
             let effect_of = Some(rows.len());
             let runbook = problems::runbook(findings[problem.cause].check);
-            rows.push(Row { is_error: problem.severity == Severity::Error, runbook, ..row(problem.cause) });
-            rows.extend(problem.effects.iter().map(|index| Row { effect_of, ..row(*index) }));
+            rows.push(Row {
+                is_error: problem.severity == Severity::Error,
+                runbook,
+                clients: Some(problem.clients.name()),
+                clients_sentence: Some(format!("Clients are {}.", problem.clients.describe())),
+                ..row(problem.cause)
+            });
+
+            let with_remedy = problem.effects_with_own_remedy(&findings);
+            for index in &problem.effects {
+                rows.push(Row { effect_of, has_own_remedy: with_remedy.contains(index), ..row(*index) });
+            }
         }
         Findings { rows }.without_dead_links(context).await
     }
@@ -155,12 +172,21 @@ impl Row {
             partitions: some_of(&finding.partitions),
             effect_of: None,
             runbook: None,
+            clients: None,
+            clients_sentence: None,
+            has_own_remedy: true,
         }
     }
 
-    /// The remedy in pieces. Every second one is a command.
-    fn remedy_pieces(&self) -> Vec<String> {
-        capitalized(&self.remedy).split('`').map(str::to_owned).collect()
+    fn remedy_html(&self) -> String {
+        manual::prose(&capitalized(&self.remedy))
+    }
+
+    /// The label and the link of the page that handles it.
+    fn manual_link(&self) -> Option<(&'static str, String)> {
+        let page = problems::runbook(self.check)?;
+        let label = if conditions::runbook(self.check).is_some() { "Open the runbook" } else { "Read about this" };
+        Some((label, manual::link(page.strip_prefix("docs/")?)?))
     }
 }
 

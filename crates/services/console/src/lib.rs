@@ -42,6 +42,7 @@ mod findings;
 mod flow;
 mod groups;
 mod history;
+mod manual;
 mod mirrors;
 mod operations;
 mod overview;

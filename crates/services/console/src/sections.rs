@@ -93,4 +93,11 @@ pub(crate) const SECTIONS: &[Section] = &[
         icon: "M4 7h9M19 7h1M4 17h1M11 17h9M16 4a3 3 0 100 6 3 3 0 000-6zM8 14a3 3 0 100 6 3 3 0 000-6z",
         routes: crate::operations::routes,
     },
+    Section {
+        group: "Cluster",
+        name: "Runbooks",
+        link: "manual",
+        icon: "M12 6c-2-1.5-5-2-8-2v14c3 0 6 .5 8 2 2-1.5 5-2 8-2V4c-3 0-6 .5-8 2zM12 6v14",
+        routes: crate::manual::routes,
+    },
 ];

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use conditions::Clients;
+use conditions::table::cluster::TOO_FEW_BROKERS;
 use types::{NodeId, SharedSort, TopicPartition};
 use vltava_client::{Admin, AdminError, LogDir};
+use wire::fitness::{Cause, Problem, Stage};
 
 use crate::finding::{Finding, Severity, named, named_are, some_of};
 use crate::snapshot::{Liveness, Partition, Parts, Snapshot, throttled_topics};
@@ -36,9 +39,39 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     // No election is possible without a quorum.
     all.retain(|it| snapshot.voters.is_some() || it.check != "not-preferred-leader");
     debug_assert!(all.iter().all(|it| conditions::table::kind(it.check).is_some()), "a check has no row: {all:?}");
+    all.iter_mut().for_each(|finding| note_leaderships(&snapshot, finding));
     // An unfit node is the cause of the other findings, such as a voter that is behind.
-    all.shared_sort_by_key(|it| !wire::fitness::Cause::ALL.iter().any(|cause| cause.name() == it.check));
+    all.shared_sort_by_key(|it| !Cause::ALL.iter().any(|cause| cause.name() == it.check));
     Ok((all, snapshot))
+}
+
+/// An unfit node affects clients as long as it leads partitions. The snapshot must have all topics.
+fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
+    let causes = [Cause::HungDisk, Cause::FullDisk, Cause::StaleMetadata];
+    let [id] = finding.nodes[..] else { return };
+    let is_confirmed = |it: &Problem| it.cause.name() == finding.check && it.stage == Stage::Confirmed;
+    let Some(problems) = snapshot.unfit.get(&id).filter(|_| causes.iter().any(|it| it.name() == finding.check)) else {
+        return;
+    };
+    let leads = snapshot.partitions.iter().any(|it| it.leader == Some(id));
+    // With several log directories, the partitions that it leads may be on the others.
+    if !leads || !problems.iter().any(is_confirmed) {
+        finding.clients = Clients::Unaffected;
+    } else if snapshot.brokers.get(&id).is_some_and(|it| it.directories.len() <= 1) {
+        finding.clients = Clients::Affected;
+    }
+}
+
+/// The finding that fewer brokers run than the operator expects. The cluster knows none that has never registered.
+pub fn too_few_brokers(snapshot: &Snapshot, expected: usize) -> Option<Finding> {
+    let running = snapshot.alive();
+    let registered = snapshot.brokers.len();
+    let finding = Finding::error(TOO_FEW_BROKERS.name, format!("{} of {expected} expected brokers run", running.len()))
+        .cause(format!("{registered} have registered, and {} running", named_are("broker", &running)))
+        .remedy(TOO_FEW_BROKERS.general_remedy());
+    // If enough have registered, those that are down explain it.
+    let down = snapshot.brokers.keys().copied().filter(|id| registered >= expected && !running.contains(id));
+    (running.len() < expected).then(|| finding.nodes(down))
 }
 
 fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
@@ -66,10 +99,10 @@ pub fn quorum_findings(snapshot: &Snapshot) -> Vec<Finding> {
     let Some(voters) = &snapshot.voters else { return Vec::new() };
     let mut findings = voter_findings(voters);
     for finding in &mut findings {
-        if let [id] = finding.nodes[..]
-            && !snapshot.brokers.contains_key(&id)
-            && !voters.replaced().contains(&id)
-        {
+        let [id] = finding.nodes[..] else { continue };
+        if voters.replaced().contains(&id) {
+            finding.remedy = finding.remedy.replace(remedies::NODE_FILE, &remedies::node_file(snapshot, id));
+        } else if !snapshot.brokers.contains_key(&id) {
             finding.remedy += &format!("; if it is lost for good, {}", remedies::replacement(snapshot, id));
         }
     }
@@ -126,7 +159,7 @@ fn disk(
         Ok(directory) => directory,
         Err(error) => {
             let finding = Finding::error("disk-failed", format!("log directory {path} of broker {id} is offline"));
-            return Some(finding.cause((style.error)(error)).remedy(remedies::failed_disk(snapshot)).nodes([id]));
+            return Some(finding.cause((style.error)(error)).remedy(remedies::failed_disk(snapshot, id)).nodes([id]));
         }
     };
     let (free, total) = (directory.usable_bytes?, directory.total_bytes?);
@@ -326,6 +359,16 @@ mod tests {
         let failed = AdminError::Refused { code: ErrorCode::KafkaStorageError, message: None };
         snapshot.brokers.get_mut(&1).unwrap().directories.insert("/d".to_owned(), Err(failed));
         assert_eq!(checks(&snapshot), ["disk-full", "disk-low", "disk-low", "disk-failed"]);
+    }
+
+    #[test]
+    fn missing_broker_is_a_problem_of_its_own_only_if_it_has_never_registered() {
+        let mut snapshot = Snapshot::example(3, &[]);
+        assert_eq!(too_few_brokers(&snapshot, 3), None);
+        assert_eq!(too_few_brokers(&snapshot, 4).unwrap().problem, "3 of 4 expected brokers run");
+        snapshot.brokers.get_mut(&2).unwrap().liveness = Liveness::Fenced;
+        let nodes = [3, 4].map(|expected| too_few_brokers(&snapshot, expected).unwrap().nodes);
+        assert_eq!(nodes, [vec![2], vec![]]);
     }
 
     #[test]

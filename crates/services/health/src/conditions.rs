@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+pub use conditions::finding::findings;
 use conditions::{
     Active, Conditions, Listing, MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Report, Subject, Unlisted, table,
 };
-use types::{ErrorCode, NodeId, SharedSort, TopicPartition};
+use types::{ErrorCode, NodeId, SharedSort};
 use vltava_client::{Admin, AdminError};
 use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
@@ -29,6 +30,12 @@ pub fn listing(response: &DescribeActivityResponse) -> Option<Listing> {
     serde_json::from_str(wire::activity_tags::text(&response.unknown_tags, CONDITIONS_TAG)?).ok()
 }
 
+/// The configuration files that brokers have named in their listings. A node without one has a flag there, or nothing.
+pub fn files<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>) -> BTreeMap<NodeId, String> {
+    let named = responses.filter_map(|(id, response)| Some((id, listing(response)?.file)));
+    named.filter(|(_, file)| file.starts_with('/')).collect()
+}
+
 /// The conditions of several brokers: errors first, then the oldest. A service may have reported to two of them.
 pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
     let (mut conditions, mut unlisted) = (Vec::new(), BTreeMap::<String, usize>::new());
@@ -41,7 +48,11 @@ pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
         seen.insert((it.name.clone(), it.reporter.clone(), it.owner.clone(), it.subject.clone()))
     });
     conditions.shared_sort_by_key(|it| (it.severity, it.since_ms));
-    Listing { conditions, unlisted: unlisted.into_iter().map(|(name, count)| Unlisted { name, count }).collect() }
+    Listing {
+        conditions,
+        unlisted: unlisted.into_iter().map(|(name, count)| Unlisted { name, count }).collect(),
+        ..Listing::default()
+    }
 }
 
 /// Asks all brokers. Also returns those that did not respond, with the reason.
@@ -65,42 +76,6 @@ pub async fn read(admin: &Admin, filter: &Subject) -> Vec<Active> {
 
 async fn brokers(admin: &Admin) -> Result<Vec<NodeId>, AdminError> {
     Ok(admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect())
-}
-
-/// One finding for the conditions with the same name and problem. It has the cause and the remedy of the oldest.
-pub fn findings(listing: Listing) -> Vec<Finding> {
-    let mut unlisted: BTreeMap<String, usize> = listing.unlisted.into_iter().map(|it| (it.name, it.count)).collect();
-    let mut groups: BTreeMap<(String, String), Vec<Active>> = BTreeMap::new();
-    for active in listing.conditions {
-        groups.entry((active.name.clone(), active.problem.clone())).or_default().push(active);
-    }
-    let findings =
-        groups.into_iter().filter_map(|((name, _), group)| finding(group, unlisted.remove(&name).unwrap_or(0)));
-    let mut findings: Vec<Finding> = findings.collect();
-    findings.extend(unlisted.into_iter().map(|(name, count)| {
-        let kind = table::kind(&name).unwrap_or(&table::cluster::UNKNOWN);
-        Finding::new(kind.severity, kind.name, format!("brokers report {name} for {count} subjects"))
-            .cause("the ACLs hide these subjects from this principal")
-            .remedy("run `vltava cluster conditions` with a principal that may describe all topics and groups")
-    }));
-    findings
-}
-
-fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
-    let oldest = conditions.first()?;
-    let check = table::kind(&oldest.name).unwrap_or(&table::cluster::UNKNOWN).name;
-    let mut remedy = oldest.remedy.clone();
-    if unlisted > 0 || conditions.iter().any(|it| it.remedy != oldest.remedy) {
-        let more = conditions.len() - 1 + unlisted;
-        remedy += &format!("; `vltava cluster conditions --name {}` has the commands for {more} more", oldest.name);
-    }
-    let nodes: BTreeSet<NodeId> = conditions.iter().filter_map(|it| it.subject.node.or(it.reporting_node)).collect();
-    let partition = |it: &Active| Some(TopicPartition::new(it.subject.topic.as_deref()?, it.subject.partition?));
-    let partitions: BTreeSet<TopicPartition> = conditions.iter().filter_map(partition).collect();
-    let finding =
-        Finding::new(oldest.severity, check, &oldest.problem).cause(&oldest.cause).remedy(remedy).nodes(nodes);
-    let finding = finding.clone().affecting(partitions).unwrap_or(finding);
-    Some(Finding { conditions, ..finding })
 }
 
 /// Removes what two sources report twice. A check that has the same name and nodes as a condition gets its start time.
@@ -193,7 +168,7 @@ mod tests {
         let raised = |name| table::kind(name).unwrap().because("a cause").describe("broker 1", Some(1), 7);
         let conditions = ["controller-failing", "diskless-backlog", "hung-disk", "store-lost"].map(raised).into();
         let mut all = vec![Finding::error("no-quorum", ""), Finding::error("hung-disk", "").nodes([1])];
-        all.extend(findings(Listing { conditions, unlisted: Vec::new() }));
+        all.extend(findings(Listing { conditions, ..Listing::default() }));
         let found: Vec<_> = without_duplicates(all).iter().map(|it| (it.check, it.since_ms())).collect();
         let expected =
             [("store-lost", Some(7)), ("no-quorum", None), ("hung-disk", Some(7)), ("diskless-backlog", Some(7))];

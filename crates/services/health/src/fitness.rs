@@ -3,22 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use conditions::table::cluster::FREE_SPACE;
 use types::NodeId;
-use vltava_client::Admin;
 use wire::fitness::{Cause, FITNESS_TAG, Problem, Stage};
 use wire::{DescribeActivityRequest, DescribeActivityResponse, FitnessData};
 
 use crate::finding::{Finding, Severity};
-use crate::remedies::{FREE_SPACE, NODE_FILE};
+use crate::remedies::NODE_FILE;
 
 /// The problems of each unfit node.
 pub type Unfit = BTreeMap<NodeId, Vec<Problem>>;
-
-/// Queries these brokers. Other checks report those that do not respond.
-pub(crate) async fn read(admin: &Admin, brokers: &[NodeId]) -> Unfit {
-    let responses = admin.describe_activity(brokers, &request(DescribeActivityRequest::default())).await;
-    unfit(responses.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?))))
-}
 
 /// Makes a request include the unfit nodes.
 pub(crate) fn request(mut request: DescribeActivityRequest) -> DescribeActivityRequest {

@@ -2,12 +2,13 @@
 //!
 //! The checks use only the admin client, so they also work against Apache Kafka. `snapshot` and `voters` read the cluster,
 //! and `checks` and `safe_to_stop` turn what was read into findings. `problems` groups those by their cause.
+//! `lag` measures how far groups are behind.
 
 pub mod alerts;
 pub mod checks;
 pub mod conditions;
-pub mod finding;
 pub mod fitness;
+pub mod lag;
 pub mod mirrors;
 pub mod problems;
 pub mod remedies;
@@ -16,6 +17,7 @@ pub mod snapshot;
 pub mod tiers;
 pub mod voters;
 
+pub use ::conditions::finding;
 use vltava_client::AdminError;
 
 /// How the caller words values in findings, and shows progress.

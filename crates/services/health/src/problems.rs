@@ -1,201 +1,7 @@
-//! Groups findings by their cause, so that one dead node is one problem.
-//!
-//! A finding says that some parts of the cluster are broken, and it may follow from other broken parts. It is an effect
-//! if earlier findings have broken *all* parts that it follows from. So partitions that lack a replica on a dead broker
-//! and another on a running one remain a problem of their own.
+//! The problems of a health check. [`conditions::judgement`] has the rules, which the metrics and the alerts share.
 
-use std::collections::BTreeMap;
-
-use conditions::{Active, table};
-use types::{NodeId, SharedSort, TopicPartition};
-
-use crate::finding::{Finding, Severity};
-
-/// One cause with its effects. The numbers are indexes into the findings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// The finding that no other explains.
-    pub cause: usize,
-    /// The findings that follow from it, directly or through each other.
-    pub effects: Vec<usize>,
-    /// The worst severity of the cause and the effects.
-    pub severity: Severity,
-}
-
-/// Which parts of a finding a rule means.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    Quorum,
-    /// Some broker is missing.
-    AnyBroker,
-    /// Its nodes as a whole.
-    Nodes,
-    /// The replicas on its nodes.
-    Replicas,
-    /// The replicas on the nodes that report it.
-    ReporterReplicas,
-    /// The free disk space of its nodes.
-    Space,
-    /// The access of its nodes to the object store.
-    Store,
-    /// A replica of each of its partitions.
-    Logs,
-    /// The availability of its partitions.
-    Partitions,
-    /// The availability of its topics.
-    Topics,
-    /// The availability of this topic.
-    Topic(&'static str),
-    /// The processes that report it.
-    Reporters,
-    Connectors,
-    Mirrors,
-    /// Its check. Each node reports the failure of something shared, and the first report stands for all.
-    Check,
-}
-
-/// Something that can be broken.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Part<'a> {
-    Quorum,
-    AnyBroker,
-    Node(NodeId),
-    Replicas(NodeId),
-    Space(NodeId),
-    Store(NodeId),
-    Log(&'a TopicPartition),
-    Partition(&'a TopicPartition),
-    Topic(&'a str),
-    Reporter(&'a str),
-    Connector(&'a str),
-    Mirror(&'a str),
-    Check(&'a str),
-}
-
-/// Checks, the scopes of which any one explains them, and the scopes that they break.
-type Rule = (&'static [&'static str], &'static [Scope], &'static [Scope]);
-
-/// Causes precede their effects, so there are no cycles. A check without a rule is always a problem of its own.
-const RULES: &[Rule] = {
-    use Scope::*;
-    &[
-        // Its nodes are the voters that are down. They have one remedy, which differs from that of a single node.
-        (&["no-quorum"], &[], &[Quorum, Nodes]),
-        (&["hung-disk"], &[], &[Nodes, Replicas]),
-        (&["stale-metadata"], &[Nodes, Quorum], &[Nodes, Replicas]),
-        (&["broker-down", "broker-unreachable"], &[Nodes], &[Nodes, Replicas, AnyBroker]),
-        (&["controller-failing"], &[Quorum, Nodes, Check], &[Check]),
-        (&["internal-topic-missing"], &[AnyBroker, Quorum], &[]),
-        (&["disk-failed"], &[], &[Replicas]),
-        (&["full-disk"], &[], &[Replicas, Space]),
-        (&["disk-full"], &[Space], &[Replicas]),
-        (&["disk-low", "compaction-failed"], &[Space], &[]),
-        (&["voter-behind"], &[Nodes, Space], &[]),
-        (&["store-wrong-url", "store-foreign", "store-taken", "store-lost"], &[Check], &[Store, Check]),
-        (&["store-failing"], &[Store, Check], &[Store, Check]),
-        (&["denied-store"], &[Store, Check], &[Store, Check]),
-        (&["tiering-stalled", "diskless-backlog", "backup-behind", "store-cleanup-failing"], &[Store], &[]),
-        (&["rebuild-stalled"], &[Store], &[Logs]),
-        (&["corrupt-log", "missing-records"], &[], &[Logs]),
-        (&["replica-stuck"], &[Replicas, Logs], &[Logs]),
-        (&["leader-unreachable"], &[Nodes], &[ReporterReplicas]),
-        (&["offline", "under-min-isr"], &[Replicas, Logs], &[Partitions, Topics]),
-        (&["under-replicated", "compaction-waits"], &[Replicas, Logs], &[]),
-        (&["coordinator-failing", "transaction-markers-failing"], &[Partitions, Quorum], &[]),
-        (&["share-state-failing"], &[Topic("__share_group_state")], &[]),
-        (&["store-catalog-unavailable"], &[Topic("__remote_log_metadata"), Quorum], &[]),
-        (&["dead-letter-copy-failing", "registry-failing"], &[Topics], &[]),
-        (&["worker-stalled", "table-writer-stalled"], &[Topics, Quorum], &[Reporters]),
-        (&["table-stalled"], &[Reporters, Topics], &[]),
-        (&["connector-failed"], &[Reporters], &[Connectors]),
-        (&["task-failed", "task-stalled", "task-degraded"], &[Reporters, Connectors], &[]),
-        (&["mirror-paused", "mirror-stalled"], &[], &[Mirrors]),
-        (&["mirror-lag", "mirror-sync", "mirror-waiting"], &[Mirrors], &[]),
-    ]
-};
-
-fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
-    let nodes = finding.nodes.iter().copied();
-    let conditions = finding.conditions.iter();
-    let subjects = finding.conditions.iter().map(|it: &Active| &it.subject);
-    match scope {
-        Scope::Quorum => vec![Part::Quorum],
-        Scope::AnyBroker => vec![Part::AnyBroker],
-        Scope::Nodes => nodes.map(Part::Node).collect(),
-        Scope::Replicas => nodes.map(Part::Replicas).collect(),
-        Scope::ReporterReplicas => conditions.filter_map(|it| it.reporting_node).map(Part::Replicas).collect(),
-        Scope::Space => nodes.map(Part::Space).collect(),
-        Scope::Store => nodes.map(Part::Store).collect(),
-        Scope::Logs => finding.partitions.iter().map(Part::Log).collect(),
-        Scope::Partitions => finding.partitions.iter().map(Part::Partition).collect(),
-        Scope::Topics => {
-            let of_partitions = finding.partitions.iter().map(|it| &*it.topic);
-            subjects.filter_map(|it| it.topic.as_deref()).chain(of_partitions).map(Part::Topic).collect()
-        }
-        Scope::Topic(name) => vec![Part::Topic(name)],
-        Scope::Reporters => conditions.map(|it| Part::Reporter(&it.reporter)).collect(),
-        Scope::Connectors => subjects.filter_map(|it| it.connector.as_deref()).map(Part::Connector).collect(),
-        Scope::Mirrors => subjects.filter_map(|it| it.mirror.as_deref()).map(Part::Mirror).collect(),
-        Scope::Check => vec![Part::Check(finding.check)],
-    }
-}
-
-/// Puts each finding of a health check into exactly one problem. Errors come first, and otherwise the order stays.
-pub fn group(findings: &[Finding]) -> Vec<Problem> {
-    let mut cause_of: Vec<usize> = (0..findings.len()).collect();
-    // For each broken part, the cause behind it.
-    let mut broken: BTreeMap<Part<'_>, usize> = BTreeMap::new();
-    for (checks, follows, breaks) in RULES {
-        for (index, finding) in findings.iter().enumerate().filter(|(_, it)| checks.contains(&it.check)) {
-            let explained = follows.iter().find_map(|scope| {
-                let causes: Option<Vec<usize>> =
-                    parts(finding, *scope).iter().map(|part| broken.get(part).copied()).collect();
-                causes?.first().copied()
-            });
-            cause_of[index] = explained.unwrap_or(index);
-
-            // A report with a cause of its own says nothing about the reports of other nodes.
-            let scopes = breaks.iter().filter(|scope| **scope != Scope::Check || explained.is_none());
-            for part in scopes.flat_map(|scope| parts(finding, *scope)) {
-                broken.entry(part).or_insert(cause_of[index]);
-            }
-        }
-    }
-
-    let mut problems: Vec<Problem> = Vec::new();
-    let mut positions: BTreeMap<usize, usize> = BTreeMap::new();
-    for (index, cause) in cause_of.into_iter().enumerate() {
-        let position = *positions.entry(cause).or_insert_with(|| {
-            problems.push(Problem { cause, effects: Vec::new(), severity: findings[cause].severity });
-            problems.len() - 1
-        });
-        let problem = &mut problems[position];
-        problem.severity = problem.severity.min(findings[index].severity);
-        problem.effects.extend((index != cause).then_some(index));
-    }
-    problems.shared_sort_by_key(|it| it.severity);
-    problems
-}
-
-impl Problem {
-    /// The effects whose remedy has a command that no remedy before it has, such as a way to continue without the
-    /// cause's repair. The others only repeat the cause's remedy.
-    pub fn effects_with_own_remedy(&self, findings: &[Finding]) -> Vec<usize> {
-        let mut known: Vec<&str> = findings[self.cause].commands().collect();
-        let mut selected = Vec::new();
-        for index in &self.effects {
-            let commands = findings[*index].commands().filter(|it| changes_something(it));
-            let new: Vec<&str> = commands.filter(|it| !known.contains(it)).collect();
-            selected.extend((!new.is_empty()).then_some(*index));
-            known.extend(new);
-        }
-        selected
-    }
-}
-
-fn changes_something(command: &str) -> bool {
-    !command.split(' ').any(|word| ["health", "describe", "list", "status", "check"].contains(&word))
-}
+pub use conditions::judgement::{Problem, group};
+use conditions::table;
 
 /// The page of the manual that handles a check: its runbook, or else its entry in the list of conditions.
 pub fn runbook(check: &str) -> Option<String> {
@@ -205,13 +11,15 @@ pub fn runbook(check: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use conditions::Listing;
+    use conditions::{Clients, Listing};
     use runtime::Random;
+    use types::NodeId;
     use vltava_client::{AdminError, ErrorCode};
 
     use super::*;
     use crate::Style;
     use crate::checks::{faults, quorum_findings};
+    use crate::finding::Finding;
     use crate::snapshot::{Liveness, Snapshot};
     use crate::voters::Voters;
 
@@ -295,11 +103,30 @@ mod tests {
     }
 
     #[test]
-    fn rules_name_known_checks_once() {
-        let checks: Vec<&str> = RULES.iter().flat_map(|(checks, ..)| checks.iter().copied()).collect();
-        for (index, check) in checks.iter().enumerate() {
-            assert!(runbook(check).is_some() && !checks[..index].contains(check), "{check}");
-        }
+    fn effect_offers_nothing_that_contradicts_its_problem() {
+        let mut findings = vec![Finding::error("no-quorum", "").nodes([2, 3]), raised("store-catalog-unavailable", 1)];
+        findings.extend([raised("leader-unreachable", 2), raised("coordinator-failing", 1)]);
+        assert_eq!(group(&findings)[0].effects.len(), 3);
+        assert_eq!(group(&findings)[0].effects_with_own_remedy(&findings), [0; 0]);
+
+        let findings = [raised("full-disk", 1), raised("store-catalog-unavailable", 1)];
+        assert_eq!(outline(&findings), ["full-disk store-catalog-unavailable"]);
+        assert_eq!(group(&findings)[0].effects_with_own_remedy(&findings), [0; 0]);
+    }
+
+    #[test]
+    fn outage_of_the_store_is_one_problem_whatever_each_broker_has_noticed() {
+        let findings = [raised("store-failing", 1), raised("denied-store", 2), raised("backup-behind", 3)];
+        assert_eq!(outline(&findings), ["store-failing denied-store backup-behind"]);
+    }
+
+    #[test]
+    fn clients_are_affected_by_a_dead_broker_only_through_its_effects() {
+        let mut snapshot = Snapshot::example(3, &[(ALL, &[1, 2], 2)]);
+        snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
+        assert_eq!(group(&examine(&snapshot))[0].clients, Clients::Unaffected);
+        snapshot.partitions.extend(Snapshot::example(3, &[(&[3], &[], 1)]).partitions);
+        assert_eq!(group(&examine(&snapshot))[0].clients, Clients::Affected);
     }
 
     #[test]

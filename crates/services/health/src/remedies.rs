@@ -1,15 +1,13 @@
 //! The remedies whose commands depend on the state of the cluster. Each is whole, and the cluster accepts it as it is
 //! now.
 
+use conditions::table::cluster::FREE_SPACE;
 use types::{NodeId, TopicPartition};
 
 use crate::snapshot::{Partition, Snapshot};
 
 /// Where the packages and the manual keep a node's configuration.
 pub const NODE_FILE: &str = "/etc/vltava/server.properties";
-/// What to do about a disk that is full or nearly full.
-pub(crate) const FREE_SPACE: &str = "enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
-     `vltava topics list --long`, which deletes their oldest records";
 /// A command names at most this many partitions.
 const MAX_NAMED_PARTITIONS: usize = 20;
 
@@ -18,15 +16,37 @@ pub fn replacement(snapshot: &Snapshot, id: NodeId) -> String {
     // The new voter of a dynamic quorum starts as an observer. Health then names the commands that make it a voter.
     let is_dynamic_voter = snapshot.voters.as_ref().is_some_and(|it| it.contains(id) && it.is_dynamic());
     let flag = if is_dynamic_voter { " --no-initial-controllers" } else { "" };
-    let command = format_command(snapshot, flag);
+    let command = format_command(snapshot, id, flag);
     format!(
         "give a new machine its configuration with node.id={id}, run `{command}` there as the node's user, and start it"
     )
 }
 
 /// With `=`, because a cluster id may start with a hyphen.
-fn format_command(snapshot: &Snapshot, flag: &str) -> String {
-    format!("vltava format --cluster-id={} --config {NODE_FILE}{flag}", snapshot.cluster_id)
+fn format_command(snapshot: &Snapshot, id: NodeId, flag: &str) -> String {
+    format!("vltava format --cluster-id={} --config {}{flag}", snapshot.cluster_id, node_file(snapshot, id))
+}
+
+/// The configuration file of a node, quoted for a shell. A node that is down cannot say, so the others' files decide:
+/// they are all equal, or they differ only in the node's id, as in a development cluster.
+pub fn node_file(snapshot: &Snapshot, id: NodeId) -> String {
+    let files = &snapshot.files;
+    let numbered = files.iter().map(|(other, file)| with_number(file, *other, id));
+    let inferred = || the_only(numbered).flatten().or_else(|| the_only(files.values().cloned()));
+    files.get(&id).cloned().or_else(inferred).map_or_else(|| NODE_FILE.to_owned(), |file| conditions::quoted(&file))
+}
+
+/// The value, if all are equal.
+fn the_only<T: PartialEq>(mut values: impl Iterator<Item = T>) -> Option<T> {
+    let first = values.next()?;
+    values.all(|it| it == first).then_some(first)
+}
+
+/// The path with `new` in place of its last number, if that is `old`.
+fn with_number(path: &str, old: NodeId, new: NodeId) -> Option<String> {
+    let end = path.rfind(|it: char| it.is_ascii_digit())? + 1;
+    let before = path[..end].trim_end_matches(|it: char| it.is_ascii_digit());
+    (path[before.len()..end] == old.to_string()).then(|| format!("{before}{new}{}", &path[end..]))
 }
 
 pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
@@ -43,11 +63,16 @@ pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
         false => "",
     };
     let disk = "if only its disk is lost, follow docs/how-to/replace-a-disk.md";
-    format!("start it{reason}; if it is lost for good, {}; {disk}", replacement(snapshot, id))
+    // The packages have a service that starts the node.
+    let start = match node_file(snapshot, id) {
+        file if file == NODE_FILE => "start it".to_owned(),
+        file => format!("start it, as with `vltava serve {file}`"),
+    };
+    format!("{start}{reason}; if it is lost for good, {}; {disk}", replacement(snapshot, id))
 }
 
-pub(crate) fn failed_disk(snapshot: &Snapshot) -> String {
-    let command = format_command(snapshot, " --ignore-formatted");
+pub(crate) fn failed_disk(snapshot: &Snapshot, id: NodeId) -> String {
+    let command = format_command(snapshot, id, " --ignore-formatted");
     format!(
         "stop the broker, repair the disk and start the broker, which then fetches its replicas again; a new disk first \
          needs `{command}` on that node, as the node's user"
@@ -132,6 +157,23 @@ mod tests {
         snapshot.voters = Some(voters);
         assert!(stopped_broker(&snapshot, 3).contains(" --no-initial-controllers`"));
         assert!(stopped_broker(&snapshot, 4).contains("`vltava cluster unregister 4`"));
+    }
+
+    #[test]
+    fn file_of_a_stopped_node_follows_from_those_of_the_others() {
+        for (files, expected) in [
+            (
+                &["/a b/node-1/server.properties", "/a b/node-2/server.properties"][..],
+                "'/a b/node-3/server.properties'",
+            ),
+            (&["/opt/kafka1/server.properties", "/opt/kafka1/server.properties"], "/opt/kafka1/server.properties"),
+            (&["/srv/server.properties"], "/srv/server.properties"),
+            (&["/one/server.properties", "/other/server.properties"], NODE_FILE),
+            (&[], NODE_FILE),
+        ] {
+            let files = (1..).zip(files.iter().map(|it| (*it).to_owned())).collect();
+            assert_eq!(node_file(&Snapshot { files, ..Snapshot::default() }, 3), expected);
+        }
     }
 
     #[test]

@@ -135,6 +135,8 @@ pub struct Snapshot {
     pub brokers: BTreeMap<NodeId, Broker>,
     /// The nodes that cannot work.
     pub unfit: Unfit,
+    /// The configuration files of the brokers that have reported theirs.
+    pub files: BTreeMap<NodeId, String>,
     /// The partitions of all topics.
     pub partitions: Vec<Partition>,
     /// The number of further partitions, whose topics the caller may not describe. Apache Kafka does not report it.
@@ -389,8 +391,15 @@ async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminErro
     let Snapshot { cluster_id, mut brokers, .. } = list_brokers(admin).await?;
     let admin = admin.within(PROBE_TIMEOUT);
     let listed: Vec<NodeId> = brokers.iter().filter(|(_, it)| it.liveness == Liveness::Alive).map(|it| *it.0).collect();
-    let (probes, unfit) = tokio::join!(admin.api_versions(), fitness::read(&admin, &listed));
+    // The listing is needed only for its file, so the filter matches no condition.
+    let no_subject = conditions::Subject { node: Some(types::NO_NODE), ..Default::default() };
+    let request = crate::conditions::request(fitness::request(DescribeActivityRequest::default()), &no_subject);
+    let (probes, reports) = tokio::join!(admin.api_versions(), admin.describe_activity(&listed, &request));
     let probes = probes?;
+    let responses = || reports.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?)));
+    let unfit = fitness::unfit(responses());
+    let files = crate::conditions::files(responses());
+
     let hangs =
         |id| unfit.get(id).into_iter().flatten().any(|it| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed);
     for (id, broker) in brokers.iter_mut().filter(|(_, it)| it.liveness == Liveness::Alive) {
@@ -402,7 +411,7 @@ async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminErro
             None => Liveness::Fenced,
         };
     }
-    Ok(Snapshot { cluster_id, brokers, unfit, ..Snapshot::default() })
+    Ok(Snapshot { cluster_id, brokers, unfit, files, ..Snapshot::default() })
 }
 
 /// Every unfenced broker counts as alive.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testkit::{TestCluster, wait_until};
 use types::NodeId;
-use vltava_client::CommittedOffset;
+use vltava_client::{CommittedOffset, Consumer, GroupProtocol};
 
 use crate::cluster::support::*;
 
@@ -84,4 +84,29 @@ async fn the_limit_keeps_the_largest_lags_and_each_label_once() {
     let page = cluster.server(1).metrics();
     assert_eq!(page.lines().filter(|line| line.starts_with("vltava_group_lag_records{")).count(), 2);
     assert_eq!(cluster.metric(1, "vltava_group_lag_omitted_series"), Some(2.0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_with_an_owner_and_without_a_commit_counts_from_its_log_start() {
+    testkit::simulate();
+    let cluster = brokers(1).start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    write(&cluster, 1, "t", &["a", "b", "c"]).await;
+    let mut members = Vec::new();
+    for (group, protocol) in [("classic", GroupProtocol::Classic), ("modern", GroupProtocol::Consumer)] {
+        let mut consumer =
+            Consumer::new(consumer_config(&cluster).group_id(group.to_owned()).group_protocol(protocol)).unwrap();
+        consumer.subscribe(["t"]).unwrap();
+        poll(&mut consumer, 3).await;
+        members.push(consumer);
+        wait_for_records(&cluster, group, "consumer", 3.0).await;
+    }
+
+    // So far, the group could also have started at the end of a quiet partition, which must not alert.
+    let excuse = series("predates_assignment", "classic", "consumer");
+    assert!(cluster.metric(1, &series("seconds", "classic", "consumer")) > Some(300.0));
+    assert_eq!(cluster.metric(1, &excuse), Some(1.0));
+    write(&cluster, 1, "t", &["d"]).await;
+    wait_for_records(&cluster, "classic", "consumer", 4.0).await;
+    assert_eq!(cluster.metric(1, &excuse), None);
 }

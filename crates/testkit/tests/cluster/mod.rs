@@ -16,6 +16,7 @@ mod logs;
 mod offsets;
 mod peer_limits;
 mod probes;
+mod problems;
 mod quorum;
 mod racks;
 mod reasons;

@@ -4,13 +4,16 @@
 use crate::Kind;
 use crate::Source::Cluster;
 
-/// A rebalance is no remedy where every broker has a replica of each partition.
-const FREE_SPACE: &str = "enlarge the disk; or lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, \
-     which deletes their oldest records";
+/// What to do about a disk that is full or nearly full. A rebalance is no remedy where every broker has a replica of
+/// each partition.
+pub const FREE_SPACE: &str = "enlarge the disk; if the topics use a bucket, end its problems or lower their local.retention.bytes, \
+     which loses nothing; otherwise lower retention.bytes or retention.ms of the largest topics in \
+     `vltava topics list --long`, which deletes their oldest records";
 
 kinds! {
     /// The controller quorum has no reachable leader, so nothing fails over.
     NO_QUORUM = Kind::error("no-quorum")
+        .affects_clients()
         // The second part is for a cluster in which no node responds. `VltavaNodeDown` is enough for a single node.
         .source(Cluster(Some(
             "$NO_QUORUM or (count by ($CLUSTER) (last_over_time($ACTIVE[1h])) unless on ($CLUSTER) $ACTIVE \
@@ -28,27 +31,37 @@ kinds! {
     /// A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only
     /// warns if it holds no replica.
     BROKER_DOWN = Kind::error("broker-down")
-        // The alert of an unfit node says more.
+        // The alert of an unfit node, or of a lost quorum, says more.
         .source(Cluster(Some(
             "$DOWN unless on ($CLUSTER, broker) ($IDS and on ($TARGET) \
-             vltava_condition{$SCOPE,name=~\"hung-disk|full-disk|stale-metadata|denied-store\"} > 0)",
+             vltava_condition{$SCOPE,name=~\"hung-disk|full-disk|stale-metadata|denied-store\"} > 0) \
+             unless on ($CLUSTER) $QUORUM_ALERT",
         )))
         .problem("broker {node}{address} of cluster {cluster} is down")
         .remedy(
             "start it; if its machine is lost for good, format a new one with node.id={node}, the same host name and the \
-             cluster id that `vltava cluster describe` shows, and start that; if VltavaNoQuorum fires too, format \
-             nothing and follow docs/how-to/repair-the-quorum.md",
+             cluster id that `vltava cluster describe` shows, and start that; if only its disk has failed, follow \
+             docs/how-to/replace-a-disk.md",
         );
+
+    /// Fewer brokers run than `cluster health --expect-brokers` names.
+    TOO_FEW_BROKERS = Kind::error("too-few-brokers")
+        .source(Cluster(None))
+        .remedy("start the brokers that `vltava cluster describe` lacks, and read in their logs why they do not register");
 
     /// The command cannot connect to an unfenced broker.
     BROKER_UNREACHABLE = Kind::error("broker-unreachable")
+        .affects_clients()
         .source(Cluster(None))
         .remedy("check that it runs, and compare its advertised.listeners with `vltava cluster describe`");
 
     /// Partitions have no leader, and cannot be read or written.
     OFFLINE = Kind::error("offline")
+        .with_stopgap()
+        .affects_clients()
         .source(Cluster(Some(
-            "max by ($CLUSTER) (kafka_controller_kafkacontroller_offlinepartitionscount{} unless on ($TARGET) $FOLLOWERS) > 0",
+            "max by ($CLUSTER) (kafka_controller_kafkacontroller_offlinepartitionscount{} \
+             unless on ($TARGET) $FOLLOWERS $UNLESS_EFFECT) > 0",
         )))
         .problem("cluster {cluster} has partitions without a leader: {count}")
         .remedy(
@@ -58,7 +71,10 @@ kinds! {
 
     /// Partitions are below `min.insync.replicas`, and reject `acks=all` writes.
     UNDER_MIN_ISR = Kind::error("under-min-isr")
-        .source(Cluster(Some("sum by ($CLUSTER) (kafka_server_replicamanager_underminisrpartitioncount{}) > 0")))
+        .affects_clients()
+        .source(Cluster(Some(
+            "sum by ($CLUSTER) (kafka_server_replicamanager_underminisrpartitioncount{} $UNLESS_EFFECT) > 0",
+        )))
         .problem("cluster {cluster} has partitions that reject acks=all writes: {count}")
         .remedy("start their brokers, and wait with `vltava cluster health --wait 300`");
 
@@ -67,7 +83,7 @@ kinds! {
         // Beside a broker that is down or starting, it fires only if a partition has more logs on the other brokers than
         // replicas in its ISR.
         .source(Cluster(Some(
-            "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{}) > 0 \
+            "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{} $UNLESS_EFFECT) > 0 \
              unless on ($CLUSTER) (($DOWN or $STARTING) unless on ($CLUSTER) (\
              count by ($CLUSTER, topic, partition) (kafka_log_log_logendoffset{} unless on ($TARGET) ($DOWN_TARGETS or $STARTING)) \
              > max by ($CLUSTER, topic, partition) (kafka_cluster_partition_insyncreplicascount{})))",
@@ -90,10 +106,14 @@ kinds! {
         .source(Cluster(None))
         .remedy(FREE_SPACE);
 
-    /// A log directory has less than 10% free. The alert fires at [`vltava.disk.warn.bytes`](node-failures.md#free-space-thresholds).
+    /// A log directory has less than 10% free, or will be full within six hours at the present rate.
     DISK_LOW = Kind::warning("disk-low")
+        .repair("A broker first [frees what it can](node-failures.md#a-disk-that-runs-short).")
+        // The last part is for an earlier build.
         .source(Cluster(Some(
-            "vltava_log_directory_marks_passed{} > 0 unless on ($TARGET) vltava_condition{$SCOPE,name=\"full-disk\"} > 0",
+            "((vltava_log_directory_available_bytes{} + vltava_log_directory_evictable_bytes{}) \
+             / vltava_log_directory_size_bytes{} < 0.1 or vltava_log_directory_full_seconds{} < 6 * 3600 \
+             or (vltava_log_directory_marks_passed{} > 0 unless vltava_log_directory_size_bytes{})) $UNLESS_EFFECT",
         )))
         .problem("log directory {directory} of node {instance} in cluster {cluster} is low on space")
         .remedy(FREE_SPACE);
@@ -128,9 +148,11 @@ kinds! {
 
     /// The principal may not describe all topics, so the check is incomplete.
     HIDDEN_PARTITIONS = Kind::warning("hidden-partitions")
+        .affects_clients_if("a hidden partition has a fault")
         .source(Cluster(None))
         .remedy("run `vltava acls add --principal {principal} --operation describe --operation describe-configs --topic '*'`");
 
     /// A broker of a later version reports a condition that this version does not know.
-    UNKNOWN = Kind::warning("log-alert").source(Cluster(None)).remedy("run `vltava cluster conditions`");
+    UNKNOWN = Kind::warning("log-alert")
+        .affects_clients_if("the condition says so").source(Cluster(None)).remedy("run `vltava cluster conditions`");
 }

@@ -13,12 +13,14 @@ const RECOVER: &str = "on {reporter}, read the copy with `vltava log dump --reco
 kinds! {
     /// A replica is [corrupt](../explanation/replicas.md#corruption) and not repaired yet.
     CORRUPT_LOG = Kind::error("corrupt-log")
+        .affects_clients_if("they read the corrupt records from this broker")
         .problem("{reporter} has corrupt logs")
         .cause("no other replica has supplied the records yet")
         .remedy("start all replicas; if this stays, run `vltava log verify {path}` and restore a backup");
 
     /// A partition came back [shorter than its high watermark was](../explanation/durability.md#lost-records). This is stored until a dismissal.
     RECORDS_LOST = Kind::error("records-lost")
+        .affects_clients()
         .never_clears_by_itself()
         .problem("committed records are lost")
         .remedy(
@@ -28,6 +30,7 @@ kinds! {
 
     /// A broker has a copy of committed records that it [truncated](../explanation/replicas.md#truncated-records), after a [failback](../how-to/fail-back.md) or an unclean election.
     TRUNCATED_COMMITTED = Kind::error("truncated-committed")
+        .affects_clients()
         .never_clears_by_itself()
         .problem("committed records were truncated, and are saved in copies")
         .cause("a leader did not have them, as after an unclean election")
@@ -35,6 +38,7 @@ kinds! {
 
     /// A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed.
     TRUNCATED_AFTER_OUTAGE = Kind::error("truncated-after-outage")
+        .affects_clients()
         .never_clears_by_itself()
         .problem("records that may have been acknowledged were truncated, and are saved in copies")
         .cause("the leader lacked them, and was elected without this log; its disk may hold an older state")
@@ -42,6 +46,7 @@ kinds! {
 
     /// A broker has a copy of batches that it truncated because they followed a torn or corrupt one.
     TRUNCATED_UNCONFIRMED = Kind::warning("truncated-unconfirmed")
+        .affects_clients_if("the partition lacks these records")
         .problem("{reporter} truncated records that may have been committed")
         .cause("they followed a torn or corrupt batch at the start, or Apache Kafka or an earlier version handled \
              the election")
@@ -49,6 +54,7 @@ kinds! {
 
     /// A broker has a copy of journal entries that [did not continue their segment](../explanation/durability.md#replay).
     JOURNAL_UNPLACED = Kind::error("journal-unplaced")
+        .affects_clients()
         .never_clears_by_itself()
         .problem("{reporter} could not replay acknowledged records from its journal")
         .cause("the partition's files were copied, removed or written by another program")
@@ -71,6 +77,7 @@ kinds! {
 
     /// A node found its [journal](../explanation/durability.md#the-journal) corrupt or missing after a power failure.
     CORRUPT_JOURNAL = Kind::error("corrupt-journal")
+        .affects_clients()
         .never_clears_by_itself()
         .problem("{reporter} may have lost acknowledged records")
         .cause("the journal was corrupt or missing after an unclean shutdown")
@@ -98,11 +105,13 @@ kinds! {
 
     /// A compacted log cannot be compacted, so it grows.
     COMPACTION_FAILED = Kind::warning("compaction-failed")
+        .repair("The broker tries again after five minutes, and then less and less often.")
         .problem("{reporter} cannot compact logs")
-        .remedy("check the log with `vltava log verify {path}`, remove the cause, and restart the broker");
+        .remedy("check the log with `vltava log verify {path}` and remove the cause; a restart of the broker tries again at once");
 
     /// A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked.
     TRANSACTION_HANGING = Kind::error("transaction-hanging")
+        .affects_clients()
         .problem("open transactions block read_committed consumers")
         .remedy(
             "if `vltava transactions find-hanging {topic}:{partition} --longer-than-ms {timeout}` lists it, run \
@@ -120,6 +129,7 @@ kinds! {
 
     /// A topic has [too many producer ids](limits.md#producers), and rejects new producers.
     PRODUCERS_REJECTED = Kind::warning("producers-rejected")
+        .affects_clients()
         .problem("{reporter} rejects new producers of {topic}")
         .cause("too many producer ids have used up the topic's part of vltava.producer.memory.bytes")
         .remedy(
@@ -130,6 +140,7 @@ kinds! {
 
     /// A partition has evicted [idle producers](limits.md#producers) within the last five minutes.
     PRODUCERS_EVICTED = Kind::warning("producers-evicted")
+        .affects_clients_if("an evicted producer retries a batch")
         .lingers_minutes(5)
         .problem("{reporter} evicts idle producers of {topic}")
         .cause("too many producer ids have reached vltava.max.producers.per.partition; a retry of an evicted producer \

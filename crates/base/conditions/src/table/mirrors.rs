@@ -2,12 +2,14 @@
 
 use crate::Kind;
 
+const READS_COPY: &str = "they read the copy";
 /// For a kind whose command depends on the cause.
 const CORRECT_OR_RUN: &str = "correct the cause, or run `vltava mirrors {verb} {mirror} {flags...}` to {effect}";
 
 kinds! {
     /// The copy of a [mirrored topic](mirrors.md#states-and-faults) would be wrong if it continued.
     MIRROR_FAILED = Kind::error("mirror-failed")
+        .affects_clients_if(READS_COPY)
         .never_clears_by_itself()
         .problem("mirror {mirror} has stopped copying topics")
         .remedy("keep the copy and make it writable with `vltava mirrors failover {mirror} --topics {pattern}`, or \
@@ -15,6 +17,7 @@ kinds! {
 
     /// A topic of the source matches a mirror, but is not being copied. A failover would lose all of it.
     MIRROR_TOPIC_NOT_COPIED = Kind::error("mirror-topic-not-copied")
+        .affects_clients_if(READS_COPY)
         .problem("mirror {mirror} does not copy topics that it selects")
         .remedy(CORRECT_OR_RUN)
         .after_seconds(3)
@@ -28,6 +31,7 @@ kinds! {
 
     /// A mirror does not fetch. It keeps trying.
     MIRROR_STALLED = Kind::warning("mirror-stalled")
+        .affects_clients_if(READS_COPY)
         .problem("mirror {mirror} cannot copy from its source")
         .remedy("correct the cause; if the source is gone, run `vltava mirrors failover {mirror} {flags...}`")
         .after_seconds(5)
@@ -35,12 +39,14 @@ kinds! {
 
     /// A mirror is paused.
     MIRROR_PAUSED = Kind::warning("mirror-paused")
+        .affects_clients_if(READS_COPY)
         .problem("mirror {mirror} is paused")
         .cause("an operator has paused it, and the source's retention continues")
         .remedy("run `vltava mirrors resume {mirror}`");
 
     /// A mirror is over a minute behind.
     MIRROR_LAG = Kind::warning("mirror-lag")
+        .affects_clients_if(READS_COPY)
         .problem("mirror {mirror} is more than a minute behind")
         .cause("it is catching up, or copies more slowly than the source grows")
         .remedy("remove its rate limit with `vltava mirrors alter {mirror} --rate 0`, and check the network and its \
@@ -50,6 +56,7 @@ kinds! {
     /// A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended
     /// retention after a failover.
     MIRROR_SYNC = Kind::warning("mirror-sync")
+        .with_stopgap()
         .problem("mirror {mirror} cannot follow its source completely")
         .remedy(CORRECT_OR_RUN)
         .after_seconds(4)
@@ -57,6 +64,8 @@ kinds! {
 
     /// A switch, or the truncation on the way back, waits for a broker or a group. The topics are read-only until then.
     MIRROR_WAITING = Kind::warning("mirror-waiting")
+        .with_stopgap()
+        .affects_clients()
         .problem("topics of mirror {mirror} cannot finish {key}")
         .remedy("correct the cause, then run `vltava mirrors {verb} {mirror} {flags...}`")
         .after_seconds(5)
@@ -64,6 +73,7 @@ kinds! {
 
     /// After a switch, the source has records that are not here.
     MIRROR_LEFT_BEHIND = Kind::warning("mirror-left-behind")
+        .affects_clients_if(READS_COPY)
         .never_clears_by_itself()
         .problem("the source of mirror {mirror} has records of {topic} that are not here")
         .remedy("stop the source's producers, recover the records, and run `vltava mirrors dismiss {mirror} --topics \
@@ -72,6 +82,7 @@ kinds! {
     /// The source has [deleted records](mirrors.md#deleted-records) before they were copied. The copy continues after
     /// them.
     MIRROR_RECORDS_SKIPPED = Kind::warning("mirror-records-skipped")
+        .affects_clients_if(READS_COPY)
         .never_clears_by_itself()
         .problem("mirror {mirror} has skipped records of {topic}")
         .remedy("check whether a consumer in this cluster needed them, then run `vltava mirrors dismiss {mirror} \

@@ -1,7 +1,7 @@
 //! All conditions, one file for each family. A name never changes, because scripts and alerts use it.
 //!
 //! An alert waits two minutes, unless its row has `never_clears_by_itself` or `lingers_minutes`. `runbooks.rs` says
-//! where it links to.
+//! where it links to, and `judgement.rs` when it is the effect of another.
 //!
 //! After a change, `UPDATE_DOCS=1 cargo test -p conditions` writes the manual's list and the alert rules.
 

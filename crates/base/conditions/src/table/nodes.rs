@@ -1,10 +1,15 @@
 //! What a node raises about itself.
 
+use super::cluster::FREE_SPACE;
+use super::store::USES_BUCKET;
 use crate::Kind;
+
+const LEADS: &str = "no other replica can lead its partitions";
 
 kinds! {
     /// A read, a write or an fsync does not return, so the node [is unfit](../explanation/failover.md#unfit-nodes).
     HUNG_DISK = Kind::error("hung-disk")
+        .affects_clients_if(LEADS)
         .problem("a disk of node {node} hangs")
         .remedy(
             "check the volume and the kernel log, and replace a broken disk; the node returns by itself when the disk \
@@ -14,21 +19,24 @@ kinds! {
     /// A disk is full, so the broker rejects writes to it and
     /// [hands its partitions to other replicas](../explanation/failover.md#unfit-nodes) where it can.
     FULL_DISK = Kind::error("full-disk")
+        .affects_clients_if(LEADS)
         .problem("a disk of broker {node} is full and rejects writes")
-        .remedy(
-            "free disk space, enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
-             `vltava topics list --long`, which deletes their oldest records",
-        );
+        .remedy(FREE_SPACE);
 
     /// A broker does not apply committed metadata, so it [is unfit](../explanation/failover.md#unfit-nodes).
     STALE_METADATA = Kind::error("stale-metadata")
+        .affects_clients_if(LEADS)
         .problem("broker {node} has stale metadata")
         .remedy("check the node's log, its metadata disk and its progress in `vltava quorum describe`, or restart it");
 
     /// A broker's writes to the object store fail or hang, so it [is unfit](../explanation/failover.md#unfit-nodes).
     DENIED_STORE = Kind::error("denied-store")
+        .affects_clients_if(USES_BUCKET)
         .problem("broker {node} cannot write to the object store")
-        .remedy("correct the node's credentials or its network; `vltava store check {file}` on the node tests them");
+        .remedy(
+            "restore the store's service, or correct the node's credentials or its network; `vltava store check {file}` \
+             on the node tests them",
+        );
 
     /// A broker's heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced.
     CONTROLLER_FAILING = Kind::error("controller-failing")
@@ -47,6 +55,8 @@ kinds! {
 
     /// Clients wait for a coordinator whose topic cannot be created, because it needs more brokers than the cluster has.
     INTERNAL_TOPIC_MISSING = Kind::error("internal-topic-missing")
+        .with_stopgap()
+        .affects_clients()
         .problem("{key} cannot be created, so its coordinators do not run")
         .remedy("start the missing brokers, or create it with fewer replicas: `vltava topics create {key} {flags...}`")
         .after_seconds(5);
@@ -54,38 +64,44 @@ kinds! {
     /// A node has used 7/8 of a [limit](limits.md#limits-that-reject) on its state, or has rejected work at a limit
     /// within the last minute.
     LIMIT_REACHED = Kind::warning("limit-reached")
+        .affects_clients_if("the limit is reached")
         .problem("{reporter} is at or near {key}")
         .remedy("delete what is not needed, make the clients use less, or raise the limit on every node, because \
              clients, leaders and coordinators move; restart them one at a time, this one with `vltava serve {file} {flags...}`");
 
     /// A broker has rejected a producer's batch at a [limit](limits.md#limits-that-reject) of its topic within the last minute.
     BATCH_TOO_LARGE = Kind::warning("batch-too-large")
+        .affects_clients()
         .problem("{reporter} rejects batches of {topic} at {key}")
         .remedy("make the producer send smaller ones, or run `vltava configs alter --topic {topic} {flags...}`");
 
     /// A node has rejected work at a [limit](limits.md#limits-that-reject) without a key within the last minute.
     FIXED_LIMIT_REACHED = Kind::warning("fixed-limit-reached")
+        .affects_clients()
         .problem("{reporter} rejects work at the fixed limit {key}")
         .remedy("make the clients send less at once; `vltava cluster conditions --name fixed-limit-reached` counts the rejections");
 
     /// A node has closed new connections at a [connection limit](limits.md#connections) within the last 10 s.
     CONNECTIONS_REJECTED = Kind::warning("connections-rejected")
+        .affects_clients()
         .problem("{reporter} rejects connections at {key}")
         .remedy("stop clients that leak connections, or run `vltava configs alter --broker {node} --set {key}={limit}`");
 
     /// A node uses 3/4 of its [open file limit](limits.md#open-files), so producers to further partitions wait, or
     /// has closed new connections for that limit within the last minute.
     OPEN_FILES_LOW = Kind::warning("open-files-low")
+        .affects_clients_if("no descriptor is left")
         .problem("{reporter} is running out of file descriptors")
         .remedy("restart the node with a higher limit (ulimit -n), as with `prlimit --nofile={limit} vltava serve {file}`")
         .after_seconds(5);
 
-    /// The certificate of a listener has expired, or expires soon.
+    /// A listener's certificate, or a CA that has signed it, has expired or expires within 30 days.
     CERTIFICATE_EXPIRING = Kind::warning("certificate-expiring")
-        .problem("the certificate of listener {key} on {reporter} is at its end")
+        .affects_clients_if("it has expired")
+        .problem("{certificate} {end}")
         .remedy(
-            "replace its file, which the node loads within 10 s, and check with \
-             `vltava cluster conditions --name certificate-expiring`",
+            "replace the certificate's file, after the CA if that expires; the node loads both within 10 s, which \
+             `vltava cluster conditions --name certificate-expiring` shows",
         )
         .private_cause();
 
@@ -96,6 +112,7 @@ kinds! {
 
     /// A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones.
     TOKEN_KEYS_FAILING = Kind::warning("token-keys-failing")
+        .affects_clients_if("their tokens need newer keys")
         .problem("{reporter} cannot load the token signing keys of listener {key}")
         .remedy("make the JWKS endpoint return its keys; the log has its URL, and so does `vltava configs describe --broker {node} --all` unless it is a Strimzi option")
         .private_cause()

@@ -5,16 +5,19 @@ use crate::Kind;
 kinds! {
     /// A share group's [dead letter topic](../how-to/queues.md#when-dead-letters-cannot-be-written) does not exist. Its letters wait.
     DEAD_LETTER_TOPIC_MISSING = Kind::error("dead-letter-topic-missing")
+        .affects_clients()
         .problem("dead letters of group {group} cannot be written to {target}")
         .remedy("run `vltava topics create {target} --config errors.deadletterqueue.group.enable=true`");
 
     /// A setting of a dead letter topic rejects even a letter without a copy. The letters wait.
     DEAD_LETTERS_REJECTED = Kind::error("dead-letters-rejected")
+        .affects_clients()
         .problem("{target} rejects the dead letters of group {group}")
         .remedy("run `vltava configs alter --topic {target} --set {setting}`");
 
     /// A share group has dead letters to write, but names no topic that can take them. The letters wait.
     DEAD_LETTER_TOPIC_UNUSABLE = Kind::error("dead-letter-topic-unusable")
+        .affects_clients()
         .problem("group {group} has dead letters but no usable topic for them")
         .remedy(
             "name another topic with `vltava configs alter --group {group} --set errors.deadletterqueue.topic.name={other}`, \
@@ -24,6 +27,8 @@ kinds! {
 
     /// A record cannot be read for its dead letter. The letters from that record on wait.
     DEAD_LETTER_COPY_FAILING = Kind::error("dead-letter-copy-failing")
+        .with_stopgap()
+        .affects_clients()
         .problem("records of {topic} cannot be read for the dead letters of group {group}")
         .remedy(
             "repair the log or the object store, or write the letters without copies: \
@@ -33,6 +38,7 @@ kinds! {
 
     /// Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait.
     DEAD_LETTERS_FAILING = Kind::error("dead-letters-failing")
+        .affects_clients()
         .problem("dead letters of group {group} cannot be written to {target}")
         .remedy(
             "start the replicas that `vltava topics describe {target}` lacks, and with ACLs give the brokers Write; after \
@@ -59,6 +65,7 @@ kinds! {
 
     /// Retention or DeleteRecords has [removed records](../how-to/queues.md#deleted-records) before a share group had finished them.
     SHARE_RECORDS_DELETED = Kind::error("share-records-deleted")
+        .affects_clients()
         .never_clears_by_itself()
         .problem("records of {topic} were deleted before group {group} had processed them")
         .remedy(
@@ -69,11 +76,13 @@ kinds! {
 
     /// A share partition's window is full, and has not moved for longer than a lock lasts.
     SHARE_WINDOW_BLOCKED = Kind::warning("share-window-blocked")
+        .affects_clients()
         .problem("group {group} gets no new records of {topic}")
         .remedy("finish or stop the worker that holds the first record, or run `vltava configs alter --group {group} --set {setting}`");
 
     /// The state of a share partition cannot be created, read or written, so it is not assigned or delivers nothing.
     SHARE_STATE_FAILING = Kind::error("share-state-failing")
+        .affects_clients()
         .problem("the share state of group {group} is not available")
         .remedy(
             "start the replicas that `vltava topics describe __share_group_state` lacks; after POLICY_VIOLATION, raise \
@@ -88,6 +97,7 @@ kinds! {
 
     /// A group's assignment does not fit into memory or into one batch. Its members keep the partitions that they have.
     GROUP_UNASSIGNED = Kind::error("group-unassigned")
+        .affects_clients()
         .problem("partitions of group {group} cannot be assigned")
         .cause("the assignment exceeds vltava.group.memory.bytes, or max.message.bytes of __consumer_offsets")
         .remedy(
@@ -99,11 +109,14 @@ kinds! {
     /// Within the last minute, the records of a group, a share partition or a transaction [did not fit](limits.md#internal-topics)
     /// into one batch of their internal topic. Its requests fail.
     STATE_TOO_LARGE = Kind::error("state-too-large")
+        .affects_clients()
         .problem("coordinators reject records that exceed {key} of {topic}")
         .remedy("run `vltava configs alter --topic {topic} {flags...}`");
 
     /// A group, transaction or share coordinator cannot load or write its partition, so it rejects requests.
     COORDINATOR_FAILING = Kind::error("coordinator-failing")
+        .with_stopgap()
+        .affects_clients()
         .problem("coordinators of {topic} on {reporter} reject requests")
         .remedy(
             "start the replicas that `vltava topics describe {topic}` lacks, and repair a corrupt log or a full disk; to \
@@ -112,6 +125,8 @@ kinds! {
 
     /// Transactions cannot end, because their markers cannot be written to a partition. Their producers wait.
     TRANSACTION_MARKERS_FAILING = Kind::error("transaction-markers-failing")
+        .with_stopgap()
+        .affects_clients()
         .problem("transactions wait for their markers in {topic}")
         .remedy(
             "start the replicas that `vltava topics describe {topic}` lacks; to write with fewer replicas, run \

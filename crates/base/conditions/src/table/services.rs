@@ -3,9 +3,13 @@
 use crate::Kind;
 use crate::Source::Service;
 
+const USES_CONNECTOR: &str = "they need what a connector copies";
+const USES_SERVICE: &str = "they use this service";
+
 kinds! {
     /// A connector cannot divide its work into tasks, or cannot store their configurations.
     CONNECTOR_FAILED = Kind::error("connector-failed")
+        .affects_clients_if(USES_CONNECTOR)
         .source(Service)
         .problem("connector {connector} has failed")
         .remedy(
@@ -17,6 +21,7 @@ kinds! {
     /// A connector's task has failed. The condition lasts through [automatic restarts](connect-tasks.md#failures-and-restarts)
     /// until the task works again.
     TASK_FAILED = Kind::error("task-failed")
+        .affects_clients_if(USES_CONNECTOR)
         .source(Service)
         .problem("tasks of connector {connector} have failed")
         .remedy(
@@ -27,6 +32,7 @@ kinds! {
 
     /// A task is `RUNNING`, but [keeps retrying or waiting](connect-tasks.md#conditions) for Kafka or for the other system.
     TASK_STALLED = Kind::error("task-stalled")
+        .affects_clients_if(USES_CONNECTOR)
         .source(Service)
         .problem("tasks of connector {connector} make no progress")
         .remedy(
@@ -44,6 +50,7 @@ kinds! {
     /// [stored](connect-tasks.md#copies-that-differ) until a snapshot of the table or a dismissal.
     /// The subcommand `tables empty` empties an Iceberg table.
     COPY_DIFFERS = Kind::warning("copy-differs")
+        .affects_clients_if(USES_CONNECTOR)
         .never_clears_by_itself()
         .source(Service)
         .problem("copies of {table} from connector {connector} differ from it")
@@ -55,6 +62,7 @@ kinds! {
     /// A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is
     /// [stored](connect-tasks.md#copies-that-differ) until a dismissal.
     COPY_UNVERIFIED = Kind::warning("copy-unverified")
+        .affects_clients_if(USES_CONNECTOR)
         .never_clears_by_itself()
         .source(Service)
         .problem("the copy of connector {connector} may differ from its source")
@@ -62,6 +70,7 @@ kinds! {
 
     /// A Connect worker cannot reach the cluster, use an internal topic, or join its group.
     WORKER_STALLED = Kind::error("worker-stalled")
+        .affects_clients_if(USES_CONNECTOR)
         .source(Service)
         .problem("{reporter} cannot use its cluster")
         .remedy(
@@ -81,6 +90,7 @@ kinds! {
 
     /// A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded.
     REGISTRY_FAILING = Kind::error("registry-failing")
+        .affects_clients_if(USES_SERVICE)
         .source(Service)
         .problem("{reporter} cannot {key} its topic")
         .remedy(
@@ -90,12 +100,14 @@ kinds! {
 
     /// A REST proxy cannot deliver records, or cannot join the group in which proxies find each other.
     PROXY_FAILING = Kind::error("proxy-failing")
+        .affects_clients_if(USES_SERVICE)
         .source(Service)
         .problem("{reporter} cannot {key}")
         .remedy("correct the proxy's address, credentials or ACLs, or what `vltava cluster health` finds");
 
     /// A REST proxy has just rejected requests with status 429.
     PROXY_AT_LIMIT = Kind::warning("proxy-at-limit")
+        .affects_clients_if(USES_SERVICE)
         .source(Service)
         .problem("{reporter} has reached its limit {key}")
         .remedy("raise {key} or add a proxy; `vltava groups list` shows the consumers and queues");
@@ -114,7 +126,8 @@ kinds! {
 
     /// A service is configured in a node, but could not start or has ended.
     SERVICE_STOPPED = Kind::error("service-stopped")
-        .never_clears_by_itself()
+        .repair("The node keeps trying to start a service that could not start.")
+        .affects_clients_if(USES_SERVICE)
         .problem("node {node} runs without its {key} service")
         .remedy("remove the cause, stop the node, test its configuration with `vltava serve {file} --check`, and start it")
         .private_cause();

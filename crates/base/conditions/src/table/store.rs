@@ -3,22 +3,25 @@
 use crate::Kind;
 use crate::Source::Cluster;
 
+pub(super) const USES_BUCKET: &str = "they read records that only the bucket has, or wait for uploads";
 const CHECK: &str =
     "remove the cause, and the broker continues by itself; `vltava store check {file}` on that node tests the store";
 
 kinds! {
-    /// A broker cannot use the [object store](../explanation/object-storage.md#failures). A second condition often names the remedy.
+    /// A broker cannot use the [object store](../explanation/object-storage.md#failures).
     STORE_FAILING = Kind::error("store-failing")
+        .affects_clients_if(USES_BUCKET)
         .problem("{reporter} cannot use the object store")
         .remedy(
-            "follow the broker's other store conditions, if any, before the disks fill; `vltava store check {file}` on \
-             that node tests the store",
+            "restore the store's service, or correct the node's credentials or its network, before the disks fill; \
+             `vltava store check {file}` on that node tests the store",
         )
         .private_cause()
         .after_seconds(3);
 
     /// A broker's `vltava.store.url` is not the one that [the cluster remembers](../explanation/object-storage.md#the-owner-of-a-store).
     STORE_WRONG_URL = Kind::error("store-wrong-url")
+        .affects_clients_if(USES_BUCKET)
         .never_clears_by_itself()
         .problem("{reporter} is not configured with the cluster's object store, so it does not use any")
         .remedy(
@@ -29,6 +32,7 @@ kinds! {
 
     /// The store belongs to an unrelated cluster, or to an earlier one with the same id.
     STORE_FOREIGN = Kind::error("store-foreign")
+        .affects_clients_if(USES_BUCKET)
         .never_clears_by_itself()
         .problem("the object store of {reporter} belongs to another cluster")
         .remedy(
@@ -40,6 +44,7 @@ kinds! {
 
     /// A restore has [taken the store](../explanation/object-storage.md#the-owner-of-a-store) from this cluster.
     STORE_TAKEN = Kind::error("store-taken")
+        .affects_clients_if(USES_BUCKET)
         .never_clears_by_itself()
         .problem("{reporter} has lost the object store to another owner")
         .remedy(
@@ -50,6 +55,7 @@ kinds! {
 
     /// The store [is empty](restore.md#after-the-loss-of-the-bucket), although the cluster has used it.
     STORE_LOST = Kind::error("store-lost")
+        .affects_clients_if(USES_BUCKET)
         .problem("the object store of {reporter} lacks the cluster's objects")
         .remedy(
             "correct the endpoint, mount the directory or put the objects back; if they are lost, continue with what the \
@@ -60,6 +66,7 @@ kinds! {
 
     /// Records are only in the store, and their object is missing or corrupt.
     STORE_OBJECT_MISSING = Kind::error("store-object-missing")
+        .affects_clients_if(USES_BUCKET)
         .problem("{reporter} cannot read remote records")
         .remedy(
             "put a copy of the object back, or delete all records up to its end with \
@@ -69,6 +76,7 @@ kinds! {
 
     /// A restore or a rebuild has [lost records](restore.md#missing-or-corrupt-objects). The WAL objects after them are kept.
     STORE_RECORDS_LOST = Kind::warning("store-records-lost")
+        .affects_clients()
         .never_clears_by_itself()
         .problem("partitions were rebuilt from an incomplete bucket")
         .cause("objects were missing or corrupt, and the later WAL objects stay in the bucket")
@@ -87,6 +95,7 @@ kinds! {
 
     /// A broker cannot create, read or write `__remote_log_metadata`.
     STORE_CATALOG_UNAVAILABLE = Kind::error("store-catalog-unavailable")
+        .affects_clients_if(USES_BUCKET)
         .problem("{reporter} cannot use the list of remote segments")
         .remedy(
             "start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; only while \
@@ -104,6 +113,8 @@ kinds! {
 
     /// Records of a diskless topic in mode `never` have waited over 5 s for their upload, and `acks=all` waits with them.
     DISKLESS_BACKLOG = Kind::error("diskless-backlog")
+        .with_stopgap()
+        .affects_clients()
         .problem("writes to {topic} wait for the uploads of {reporter}")
         .remedy(
             "remove the cause, or acknowledge records before their upload: \
@@ -120,6 +131,7 @@ kinds! {
 
     /// An elected replica cannot recover its records from the bucket, so its partition is unavailable.
     REBUILD_STALLED = Kind::error("rebuild-stalled")
+        .affects_clients()
         .problem("{reporter} cannot rebuild partitions from the bucket")
         .remedy(CHECK)
         .private_cause()
@@ -134,6 +146,7 @@ kinds! {
 
     /// The brokers have different values of `vltava.store.url`.
     STORE_MISMATCH = Kind::error("store-mismatch")
+        .affects_clients_if(USES_BUCKET)
         .source(Cluster(None))
         .remedy("set the same URL on all nodes, and test each with `vltava store check {file}`");
 }

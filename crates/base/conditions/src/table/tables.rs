@@ -3,9 +3,12 @@
 use crate::Kind;
 use crate::Source::Service;
 
+const QUERIES_TABLE: &str = "they query the table";
+
 kinds! {
     /// A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written.
     TABLE_STOPPED = Kind::error("table-stopped")
+        .affects_clients_if(QUERIES_TABLE)
         .never_clears_by_itself()
         .source(Service)
         .problem("the table of topic {topic} has stopped")
@@ -16,6 +19,7 @@ kinds! {
 
     /// A table's writer keeps retrying the catalog, the store, the Schema Registry or the topic.
     TABLE_STALLED = Kind::error("table-stalled")
+        .affects_clients_if(QUERIES_TABLE)
         .source(Service)
         .problem("the table of topic {topic} makes no progress")
         .remedy("remove the cause, and the table continues; `vltava tables describe {topic} --url {url}` shows its lag")
@@ -23,6 +27,7 @@ kinds! {
 
     /// A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.
     TABLE_DIFFERS = Kind::warning("table-differs")
+        .affects_clients_if(QUERIES_TABLE)
         .never_clears_by_itself()
         .source(Service)
         .problem("the table of topic {topic} may differ from the topic")
@@ -33,6 +38,7 @@ kinds! {
 
     /// The values of one field keep failing to fit their column.
     TABLE_COLUMN_ERRORS = Kind::warning("table-column-errors")
+        .affects_clients_if(QUERIES_TABLE)
         .source(Service)
         .problem("rows of the table of topic {topic} keep having errors in the column {key}")
         .remedy(
@@ -42,6 +48,7 @@ kinds! {
 
     /// Records keep having errors that concern no single column, as when they cannot be decoded or have no key.
     TABLE_RECORD_ERRORS = Kind::warning("table-record-errors")
+        .affects_clients_if(QUERIES_TABLE)
         .source(Service)
         .problem("records of topic {topic} keep having errors in its table")
         .remedy(
@@ -51,6 +58,7 @@ kinds! {
 
     /// A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map.
     TABLE_FULL = Kind::warning("table-full")
+        .affects_clients_if(QUERIES_TABLE)
         .source(Service)
         .problem("the table of topic {topic} can get no further columns, and {key} has most of them")
         .remedy(
@@ -66,6 +74,7 @@ kinds! {
 
     /// A process that writes tables cannot list the topics or join its group.
     TABLE_WRITER_STALLED = Kind::error("table-writer-stalled")
+        .affects_clients_if(QUERIES_TABLE)
         .source(Service)
         .problem("{reporter} cannot {key}")
         .remedy("correct its address, credentials or ACLs, or what `vltava cluster health` finds; it keeps retrying")

@@ -135,10 +135,14 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     assert_eq!((&problem["finding"], &problem["effects"]), (&json!(1), &json!([0, 2])));
     let check = async || operator.text("health", 3).await;
     let text = wait_until("only voter 3 is behind", check, |it| it.contains("voter 3 is not caught up")).await;
-    assert!(text.starts_with("error: broker 3 is down\n") && text.matches("error: ").count() == 1, "{text}");
+    assert!(text.starts_with("error: broker 3 is down\n  clients  not affected\n"), "{text}");
+    assert!(text.matches("error: ").count() == 1, "{text}");
     assert!(text.contains("  runbook  docs/how-to/replace-a-machine.md\n  effect   voter 3 is not"), "{text}");
     assert!(text.contains("`vltava format --cluster-id=") && !text.contains("drain"), "{text}");
     operator.json("health --ignore voter-behind,broker-down", 3).await;
+    let counted =
+        operator.json("health --ignore voter-behind,broker-down,under-replicated --expect-brokers 3", 3).await;
+    assert!(errors(&counted).contains(&"too-few-brokers"), "{counted}");
     let ignored = operator.json("health --ignore voter-behind,broker-down,under-replicated", 0).await;
     assert_eq!(errors(&ignored), errors(&health));
     operator.text("safe-to-stop 1 --ignore quorum-majority,under-min-isr", 2).await;

@@ -176,6 +176,10 @@ async fn expiring_certificate_is_cleared_by_a_new_file() {
     node.start().await;
     let operator = Operator::of(node.address());
     let condition = operator.wait_for("certificate-expiring").await;
+    assert!(
+        condition["problem"].as_str().unwrap().starts_with("a certificate of broker 1 expires on 20"),
+        "{condition}"
+    );
     assert!(condition["cause"].as_str().unwrap().contains(&file), "{condition}");
     write(authority.issue_until("localhost", now + 365 * 86_400));
     operator.wait_until_check_passes(&condition).await;

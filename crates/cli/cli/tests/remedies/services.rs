@@ -199,7 +199,7 @@ async fn registry_that_cannot_read_or_write_its_topic_says_so() {
 async fn node_names_a_configured_service_that_cannot_start() {
     let taken = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
     let listener = taken.local_addr().unwrap().to_string();
-    let mut node = start_node(&[("vltava.registry.listener", &listener)]).await;
+    let mut node = start_node(&[("vltava.registry.listener", &listener), ("vltava.auto.repair.enable", "false")]).await;
     let operator = Operator::of(node.address());
     let condition = operator.wait_for("service-stopped").await;
     assert!(condition["cause"].as_str().unwrap().contains(&listener), "{condition}");
@@ -210,6 +210,21 @@ async fn node_names_a_configured_service_that_cannot_start() {
     let list = format!("vltava schemas list --registry http://{listener}");
     wait_until("the registry runs", async || operator.try_run(&list), |it| it.status.success()).await;
     operator.wait_until_cleared("service-stopped").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn service_starts_by_itself_when_its_port_is_free() {
+    let taken = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
+    let listener = taken.local_addr().unwrap().to_string();
+    let mut node = start_node(&[("vltava.registry.listener", &listener)]).await;
+    let operator = Operator::of(node.address());
+    operator.wait_for("service-stopped").await;
+    drop(taken);
+
+    operator.wait_until_cleared("service-stopped").await;
+    let list = format!("vltava schemas list --registry http://{listener}");
+    wait_until("the registry runs", async || operator.try_run(&list), |it| it.status.success()).await;
+    node.stop();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -25,7 +25,7 @@ async fn a_terminal_gets_offsets_sizes_and_lag_and_a_pipe_only_on_request() {
     assert_eq!(user.run("topics list").succeeded().out, "__consumer_offsets\norders\n");
     assert_eq!(shown(&user, "topics list --short"), ["__consumer_offsets", "orders"]);
     assert_eq!(shown(&user, "topics describe orders")[3], "1 1 1 1 - - 0 0 0 B");
-    assert_eq!(shown(&user, "groups ls")[1], "billing Classic Empty 0 3");
+    assert!(shown(&user, "groups ls")[1].starts_with("billing Classic Empty 0 3 "));
     assert!(!user.run("groups list").succeeded().out.contains("LAG"));
 
     let json = |line: &str| serde_json::from_str::<Value>(&user.run(line).succeeded().out).unwrap();

@@ -64,6 +64,13 @@ async fn a_lag_that_lacks_a_partition_is_marked() {
     let described = user.run("groups describe slow");
     let out = &described.succeeded().out;
     assert!(out.contains("lag at least 2)") && out.contains("clicks-1; up to 2 more records"), "{out}");
+
+    // Deleted records are no lag, but the field `lag` stays what Kafka's tools print.
+    user.run("topics delete-records clicks:0=1").succeeded();
+    let described: serde_json::Value =
+        serde_json::from_str(&user.run("groups describe slow --json").succeeded().out).unwrap();
+    let offset = &described["groups"][0]["offsets"][0];
+    assert!(offset["lag"] == 2 && offset["lag_records"] == 1 && offset["lag_seconds"].is_i64(), "{offset}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

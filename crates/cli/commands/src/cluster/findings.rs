@@ -66,7 +66,10 @@ pub(super) fn has_error(findings: &[Finding]) -> bool {
 /// Adds the findings to the text and to the document, errors first.
 pub(super) fn add(report: &mut Report, findings: &[Finding]) {
     let sorted = errors_first(findings);
-    sorted.iter().for_each(|it| describe(report, it, it.severity));
+    for finding in &sorted {
+        report.line(format!("{}: {}", finding.severity.name(), finding.problem));
+        describe(report, finding);
+    }
     report.set("findings", sorted.iter().map(document).collect::<Vec<_>>());
 }
 
@@ -77,7 +80,9 @@ fn add_by_cause(report: &mut Report, findings: &[Finding]) {
     for problem in problems::group(&sorted) {
         let cause = &sorted[problem.cause];
         let runbook = runbook(cause.check);
-        describe(report, cause, problem.severity);
+        report.line(format!("{}: {}", problem.severity.name(), cause.problem));
+        report.line(format!("  clients  {}", problem.clients.describe()));
+        describe(report, cause);
         if let Some(page) = &runbook {
             report.line(format!("  runbook  {page}"));
         }
@@ -93,7 +98,8 @@ fn add_by_cause(report: &mut Report, findings: &[Finding]) {
         }
         documents.push(json!({
             "severity": problem.severity.name(), "check": cause.check, "problem": cause.problem, "runbook": runbook,
-            "finding": problem.cause, "effects": problem.effects,
+            "finding": problem.cause, "effects": problem.effects, "effects_with_remedy": with_remedy,
+            "clients": problem.clients.name(),
         }));
     }
     report.set("findings", sorted.iter().map(document).collect::<Vec<_>>());
@@ -106,8 +112,7 @@ fn errors_first(findings: &[Finding]) -> Vec<Finding> {
     sorted
 }
 
-fn describe(report: &mut Report, finding: &Finding, severity: Severity) {
-    report.line(format!("{}: {}", severity.name(), finding.problem));
+fn describe(report: &mut Report, finding: &Finding) {
     if let Some(partitions) = affected(finding) {
         report.line(format!("  affects  {partitions}"));
     }

@@ -20,6 +20,8 @@ const UNEVEN_PERCENT: usize = 10;
 Examples:
   vltava cluster health
   vltava cluster health --wait 300       after a restart: waits until all replicas are in sync
+  vltava cluster health --wait 300 --expect-brokers 3
+                                         for a new cluster: also waits until three brokers run
   vltava cluster health --strict --json")]
 pub(super) struct Health {
     #[command(flatten)]
@@ -27,6 +29,9 @@ pub(super) struct Health {
     /// Report the findings of these checks, but do not fail on them. For example: disk-low,uneven.
     #[arg(long, value_name = "CHECK", value_delimiter = ',')]
     ignore: Vec<String>,
+    /// Fail unless at least this many brokers run. The cluster knows no broker that has never registered.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
+    expect_brokers: usize,
 }
 
 impl Health {
@@ -38,12 +43,14 @@ impl Health {
         }
         self.flags.ignore = self.ignore;
         self.flags.groups_by_cause = true;
-        self.flags.run(Verdict { field: "healthy", passed, failed }, async || examine(admin).await).await
+        let check = async || examine(admin, self.expect_brokers).await;
+        self.flags.run(Verdict { field: "healthy", passed, failed }, check).await
     }
 }
 
-async fn examine(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>, Failure> {
     let (mut findings, snapshot) = health::checks::examine(admin, STYLE).await.map_err(failure)?;
+    findings.extend(health::checks::too_few_brokers(&snapshot, expected_brokers));
     findings.extend(uneven(&snapshot));
     offer_drains(&mut findings, &snapshot);
     Ok(findings)

@@ -1,18 +1,14 @@
 //! `vltava groups describe [GROUP…]`: offsets and lag, or members.
 
-use std::collections::BTreeSet;
-use std::fmt;
-
 use clap::Args;
 use conditions::Subject;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted, dash};
 use types::TopicPartition;
-use vltava_client::{
-    Admin, AdminError, CommittedOffset, Each, GroupDescription, GroupKind, IsolationLevel, OffsetSpec,
-};
+use vltava_client::{Admin, AdminError, Each, GroupDescription, GroupKind};
 
+use super::lag::{Position, Total, positions};
 use super::named_or_all;
 
 /// Describe groups: committed offsets, lag and members.
@@ -96,110 +92,8 @@ impl Describe {
     }
 }
 
-/// The progress of a group in one partition.
-struct Position {
-    /// For a share group, the start offset.
-    committed: Option<CommittedOffset>,
-    end: Option<i64>,
-    lag: Option<i64>,
-    /// The index of the member that owns the partition. Share groups have no owners.
-    member: Option<usize>,
-}
-
-/// A group's lag in all partitions of its topics.
-#[derive(Default)]
-struct Total {
-    lag: i64,
-    /// The partitions whose lag is unknown, so that the sum may be too low.
-    unknown: Vec<TopicPartition>,
-    /// The offsets in those of them without a committed offset.
-    uncommitted: i64,
-}
-
-impl Total {
-    async fn of(admin: &Admin, positions: &Each<TopicPartition, Position>) -> Total {
-        let known = |key: &TopicPartition| positions.get(key)?.as_ref().ok()?.lag;
-        let lag = positions.keys().filter_map(known).fold(0, |sum: i64, lag| sum.saturating_add(lag.max(0)));
-        // A member may have left before its first commit in a partition, or the partition may be new.
-        let topics: BTreeSet<String> = positions.keys().map(|key| key.topic.to_string()).collect();
-        let mut others: BTreeSet<TopicPartition> = positions.keys().cloned().collect();
-        for topic in admin.describe_topics(topics).await.into_values().flatten() {
-            others.extend(topic.partitions.iter().map(|it| TopicPartition::new(topic.name.as_str(), it.partition)));
-        }
-        others.retain(|key| known(key).is_none());
-        let is_uncommitted = |key: &&TopicPartition| {
-            positions.get(key).is_none_or(|position| position.as_ref().is_ok_and(|it| it.committed.is_none()))
-        };
-        let uncommitted: Vec<&TopicPartition> = others.iter().filter(is_uncommitted).collect();
-        let list = |spec: OffsetSpec| {
-            let specs: Vec<_> = uncommitted.iter().map(|key| ((*key).clone(), spec)).collect();
-            admin.list_offsets(specs, IsolationLevel::ReadUncommitted)
-        };
-        let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
-        let mut total = Total { lag, ..Total::default() };
-        for key in others {
-            let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&key)?.as_ref().ok()?.offset);
-            let offsets = start.zip(end).map(|(start, end)| end - start);
-            total.uncommitted = total.uncommitted.saturating_add(offsets.unwrap_or(0));
-            total.unknown.extend((offsets != Some(0)).then_some(key));
-        }
-        total
-    }
-
-    fn note(&self) -> Option<String> {
-        self.unknown.first()?;
-        let note = format!("the lag is partial: it is not known for {}", health::finding::some_of(&self.unknown));
-        Some(match self.uncommitted {
-            0 => note,
-            offsets => format!("{note}; up to {offsets} more records are in partitions without a committed offset"),
-        })
-    }
-}
-
-impl fmt::Display for Total {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}{}", if self.unknown.is_empty() { "" } else { "at least " }, self.lag)
-    }
-}
-
-/// A group's lag and whether it is partial. It is `None` if the group has no offsets or they cannot be read.
-pub(super) async fn total_lag(admin: &Admin, group: &GroupDescription) -> Result<Option<(i64, bool)>, AdminError> {
-    let positions = positions(admin, group).await?;
-    if positions.is_empty() {
-        return Ok(None);
-    }
-    let total = Total::of(admin, &positions).await;
-    Ok(Some((total.lag, !total.unknown.is_empty())))
-}
-
-async fn positions(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {
-    let mut positions = Each::new();
-    if group.kind != GroupKind::Share {
-        for (key, lag) in admin.group_lag(group).await? {
-            let position =
-                lag.map(|it| Position { lag: it.lag(), committed: it.committed, end: it.end, member: it.member });
-            positions.insert(key, position);
-        }
-        return Ok(positions);
-    }
-    let offsets = admin.list_share_group_offsets(&group.group_id).await?;
-    let latest = offsets.keys().map(|key| (key.clone(), OffsetSpec::Latest));
-    let ends = admin.list_offsets(latest, IsolationLevel::ReadUncommitted).await;
-    for (key, offset) in offsets {
-        let end = ends.get(&key).and_then(|listed| listed.as_ref().ok()?.offset);
-        let position = offset.map(|it| Position {
-            committed: it.start_offset.map(CommittedOffset::new),
-            end,
-            lag: it.lag,
-            member: None,
-        });
-        positions.insert(key, position);
-    }
-    Ok(positions)
-}
-
 fn share_offsets(group: &GroupDescription, positions: &Each<TopicPartition, Position>) -> Table {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS"]);
+    let mut table = Table::new(&["TOPIC", "PARTITION", "START", "END", "LAG", "LAG-SECONDS", "MEMBERS"]);
     for (key, position) in positions {
         let Ok(position) = position else { continue };
         table.row([
@@ -207,7 +101,8 @@ fn share_offsets(group: &GroupDescription, positions: &Each<TopicPartition, Posi
             key.partition.to_string(),
             dash(position.committed.as_ref().map(|start| start.offset)),
             dash(position.end),
-            dash(position.lag),
+            dash(position.records()),
+            dash(position.seconds()),
             group.members.iter().filter(|member| member.assignment.contains(key)).count().to_string(),
         ]);
     }
@@ -215,7 +110,8 @@ fn share_offsets(group: &GroupDescription, positions: &Each<TopicPartition, Posi
 }
 
 fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> Table {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "MEMBER", "HOST", "CLIENT"]);
+    let mut table =
+        Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "LAG-SECONDS", "MEMBER", "HOST", "CLIENT"]);
     for (key, lag) in lags {
         let Ok(lag) = lag else { continue };
         let member = lag.member.and_then(|place| group.members.get(place));
@@ -224,7 +120,8 @@ fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> T
             key.partition.to_string(),
             dash(lag.committed.as_ref().map(|committed| committed.offset)),
             dash(lag.end),
-            dash(lag.lag),
+            dash(lag.records()),
+            dash(lag.seconds()),
             dash(member.map(|member| &member.member_id)),
             dash(member.map(|member| &member.host)),
             dash(member.map(|member| &member.client_id)),
@@ -283,7 +180,8 @@ fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>, tot
         Some(json!({
             "topic": *key.topic, "partition": key.partition,
             "offset": committed.map(|it| it.offset), "leader_epoch": committed.and_then(|it| it.leader_epoch),
-            "metadata": committed.map(|it| &it.metadata), "end": lag.end, "lag": lag.lag,
+            "metadata": committed.map(|it| &it.metadata), "end": lag.end, "lag": lag.kafka_lag,
+            "lag_records": lag.records(), "lag_seconds": lag.seconds(),
             "member": lag.member.and_then(|place| group.members.get(place)).map(|member| &member.member_id),
         }))
     };
@@ -304,7 +202,8 @@ fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>, tot
     json!({
         "id": group.group_id, "kind": group.kind.name(), "state": group.state, "protocol_type": group.protocol_type,
         "assignor": group.assignor, "coordinator": group.coordinator, "epoch": group.epoch,
-        "assignment_epoch": group.assignment_epoch, "lag": total.lag, "lag_is_partial": !total.unknown.is_empty(),
+        "assignment_epoch": group.assignment_epoch, "lag": total.kafka_lag, "lag_is_partial": total.is_kafka_lag_partial,
+        "lag_records": total.records, "lag_seconds": total.seconds,
         "members": members, "offsets": lags.iter().filter_map(offset).collect::<Vec<_>>(),
     })
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use types::ErrorCode;
 use vltava_client::{Admin, AdminError, GroupFilter, GroupKind};
 
-use super::describe::total_lag;
+use super::lag::{self, Total};
 
 /// The number of groups whose lag is read at once.
 const CONCURRENT_GROUPS: usize = 16;
@@ -85,7 +85,7 @@ impl List {
         let mut header = vec!["GROUP", "KIND", "PROTOCOL", "STATE"];
         let mut progress = BTreeMap::new();
         if let Some(timeout) = timeout {
-            header.extend(["MEMBERS", "LAG"]);
+            header.extend(["MEMBERS", "LAG", "LAG-SECONDS"]);
             let ids = listed.found.iter().map(|group| group.group_id.clone()).collect();
             progress = read_progress(&admin.within(timeout), ids).await;
 
@@ -107,11 +107,15 @@ impl List {
             });
             if timeout.is_some() {
                 let Progress { members, lag, .. } = progress.remove(&group.group_id).unwrap_or_default();
-                let text = lag.map(|(lag, is_partial)| format!("{}{lag}", if is_partial { "≥" } else { "" }));
-                cells.extend([dash(members), dash(text)]);
+                let lag = lag.as_ref();
+                let text = lag.map(|it| format!("{}{}", if it.is_partial() { "≥" } else { "" }, it.records));
+                let seconds = lag.and_then(|it| it.seconds);
+                cells.extend([dash(members), dash(text), dash(seconds)]);
                 document["members"] = members.into();
-                document["lag"] = lag.map(|(lag, _)| lag).into();
-                document["lag_is_partial"] = lag.map(|(_, is_partial)| is_partial).into();
+                document["lag"] = lag.map(|it| it.kafka_lag).into();
+                document["lag_is_partial"] = lag.map(|it| it.is_kafka_lag_partial).into();
+                document["lag_records"] = lag.map(|it| it.records).into();
+                document["lag_seconds"] = seconds.into();
             }
             table.row(cells);
             groups.push(document);
@@ -127,8 +131,7 @@ impl List {
 #[derive(Default)]
 struct Progress {
     members: Option<usize>,
-    /// The lag, and whether a partition is missing from it.
-    lag: Option<(i64, bool)>,
+    lag: Option<Total>,
     /// The brokers have responded, if only with a denial.
     is_read: bool,
 }
@@ -156,7 +159,7 @@ async fn read_progress(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Prog
         }
     }
 
-    let reads = described.into_iter().map(|group| async move { (total_lag(admin, &group).await, group.group_id) });
+    let reads = described.into_iter().map(|group| async move { (lag::total(admin, &group).await, group.group_id) });
     let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_GROUPS);
 
     // Only a result within the timeout extends the wait, so a broker that does not respond costs one timeout in all.

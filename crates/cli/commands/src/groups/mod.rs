@@ -4,6 +4,7 @@ pub mod csv;
 pub(crate) mod delete;
 pub(crate) mod delete_offsets;
 pub(crate) mod describe;
+mod lag;
 pub mod list;
 pub mod offsets_file;
 mod redrive;

@@ -268,26 +268,35 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
 
 /// A restore adds no replicas. So a topic can have fewer than the brokers allow, as after a restore on one node.
 fn describe_replicas(restored: &Restored, report: &mut Report) {
-    const MAX_NAMES: usize = 10;
-
     let mut by_factor: BTreeMap<usize, Vec<&str>> = BTreeMap::new();
     for (topic, factor) in &restored.replication_factors {
         by_factor.entry(*factor).or_default().push(topic);
     }
     for (factor, topics) in by_factor.iter().rev() {
-        let shown = topics[..topics.len().min(MAX_NAMES)].join(", ");
-        let more = topics.len().saturating_sub(MAX_NAMES);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        report.line(format!("replication factor {factor}: {shown}{more}"));
+        report.line(format!("replication factor {factor}: {}", first_names(topics)));
     }
     report.set("replication_factors", json!(restored.replication_factors));
 
+    let mut by_drop: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     let mut fewer = Vec::new();
     for (topic, (before, after)) in &restored.fewer_replicas {
-        report.line(format!("topic {topic}: the replication factor drops from {before} to {after}"));
+        by_drop.entry((before, after)).or_default().push(topic);
         fewer.push(json!({ "topic": topic, "before": before, "after": after }));
     }
+    for ((before, after), topics) in by_drop {
+        report.line(format!("the replication factor drops from {before} to {after}: {}", first_names(&topics)));
+    }
     report.set("fewer_replicas", fewer);
+}
+
+fn first_names(topics: &[&str]) -> String {
+    const MAX_NAMES: usize = 10;
+
+    let shown = topics[..topics.len().min(MAX_NAMES)].join(", ");
+    match topics.len().saturating_sub(MAX_NAMES) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
 }
 
 fn advise_on_replicas(restored: &Restored, report: &mut Report) {

@@ -1,5 +1,6 @@
 //! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
 
+use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -8,12 +9,13 @@ use std::time::Duration;
 
 use access::{HttpSettings, Service};
 use broker::Server;
-use conditions::Raiser;
 use conditions::table::services::SERVICE_STOPPED;
+use conditions::{Conditions, Raiser};
 use config::{SecurityProtocol, Settings};
 use terminal::exit::Failure;
 use terminal::pairs::Pairs;
 use tokio::sync::oneshot;
+use types::Backoff;
 
 use crate::service::{Configured, Link, Listening, Setup, exposure};
 
@@ -30,6 +32,8 @@ const PROXY_PORT: u16 = 8082;
 
 /// How long a node waits for a service to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pauses between the attempts to start a service.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 /// The most threads that run the tasks of one service.
 const MAX_THREADS: usize = 4;
 
@@ -175,27 +179,19 @@ impl Services {
         let mut started = Vec::new();
         for (name, configure) in SERVICES {
             let Some(setup) = node.setup(name, &started) else { continue };
-            let ((listening, address), (stop, stopped), (end, ended)) =
-                (mpsc::channel(), oneshot::channel(), oneshot::channel());
-            let link = Link { listening, stop: stopped };
-            let (raiser, is_requested) = (services.raiser.clone(), is_requested(&format!("vltava.{name}.listener")));
-            let thread = runtime::spawn_thread(name, move || {
-                let outcome =
-                    catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, *configure, setup, link, &raiser)));
-                if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
-                    report(&raiser, name, &failure.to_string(), is_requested);
+            let is_requested = is_requested(&format!("vltava.{name}.listener"));
+            let launch = Launch { name, configure: *configure, setup, raiser: services.raiser.clone(), is_requested };
+            let (attempt, address) = launch.attempt();
+            services.stops.push(attempt.stop);
+            services.ends.push(attempt.ended);
+            match address.recv_timeout(STOP_TIMEOUT) {
+                Ok(listening) => {
+                    services.addresses.push((*name, listening.urls.clone()));
+                    started.push((*name, listening));
                 }
-                drop::<oneshot::Sender<()>>(end);
-            });
-            if let Err(error) = thread {
-                report(&services.raiser, name, &error.to_string(), is_requested);
+                Err(mpsc::RecvTimeoutError::Disconnected) if is_requested => services.keep_trying(launch, server),
+                Err(_) => {}
             }
-            if let Ok(listening) = address.recv_timeout(STOP_TIMEOUT) {
-                services.addresses.push((*name, listening.urls.clone()));
-                started.push((*name, listening));
-            }
-            services.stops.push(stop);
-            services.ends.push(ended);
         }
 
         let mut unoptimized: Vec<&str> = started.iter().map(|(name, _)| *name).collect();
@@ -207,6 +203,29 @@ impl Services {
         services
     }
 
+    /// A port may be in use, or a server may be down, only for a while.
+    fn keep_trying(&mut self, launch: Launch, server: &Server) {
+        let (stop, stopped) = oneshot::channel();
+        let (end, ended) = oneshot::channel::<()>();
+        let (conditions, may_repair) = (server.conditions().clone(), server.repair_switch());
+        tokio::spawn(async move {
+            let mut running = None;
+            tokio::select! {
+                biased;
+                _ = stopped => {}
+                never = launch.repeat(&mut running, &conditions, may_repair) => match never {},
+            }
+            if let Some(Attempt { stop, ended }) = running {
+                drop(stop);
+                // The sender is dropped at the end, so both results mean the same.
+                let _ = ended.await;
+            }
+            drop(end);
+        });
+        self.stops.push(stop);
+        self.ends.push(ended);
+    }
+
     /// Stops the services while the broker still serves them.
     pub(super) async fn stop(self) {
         drop(self.stops);
@@ -214,6 +233,67 @@ impl Services {
             // The sender is dropped at the end, so both results mean the same.
             let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
         }
+    }
+}
+
+/// What starts one service.
+struct Launch {
+    name: &'static str,
+    configure: Configure,
+    setup: Setup,
+    raiser: Arc<Raiser>,
+    is_requested: bool,
+}
+
+/// A service's thread. Dropping `stop` ends it.
+struct Attempt {
+    stop: oneshot::Sender<()>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Launch {
+    /// The receiver gets the service's URLs, or is disconnected if the service does not start.
+    fn attempt(&self) -> (Attempt, mpsc::Receiver<Listening>) {
+        let ((listening, address), (stop, stopped), (end, ended)) =
+            (mpsc::channel(), oneshot::channel(), oneshot::channel());
+        let link = Link { listening, stop: stopped };
+        let Launch { name, configure, is_requested, .. } = *self;
+        let (setup, raiser) = (self.setup.clone(), self.raiser.clone());
+        let thread = runtime::spawn_thread(name, move || {
+            let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, configure, setup, link, &raiser)));
+            if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
+                report(&raiser, name, &failure.to_string(), is_requested);
+            }
+            drop::<oneshot::Sender<()>>(end);
+        });
+        if let Err(error) = thread {
+            report(&self.raiser, name, &error.to_string(), is_requested);
+        }
+        (Attempt { stop, ended }, address)
+    }
+
+    /// Tries until the service listens. One that ends after that is not started again, because it may have left work behind.
+    async fn repeat(
+        &self,
+        running: &mut Option<Attempt>,
+        conditions: &Conditions,
+        may_repair: impl Fn() -> bool,
+    ) -> Infallible {
+        for failures in 1.. {
+            tokio::time::sleep(RETRIES.exact_delay(failures)).await;
+            if !may_repair() {
+                continue;
+            }
+            let (attempt, address) = self.attempt();
+            *running = Some(attempt);
+            if matches!(tokio::task::spawn_blocking(move || address.recv()).await, Ok(Ok(_))) {
+                break;
+            }
+        }
+        self.raiser.clear_where(&SERVICE_STOPPED, |subject| subject.key.as_deref() == Some(self.name));
+        conditions
+            .repaired(&SERVICE_STOPPED, format_args!("the {} service has started at a further attempt", self.name));
+        std::future::pending().await
     }
 }
 

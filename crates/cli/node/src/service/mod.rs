@@ -39,6 +39,7 @@ pub(crate) struct Listening {
 }
 
 /// What a service in a node is configured from.
+#[derive(Clone)]
 pub(crate) struct Setup {
     /// The node's keys that begin with `vltava.NAME.`, without that prefix. `listeners` is the service's own listener.
     /// `bootstrap.servers` and `security.protocol` default to a listener of this node.

@@ -26,13 +26,6 @@ pub struct Bounds {
     pub end: Offset,
 }
 
-impl Bounds {
-    /// Where the log ends for a group at `from`. Only a `read_uncommitted` consumer passes an open transaction.
-    fn limit(&self, from: Offset) -> Offset {
-        if from <= self.stable { self.stable } else { self.end }
-    }
-}
-
 /// The result of a search: there is nothing to read before `offset`. With a timestamp, a record is at `offset`.
 #[derive(Clone, Copy, Debug)]
 pub struct Unread {
@@ -47,6 +40,8 @@ pub struct Backlog {
     pub offsets: std::ops::Range<Offset>,
     /// How long that record has waited; `None` until a search has found it.
     pub age_ms: Option<i64>,
+    /// The last time at which the log is known to have grown.
+    pub appended_ms: TimestampMs,
     /// The leader has not responded, so the values are those of its last response.
     pub is_stale: bool,
 }
@@ -54,15 +49,25 @@ pub struct Backlog {
 #[derive(Debug)]
 struct Entry {
     unread: Unread,
+    /// The record is at or behind an open transaction, which may still abort. So each sample searches for it again.
+    is_provisional: bool,
     /// The first and the last sample in which a group was at this offset.
     first_sample: u64,
     last_sample: u64,
+}
+
+impl Entry {
+    fn needs_search(&self) -> bool {
+        self.unread.timestamp.is_none() || self.is_provisional
+    }
 }
 
 #[derive(Debug, Default)]
 struct KnownLog {
     bounds: Bounds,
     measured_ms: TimestampMs,
+    /// The last sample that has found a higher end than the one before it.
+    grown_ms: TimestampMs,
     /// The last sample in which the leader responded, and the last in which a group had an offset here.
     measured_in: u64,
     used_in: u64,
@@ -86,6 +91,9 @@ impl KnownLog {
         }
         if self.earlier_ends.len() > MAX_EARLIER_ENDS {
             self.earlier_ends.pop_front();
+        }
+        if self.measured_in > 0 && bounds.end > self.bounds.end {
+            self.grown_ms = now_ms;
         }
         self.bounds = bounds;
         self.measured_ms = now_ms;
@@ -130,7 +138,7 @@ impl Backlogs {
             let from = offset.max(log.bounds.start);
             if from < log.bounds.end {
                 let unread = Unread { offset: from, timestamp: None };
-                let new = Entry { unread, first_sample: sample, last_sample: sample };
+                let new = Entry { unread, is_provisional: false, first_sample: sample, last_sample: sample };
                 log.entries.entry(from).or_insert(new).last_sample = sample;
             }
         }
@@ -149,9 +157,9 @@ impl Backlogs {
     fn choose_searches(&mut self) -> BTreeMap<PartitionId, Vec<Offset>> {
         let mut wanted = Vec::new();
         for (id, log) in self.logs.iter().filter(|(_, log)| log.measured_in == self.sample) {
-            for (from, entry) in &log.entries {
-                let Unread { offset, timestamp } = entry.unread;
-                if timestamp.is_none() && offset < log.bounds.limit(*from) {
+            for entry in log.entries.values() {
+                let offset = entry.unread.offset;
+                if entry.needs_search() && offset < log.bounds.end {
                     wanted.push((entry.first_sample, Reverse(log.bounds.end - offset), *id, offset));
                 }
             }
@@ -174,14 +182,15 @@ impl Backlogs {
     pub fn learn(&mut self, id: PartitionId, results: &BTreeMap<Offset, Unread>) {
         let Some(log) = self.logs.get_mut(&id) else { return };
         let mut entries = std::mem::take(&mut log.entries);
-        for (from, entry) in entries.iter_mut().filter(|(_, entry)| entry.unread.timestamp.is_none()) {
+        for (from, entry) in entries.iter_mut().filter(|(_, entry)| entry.needs_search()) {
             let Some(found) = results.get(&entry.unread.offset) else { continue };
-            let limit = log.bounds.limit(*from);
-            // A record beyond the limit is new, or its transaction may still abort.
-            let timestamp = found.timestamp.filter(|_| found.offset < limit);
+            // A record beyond the end is new.
+            let timestamp = found.timestamp.filter(|_| found.offset < log.bounds.end);
+            let earlier_ms = entry.unread.timestamp.filter(|_| found.offset == entry.unread.offset);
+            entry.is_provisional = found.offset >= log.bounds.stable;
             entry.unread = Unread {
-                offset: found.offset.min(limit).max(*from),
-                timestamp: timestamp.map(|it| log.waiting_since(found.offset, it)),
+                offset: found.offset.min(log.bounds.end).max(*from),
+                timestamp: timestamp.map(|it| earlier_ms.unwrap_or_else(|| log.waiting_since(found.offset, it))),
             };
         }
         log.entries = entries;
@@ -196,10 +205,12 @@ impl Backlogs {
         let age_ms = match unread.timestamp {
             // While a partition is offline the age stands still, because no consumer could read the record.
             Some(since_ms) => Some(log.measured_ms.saturating_sub(since_ms).max(0)),
-            None if is_stale || unread.offset >= log.bounds.limit(from) => Some(0),
+            None if is_stale || unread.offset >= log.bounds.end => Some(0),
             None => None,
         };
-        Some(Backlog { offsets: unread.offset.min(log.bounds.end)..log.bounds.end, age_ms, is_stale })
+        let offsets = unread.offset.min(log.bounds.end)..log.bounds.end;
+        let appended_ms = log.grown_ms.max(unread.timestamp.unwrap_or(0));
+        Some(Backlog { offsets, age_ms, appended_ms, is_stale })
     }
 }
 
@@ -254,12 +265,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_group_that_has_passed_an_open_transaction_ages_behind_it() {
+    fn group_ages_behind_an_open_transaction_until_that_aborts() {
         let mut backlogs = Backlogs::default();
-        sample(&mut backlogs, 0, Some(Bounds { start: 0, stable: 10, end: 50 }), &[10, 20], 0);
-        assert_eq!([10, 20].map(|it| lag(&backlogs, it)), [(40, Some(0)), (30, Some(100))]);
-        sample(&mut backlogs, 1, until(51), &[10], 0);
-        assert_eq!(lag(&backlogs, 10), (41, Some(101)));
+        for minute in [0, 1] {
+            assert_eq!(sample(&mut backlogs, minute, Some(Bounds { start: 0, stable: 10, end: 50 }), &[10], 0), 1);
+            assert_eq!(lag(&backlogs, 10), (40, Some(100 + minute)));
+        }
+        backlogs.plan(until(51).map(|it| (ID, it)), [(ID, 10)], START_MS + 2 * MINUTE_MS);
+        backlogs.learn(ID, &[(10, Unread { offset: 51, timestamp: None })].into());
+        assert_eq!(lag(&backlogs, 10), (0, Some(0)));
     }
 
     #[test]

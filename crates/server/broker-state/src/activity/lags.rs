@@ -27,7 +27,7 @@ const MIN_SCRAPE_INTERVAL_MS: TimestampMs = 10_000;
 /// Consumers commit every five seconds by default, so a rate over a shorter time would jump.
 const MIN_RATE_WINDOW_MS: TimestampMs = 15_000;
 
-/// A group in one topic, as the sums over its partitions with a committed offset.
+/// A group in one topic, as the sums over its partitions that have a committed offset or an owner.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
     pub is_share: bool,
@@ -41,6 +41,9 @@ pub struct Progress {
     pub lacks_an_age: bool,
     /// Whether an offset of a partition is unknown or out of date.
     pub is_incomplete: bool,
+    /// Whether it is behind only in partitions without a committed offset that have got no record since their
+    /// assignment. A consumer that has started at the end and commits only what it reads looks like that.
+    pub predates_assignment: bool,
 }
 
 #[derive(Clone, Debug)]

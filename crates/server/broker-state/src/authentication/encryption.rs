@@ -30,8 +30,7 @@ struct Loaded {
     /// What it shall be made of, which may name files that are not there yet.
     wanted: Arc<Settings>,
     files: Files,
-    /// The end of the own certificate, in seconds since 1970.
-    end: Option<i64>,
+    ends: Ends,
     /// Why what is wanted cannot be used.
     failure: Option<String>,
 }
@@ -39,6 +38,37 @@ struct Loaded {
 impl std::fmt::Debug for Loaded {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Loaded")
+    }
+}
+
+/// When certificates expire, in seconds since 1970.
+struct Ends {
+    own: Option<i64>,
+    /// The CA that expires first, with its name.
+    issuer: Option<(String, i64)>,
+}
+
+/// A certificate that has expired, or will soon.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Ending {
+    /// The name of the CA, if it is not the node's own certificate.
+    pub issuer: Option<String>,
+    /// `expires on DAY` or `expired on DAY`.
+    pub end: String,
+    /// The file or the key with the node's certificate.
+    place: String,
+}
+
+impl Ending {
+    /// The whole message for these listeners.
+    pub fn describe(&self, listeners: &str) -> String {
+        let Ending { issuer, end, place } = self;
+        let of_ca = issuer.as_ref().map(|name| format!("the CA {name}, which has signed the certificate in {place},"));
+        let certificate = of_ca.unwrap_or_else(|| format!("the certificate in {place}"));
+        format!(
+            "listener {listeners}: {certificate} {end}; clients reject an expired certificate, so replace it (no \
+             restart is needed)"
+        )
     }
 }
 
@@ -59,7 +89,7 @@ impl Encryption {
     ) -> Result<Encryption, String> {
         let source = Source { settings, listener, with_sasl };
         let files = source.files(disk)?;
-        let (config, end) = source.config(&files)?;
+        let (config, ends) = source.config(&files)?;
         Ok(Encryption {
             listener: listener.to_owned(),
             with_sasl,
@@ -69,7 +99,7 @@ impl Encryption {
                 settings: settings.clone(),
                 wanted: settings.clone(),
                 files,
-                end,
+                ends,
                 failure: None,
             }),
         })
@@ -80,22 +110,19 @@ impl Encryption {
         self.shared.clone()
     }
 
-    /// What to say of the own certificate if it has expired, or will soon.
-    pub fn ending(&self, now_ms: TimestampMs) -> Option<String> {
+    /// The node's certificate or its CA, whichever expires first, if that is soon.
+    pub fn ending(&self, now_ms: TimestampMs) -> Option<Ending> {
         let loaded = self.loaded.lock();
-        let end = loaded.end?;
+        let own = loaded.ends.own?;
+        let earlier_issuer = loaded.ends.issuer.clone().filter(|(_, end)| *end < own);
+        let (issuer, end) = earlier_issuer.map_or((None, own), |(name, end)| (Some(name), end));
         let left = end.saturating_sub(now_ms / 1000);
+
         let source = Source { settings: &loaded.settings, listener: &self.listener, with_sasl: self.with_sasl };
-        (left < SOON).then(|| {
-            format!(
-                "listener {}: the certificate in {} {} on {}; clients reject an expired certificate, so replace it \
-                 (no restart is needed)",
-                self.listener,
-                source.place_of_certificate(),
-                if left < 0 { "expired" } else { "expires" },
-                tls::day(end),
-            )
-        })
+        let verb = if left < 0 { "expired" } else { "expires" };
+        let ending =
+            || Ending { issuer, end: format!("{verb} on {}", tls::day(end)), place: source.place_of_certificate() };
+        (left < SOON).then(ending)
     }
 
     /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
@@ -112,8 +139,8 @@ impl Encryption {
     /// Would these settings do, with the files as they are? Changes nothing; waits for the disk.
     pub fn try_out(&self, settings: &Settings, now_ms: TimestampMs) -> Result<(), String> {
         let tried = Source { settings, listener: &self.listener, with_sasl: self.with_sasl };
-        let (_, end) = tried.config(&tried.files(&self.disk)?)?;
-        match end.filter(|&end| end < now_ms / 1000) {
+        let (_, ends) = tried.config(&tried.files(&self.disk)?)?;
+        match ends.own.filter(|&end| end < now_ms / 1000) {
             // It would shut out those who could take it back.
             Some(end) => Err(tried
                 .failed(&tried.place_of_certificate(), format_args!("the certificate expired on {}", tls::day(end)))),
@@ -140,10 +167,10 @@ impl Encryption {
         let is_renewed = matches!(changed, Ok(Some(_)));
         match changed {
             Ok(None) => loaded.failure = None,
-            Ok(Some((files, (config, end)))) => {
+            Ok(Some((files, (config, ends)))) => {
                 self.shared.replace(config);
                 let wanted = loaded.wanted.clone();
-                *loaded = Loaded { settings: wanted.clone(), wanted, files, end, failure: None };
+                *loaded = Loaded { settings: wanted.clone(), wanted, files, ends, failure: None };
                 tracing::info!(listener, "reloaded the TLS settings and certificates");
             }
             // Said once, and not each time that the files are looked at.
@@ -218,22 +245,33 @@ impl Source<'_> {
             .ok_or_else(|| self.failed(key, format_args!("{name} is not supported: use PEM, PKCS12 or JKS")))
     }
 
-    /// What connections need, and the end of the own certificate.
-    fn config(&self, files: &Files) -> Result<(Arc<tls::rustls::ServerConfig>, Option<i64>), String> {
+    /// What connections need, and when the certificates expire.
+    fn config(&self, files: &Files) -> Result<(Arc<tls::rustls::ServerConfig>, Ends), String> {
         let client_auth = self.client_auth();
         let roots = if client_auth == ClientAuth::None { Vec::new() } else { self.roots(files)? };
         let (protocols, ciphers) = (self.value("ssl.enabled.protocols"), self.value("ssl.cipher.suites"));
         let choice = Choice::read(protocols.items(), ciphers.items())
             .map_err(|error| self.failed("ssl.enabled.protocols, ssl.cipher.suites", error))?;
         let identity = self.identity(files)?;
-        let end = identity.chain.first().and_then(|own| tls::valid_until(own));
+        let ends = self.ends(&identity, files);
         let passed_over = choice.passed_over.clone();
         let config = server_config(ServerTls { identity, roots, client_auth, choice })
             .map_err(|error| self.failed("ssl.keystore.*, ssl.truststore.*", error))?;
         for name in passed_over {
             tracing::warn!(listener = self.listener, name, "ignoring an unsupported TLS protocol or cipher suite");
         }
-        Ok((config, end))
+        Ok((config, ends))
+    }
+
+    fn ends(&self, identity: &tls::Identity, files: &Files) -> Ends {
+        // A listener that asks for no client certificate needs no trust store.
+        let trusted = self.roots(files).unwrap_or_default();
+        let known: Vec<&[u8]> = identity.chain.iter().chain(&trusted).map(|it| &it[..]).collect();
+        let own = identity.chain.first();
+        Ends {
+            own: own.and_then(|own| tls::valid_until(own)),
+            issuer: own.and_then(|own| tls::first_expiring_issuer(own, &known)),
+        }
     }
 
     /// On listeners with SASL only the key with the listener in front counts, as in Kafka (KIP-684).
@@ -321,6 +359,6 @@ mod tests {
         encryption.look_at_files();
         assert!(!Arc::ptr_eq(&first, &encryption.shared().now()));
         assert_eq!(encryption.loaded.lock().failure, None);
-        assert!(encryption.ending(i64::MAX).is_some_and(|told| told.contains("/second expired")));
+        assert!(encryption.ending(i64::MAX).is_some_and(|it| it.describe("SSL").contains("/second")));
     }
 }

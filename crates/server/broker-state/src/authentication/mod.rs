@@ -18,7 +18,7 @@ mod tokens;
 
 pub use bearer::Bearer;
 pub use door::Door;
-pub use encryption::Encryption;
+pub use encryption::{Encryption, Ending};
 pub use gssapi::RULES_KEY;
 pub use progress::{Authentication, Handshake, Heard, TokenOwner};
 pub use tokens::Tokens;

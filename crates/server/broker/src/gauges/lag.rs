@@ -45,6 +45,9 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         if let Some(age_ms) = row.age_ms() {
             page.gauge("vltava_group_lag_seconds", &labels, (age_ms / 1_000) as f64);
         }
+        if row.progress.predates_assignment {
+            page.gauge("vltava_group_lag_predates_assignment", &labels, 1.0);
+        }
     }
     page.gauge("vltava_group_lag_omitted_series", &[], omitted as f64);
 }

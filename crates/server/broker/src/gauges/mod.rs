@@ -8,6 +8,7 @@ mod integrity;
 mod lag;
 mod object_store;
 mod partitions;
+mod problems;
 mod process;
 mod rates;
 mod sockets;
@@ -55,7 +56,7 @@ impl Printer {
     fn print(&self, node: &Node, page: &mut Page) {
         let now = node.clock.monotonic();
         let all = node.all_partitions();
-        node.conditions.print(page);
+        node.conditions.print_with(problems::findings(node, &all), page);
         let problems = node.fitness.problems();
         for cause in wire::fitness::Cause::ALL {
             let is_unfit = problems.iter().any(|it| it.cause == cause);

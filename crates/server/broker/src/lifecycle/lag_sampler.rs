@@ -13,8 +13,8 @@ use broker_state::node::Node;
 use parking_lot::Mutex;
 use shares::coordinator::ShareKey;
 use tasks::Group;
-use traffic::Key;
-use types::{CONSUMER_OFFSETS, Offset};
+use traffic::{GroupLag, Key};
+use types::{CONSUMER_OFFSETS, Offset, TimestampMs, Uuid};
 
 use crate::lag::{logs, share_offsets};
 
@@ -37,19 +37,31 @@ struct Position {
     offset: Option<Offset>,
     /// The records behind a share group's start offset that are finished.
     complete_count: i32,
+    /// A member owns the partition and has no committed offset there, so the lag counts from the log start.
+    is_uncommitted: bool,
+}
+
+/// For each group and partition without a committed offset: the earliest time at which it may have been assigned.
+type Assignments = BTreeMap<(Key, i32), TimestampMs>;
+
+/// What one sample keeps for the next.
+#[derive(Default)]
+struct Known {
+    backlogs: Backlogs,
+    assignments: Assignments,
 }
 
 pub(super) async fn run(node: Arc<Node>, group: Group) {
-    let backlogs = Arc::new(Mutex::new(Backlogs::default()));
+    let known = Arc::new(Mutex::new(Known::default()));
     loop {
         let due = tasks::until_multiple(node.clock.now_ms(), INTERVAL);
         tasks::timeout(due, node.activity.lags.requested.notified()).await;
         // `None` means that blocking work panicked; the next round tries again.
-        let _ = sample(&node, &group, &backlogs).await;
+        let _ = sample(&node, &group, &known).await;
     }
 }
 
-async fn sample(node: &Arc<Node>, group: &Group, backlogs: &Arc<Mutex<Backlogs>>) -> Option<()> {
+async fn sample(node: &Arc<Node>, group: &Group, kept: &Arc<Mutex<Known>>) -> Option<()> {
     let started_ms = node.clock.now_ms();
     let own = node.clone();
     let (mut readers, skipped_groups) = group.blocking(move || read_groups(&own)).await.ok()?;
@@ -60,15 +72,19 @@ async fn sample(node: &Arc<Node>, group: &Group, backlogs: &Arc<Mutex<Backlogs>>
     let partitions = group.blocking(move || partitions_of(&all)).await.ok()?;
     let measured = logs::query(node, group, partitions).await;
 
-    let (all, known) = (readers.clone(), backlogs.clone());
-    let plan = move || known.lock().plan(measured.iter().map(|it| (it.id, it.bounds)), offsets(&all), started_ms);
+    let (all, known) = (readers.clone(), kept.clone());
+    let plan = move || {
+        let mut known = known.lock();
+        known.assignments = assignments(&all, &known.assignments, started_ms);
+        known.backlogs.plan(measured.iter().map(|it| (it.id, it.bounds)), offsets(&all), started_ms)
+    };
     let searches = group.blocking(plan).await.ok()?;
     let searched = logs::query(node, group, searches.into_iter().collect()).await;
 
-    let (node, known) = (node.clone(), backlogs.clone());
+    let (node, known) = (node.clone(), kept.clone());
     let record = move || {
         let mut known = known.lock();
-        searched.iter().for_each(|it| known.learn(it.id, &it.unread));
+        searched.iter().for_each(|it| known.backlogs.learn(it.id, &it.unread));
         node.activity.lags.record(sums(&readers, &known), skipped_groups, node.clock.now_ms());
     };
     group.blocking(record).await.ok()
@@ -92,28 +108,32 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
         }
         coordinators.look_at(id, partitions, |ledger, soft| {
             let (_, members) = ledger.overview(soft, id)?;
-            let first = readers.len();
-            // The partitions of a topic follow each other.
-            let mut add = |topic, partition, offset: Option<Offset>| {
-                let position = Position { partition, offset, complete_count: 0 };
-                count += 1;
-                match readers[first..].last_mut().filter(|last| last.key.1 == topic) {
-                    Some(reader) => reader.positions.push(position),
-                    None => {
-                        let key = (id.clone(), topic);
-                        readers.push(Reader { key, is_share: offset.is_none(), members, positions: vec![position] });
-                    }
-                }
+            let mut topics: BTreeMap<Uuid, BTreeMap<i32, Position>> = BTreeMap::new();
+            let mut add = |topic, partition, offset, is_uncommitted| {
+                let position = Position { partition, offset, complete_count: 0, is_uncommitted };
+                topics.entry(topic).or_default().entry(partition).or_insert(position);
             };
             for (topic, partition, committed) in ledger.committed_offsets(soft, id) {
                 if let Some(topic) = image.topic(topic).filter(|_| committed.offset >= 0) {
-                    add(topic.id, partition, Some(committed.offset));
+                    add(topic.id, partition, Some(committed.offset), false);
                 }
             }
-            for (topic, numbers) in ledger.share_group(id)?.initialized().iter() {
-                if image.topic_by_id(*topic).is_some() {
-                    numbers.iter().for_each(|partition| add(*topic, *partition, None));
+            for (topic, partition) in ledger.assigned_partitions(soft, id) {
+                if image.topic_by_id(topic).is_some_and(|it| it.partitions.contains_key(&partition)) {
+                    add(topic, partition, Some(0), true);
                 }
+            }
+            let share_group = ledger.share_group(id);
+            for (topic, numbers) in share_group.iter().flat_map(|it| it.initialized().iter()) {
+                if image.topic_by_id(*topic).is_some() {
+                    numbers.iter().for_each(|partition| add(*topic, *partition, None, false));
+                }
+            }
+
+            for (topic, positions) in topics {
+                count += positions.len();
+                let positions = positions.into_values().collect();
+                readers.push(Reader { key: (id.clone(), topic), is_share: share_group.is_some(), members, positions });
             }
             Some(())
         });
@@ -157,11 +177,22 @@ fn partitions_of(readers: &[Reader]) -> Vec<(PartitionId, Vec<Offset>)> {
     partitions.into_iter().map(|id| (id, Vec::new())).collect()
 }
 
-fn sums(readers: &[Reader], backlogs: &Backlogs) -> BTreeMap<Key, Progress> {
-    readers.iter().map(|reader| (reader.key.clone(), sum(reader, backlogs))).collect()
+fn assignments(readers: &[Reader], earlier: &Assignments, now_ms: TimestampMs) -> Assignments {
+    // The last sample may be an interval old, and its coordinator may have had the assignment for as long.
+    let new_ms = now_ms - 2 * INTERVAL.as_millis() as TimestampMs;
+    let uncommitted = readers.iter().flat_map(|reader| {
+        reader.positions.iter().filter(|it| it.is_uncommitted).map(|it| (reader.key.clone(), it.partition))
+    });
+    uncommitted.map(|key| (key.clone(), earlier.get(&key).copied().unwrap_or(new_ms))).collect()
 }
 
-fn sum(reader: &Reader, backlogs: &Backlogs) -> Progress {
+fn sums(readers: &[Reader], known: &Known) -> BTreeMap<Key, Progress> {
+    readers.iter().map(|reader| (reader.key.clone(), sum(reader, known))).collect()
+}
+
+fn sum(reader: &Reader, Known { backlogs, assignments }: &Known) -> Progress {
+    // The age in the partitions where a consumer cannot have started after the last record.
+    let mut certain_age_ms = 0;
     let mut sum = Progress { is_share: reader.is_share, members: reader.members, ..Progress::default() };
     for position in &reader.positions {
         let backlog = position.offset.and_then(|offset| backlogs.behind((reader.key.1, position.partition), offset));
@@ -169,6 +200,7 @@ fn sum(reader: &Reader, backlogs: &Backlogs) -> Progress {
             sum.is_incomplete = true;
             continue;
         };
+        let offset = if position.is_uncommitted { backlog.offsets.start } else { offset };
         let finished = offset.saturating_add(position.complete_count.into());
         let lag = backlog.offsets.end.saturating_sub(finished.max(backlog.offsets.start)).max(0);
         sum.partitions += 1;
@@ -178,7 +210,14 @@ fn sum(reader: &Reader, backlogs: &Backlogs) -> Progress {
         if lag > 0 {
             sum.age_ms = sum.age_ms.max(backlog.age_ms.unwrap_or(0));
             sum.lacks_an_age |= backlog.age_ms.is_none();
+
+            let assigned_ms =
+                position.is_uncommitted.then(|| assignments.get(&(reader.key.clone(), position.partition)));
+            if assigned_ms.flatten().is_none_or(|since_ms| backlog.appended_ms >= *since_ms) {
+                certain_age_ms = certain_age_ms.max(backlog.age_ms.unwrap_or(i64::MAX));
+            }
         }
     }
+    sum.predates_assignment = sum.age_ms >= GroupLag::BEHIND_MS && certain_age_ms < GroupLag::BEHIND_MS;
     sum
 }

@@ -61,7 +61,7 @@ pub fn doors(settings: &Arc<Settings>, disk: &Disk) -> Result<Arc<[Arc<Door>]>, 
 
 /// What to say of certificates that have expired, or will soon.
 pub(super) fn ending_certificates(doors: &[Arc<Door>], now_ms: TimestampMs) -> Vec<String> {
-    doors.iter().filter_map(|door| door.encryption()?.ending(now_ms)).collect()
+    doors.iter().filter_map(|door| Some(door.encryption()?.ending(now_ms)?.describe(door.listener()))).collect()
 }
 
 fn limits(settings: &Settings, memory: &Memory) -> Limits {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::node::Node;
+use conditions::table::cluster::DISK_LOW;
 use config::Settings;
 use storage::{Room, RoomMarks};
 use tasks::Group;
@@ -16,9 +17,13 @@ const CALM_IN_CLUSTER: Duration = Duration::from_millis(500);
 /// How often one that is filling up is.
 const WATCHFUL: Duration = Duration::from_millis(100);
 
+/// How often retention runs while producers are rejected, whatever `log.retention.check.interval.ms` is.
+const URGENT_RETENTION: Duration = Duration::from_secs(5);
+
 /// Looks until it is dropped. Each look is on a thread that may wait: a network's file system can take its time.
 pub(super) async fn watch(node: Arc<Node>, group: Group) {
     let marks = marks(&node.settings);
+    let mut next_retention = tasks::now();
     loop {
         let looking = node.clone();
         if node.broker.is_some() && node.directories.iter().all(|directory| directory.is_offline()) {
@@ -26,12 +31,32 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
             return;
         }
         let least = group.blocking(move || look(&looking, &marks)).await.unwrap_or_default();
+        if least >= Room::Little && node.may_repair() {
+            let is_retention_due = least >= Room::Scarce && tasks::now() >= next_retention;
+            let freeing = node.clone();
+            // An error means that the work panicked; the next round tries again.
+            let _ = group.blocking(move || free_space(&freeing, is_retention_due)).await;
+            if is_retention_due {
+                next_retention = tasks::now() + URGENT_RETENTION;
+            }
+        }
         let period = match least {
             Room::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => CALM_IN_CLUSTER,
             Room::Enough => CALM,
             _ => WATCHFUL,
         };
         tasks::sleep(tasks::until_multiple(node.clock.now_ms(), period)).await;
+    }
+}
+
+/// Does now what would free space in a few minutes anyway.
+fn free_space(node: &Node, applies_retention: bool) {
+    if applies_retention {
+        super::background::retain(node);
+    }
+    if node.directories.hurry_removals() {
+        let what = "removed deleted files before the end of file.delete.delay.ms, because a disk is nearly full";
+        node.conditions.repaired(&DISK_LOW, what);
     }
 }
 

@@ -250,6 +250,12 @@ impl Server {
         all.filter_map(|directory| Some((directory.path().to_owned(), directory.failure()?))).collect()
     }
 
+    /// Says whether the node may repair what it finds, now and later.
+    pub fn repair_switch(&self) -> impl Fn() -> bool + Send + use<> {
+        let node = Arc::downgrade(&self.node);
+        move || node.upgrade().is_some_and(|node| node.may_repair())
+    }
+
     /// A warning for each key of the node's file that a stored value overrides.
     pub fn overridden_keys(&self) -> Vec<String> {
         let live = LiveConfig::of(&self.node.cluster.image(), self.node.id);

@@ -1,6 +1,7 @@
 //! Raises the conditions that follow from the node's state rather than from a failed operation: its logs, its limits
-//! and its certificates.
+//! and its certificates, and the growth of its disks.
 
+mod disks;
 mod internal_topics;
 mod limits;
 mod logs;
@@ -13,11 +14,12 @@ use std::time::Duration;
 use conditions::table::nodes::{CERTIFICATE_EXPIRING, GROUP_DENIALS_IGNORED, TOKEN_KEYS_FAILING};
 use conditions::{Condition, Raiser};
 
+use self::disks::Disks;
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
 use self::rejections::RecentRejections;
 use self::transactions::OpenTransactions;
-use broker_state::authentication::Bearer;
+use broker_state::authentication::{Bearer, Ending};
 use broker_state::authorization::groups;
 use broker_state::node::Node;
 
@@ -28,6 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(4);
 pub(crate) struct Survey {
     due: Duration,
     raiser: Raiser,
+    disks: Disks,
     transactions: OpenTransactions,
     rejections: RecentRejections,
     /// The directories' count of new strays when they were last listed.
@@ -40,6 +43,7 @@ impl Survey {
         Survey {
             due: Duration::ZERO,
             raiser,
+            disks: Disks::default(),
             transactions: OpenTransactions::default(),
             rejections: RecentRejections::default(),
             strays_added: None,
@@ -55,7 +59,8 @@ impl Survey {
         }
         self.due = now + INTERVAL;
         internal_topics::clear_ended(node);
-        let found = limits::conditions(node).into_iter().chain(listeners(node)).chain(ignored_group_denials(node));
+        let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
+        let found = found.chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
         if node.broker.is_some() {
@@ -92,11 +97,30 @@ fn ignored_group_denials(node: &Node) -> Vec<Condition> {
     found.into_iter().map(|(id, cause)| GROUP_DENIALS_IGNORED.because(cause).key(id.to_string())).collect()
 }
 
-fn listeners(node: &Node) -> impl Iterator<Item = Condition> {
-    node.doors.iter().flat_map(|door| {
-        let certificate = door.encryption().and_then(|it| it.ending(node.clock.now_ms()));
-        let keys = door.bearer().and_then(Bearer::keys).and_then(|keys| keys.failure());
-        let found = [(&CERTIFICATE_EXPIRING, certificate), (&TOKEN_KEYS_FAILING, keys)];
-        found.into_iter().filter_map(|(kind, cause)| Some(kind.because(cause?).key(door.listener())))
+/// One condition for each certificate, under the first listener that has it.
+fn certificates(node: &Node) -> Vec<Condition> {
+    let mut endings: Vec<(Ending, Vec<&str>)> = Vec::new();
+    for door in node.doors.iter() {
+        let Some(ending) = door.encryption().and_then(|it| it.ending(node.clock.now_ms())) else { continue };
+        match endings.iter_mut().find(|(known, _)| *known == ending) {
+            Some((_, listeners)) => listeners.push(door.listener()),
+            None => endings.push((ending, vec![door.listener()])),
+        }
+    }
+
+    let conditions = endings.into_iter().map(|(ending, listeners)| {
+        // Without the node's name, all nodes report one problem.
+        let of_ca = ending.issuer.as_ref().map(|name| format!("the certificate of the CA {name}"));
+        let certificate = of_ca.unwrap_or_else(|| format!("a certificate of {}", node.conditions.reporter()));
+        let condition = CERTIFICATE_EXPIRING.because(ending.describe(&listeners.join(", "))).key(listeners[0]);
+        condition.with("certificate", certificate).with("end", &ending.end)
+    });
+    conditions.collect()
+}
+
+fn token_keys(node: &Node) -> impl Iterator<Item = Condition> {
+    node.doors.iter().filter_map(|door| {
+        let failure = door.bearer().and_then(Bearer::keys)?.failure()?;
+        Some(TOKEN_KEYS_FAILING.because(failure).key(door.listener()))
     })
 }

@@ -39,6 +39,7 @@ mod turn;
 mod upgrade;
 
 pub use assignors::{AssignmentSpec, Assignor, MemberSpec};
+pub(crate) use consumer_protocol::assignment;
 pub use describe::{ConsumerGroupDescription, ConsumerMemberDescription, DescribeConsumerGroups};
 pub use group::ConsumerGroup;
 pub(crate) use heartbeat::Refusal;

@@ -2,6 +2,7 @@
 //!
 //! After compaction the records of a group come in any order, so each one is applied without relying on the others.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use machine::SharedMap;
@@ -138,6 +139,19 @@ impl StreamsGroup {
     /// Whether members read this topic now.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty() && self.topology.readers.contains_key(topic)
+    }
+
+    /// The partitions that its active tasks read. A topic can have fewer partitions than its subtopology has tasks.
+    pub(crate) fn active_inputs(&self) -> Vec<(&Str, i32)> {
+        let mut tasks: BTreeMap<&Str, Vec<i32>> = BTreeMap::new();
+        for (subtopology, number) in self.members.values().flat_map(|it| &it.assignment.tasks.active) {
+            tasks.entry(subtopology).or_default().push(*number);
+        }
+        let mut inputs = Vec::new();
+        for (topic, readers) in &self.topology.readers {
+            inputs.extend(readers.iter().filter_map(|it| tasks.get(it)).flatten().map(|number| (topic, *number)));
+        }
+        inputs
     }
 
     /// Identifies the endpoint information. Clients only compare it for equality. It is a hash and not a counter, so

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use conditions::Raiser;
 use conditions::table::logs::COMPACTION_FAILED;
 use replicas::partition::Partition;
 use storage::{Cleanable, Log, LogDirectory};
-use types::{SharedSort, TopicPartition};
+use types::{Backoff, SharedSort, TopicPartition};
 
 use super::Compaction;
 
@@ -19,7 +20,18 @@ pub(super) struct Taken {
     /// A thread is at work on them.
     running: HashSet<TopicPartition>,
     /// They cannot be compacted.
-    uncleanable: BTreeMap<TopicPartition, Raiser>,
+    uncleanable: BTreeMap<TopicPartition, Uncleanable>,
+}
+
+/// The pauses between the attempts at a log that could not be compacted. Each may read the whole log.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(300), Duration::from_secs(6 * 3_600));
+
+#[derive(Debug)]
+struct Uncleanable {
+    /// Holds the condition.
+    _raiser: Raiser,
+    failures: u32,
+    next_attempt: Duration,
 }
 
 impl Taken {
@@ -29,13 +41,25 @@ impl Taken {
     }
 }
 
-/// Leaves a log alone until the next start, or until it is no longer compacted.
+/// Leaves a log alone for a while. Retention, a deletion or a repair may remove the cause meanwhile.
 pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn std::fmt::Display) {
     // It is dropped under the lock, which the metrics also take.
     let raiser = compaction.logs.conditions.non_blocking_raiser();
     let name = log.partition();
     raiser.raise(COMPACTION_FAILED.because(cause).partition(&name.topic, name.partition).path(log.path().display()));
-    compaction.taken.lock().uncleanable.insert(name.clone(), raiser);
+
+    let mut taken = compaction.taken.lock();
+    let failures = taken.uncleanable.get(name).map_or(1, |it| it.failures + 1);
+    let next_attempt = compaction.logs.clock.monotonic() + RETRIES.exact_delay(failures);
+    taken.uncleanable.insert(name.clone(), Uncleanable { _raiser: raiser, failures, next_attempt });
+}
+
+/// A log has been compacted, or has nothing to compact.
+pub(super) fn mark_cleanable(compaction: &Compaction, name: &TopicPartition) {
+    let earlier = compaction.taken.lock().uncleanable.remove(name);
+    if earlier.is_some() {
+        compaction.logs.conditions.repaired(&COMPACTION_FAILED, format_args!("{name} can be compacted again"));
+    }
 }
 
 /// A log to compact.
@@ -61,6 +85,8 @@ pub(super) fn scan(compaction: &Compaction) {
         longest_delay_ms = longest_delay_ms.max(choice.cleanable.overdue_ms);
         if choice.if_due().is_some() {
             due.push((ratio, name.clone()));
+        } else {
+            mark_cleanable(compaction, name);
         }
     }
     compaction.stats.looked(compaction.logs.clock.now_ms(), dirtiest, longest_delay_ms);
@@ -124,7 +150,8 @@ fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice
 
 fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
     let taken = compaction.taken.lock();
-    taken.running.contains(partition) || taken.uncleanable.contains_key(partition)
+    let waits = |it: &Uncleanable| compaction.logs.clock.monotonic() < it.next_attempt || !compaction.logs.may_repair();
+    taken.running.contains(partition) || taken.uncleanable.get(partition).is_some_and(waits)
 }
 
 /// For each directory: how many logs cannot be compacted, and how many bytes of them are dirty.

@@ -206,6 +206,7 @@ fn clean(
                 tracing::error!(%partition, %error, "cannot write cleaner-offset-checkpoint");
             }
             let done = if cleaned.end > choice.cleanable.first_dirty { Done::Further } else { Done::Nothing };
+            choose::mark_cleanable(compaction, partition);
             tell(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
             done
         }
@@ -235,6 +236,9 @@ fn clean(
 fn tell(compaction: &Compaction, choice: &Choice, cleaned: &Cleaned, took: Duration) {
     let (partition, stats) = (choice.log.partition(), cleaned.stats);
     compaction.stats.record(&stats, took);
+    if cleaned.lacks_space {
+        tracing::warn!(%partition, "compaction has skipped a segment whose copy does not fit; free some disk space");
+    }
     tracing::info!(
         %partition,
         from = choice.cleanable.first_dirty,

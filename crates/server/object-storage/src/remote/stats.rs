@@ -24,6 +24,7 @@ pub struct Stats {
     pub(crate) compactions: Requests,
     pub(super) fetches: Requests,
     pub(super) deletions: Requests,
+    pub(crate) evicted_bytes: AtomicU64,
     /// Another cluster owns the store.
     pub(super) is_foreign: AtomicBool,
     problem: Mutex<Option<(Duration, RemoteError)>>,
@@ -55,6 +56,12 @@ impl Remote {
         self.ownership.problem.lock().clone().or(recent.map(|it| it.1))
     }
 
+    /// Whether the store is this cluster's, and its last requests have succeeded.
+    pub(crate) fn is_usable(&self) -> bool {
+        let are_uploads_failing = self.logs.partitions.store().uploads.are_failing.load(Ordering::Relaxed);
+        self.ownership.problem.lock().is_none() && self.store.failure().is_none() && !are_uploads_failing
+    }
+
     pub(crate) fn note_problem(&self, error: &RemoteError) {
         if !error.is_about_owner() {
             *self.stats.problem.lock() = Some((self.logs.clock.monotonic() + PROBLEM_LIFETIME, error.clone()));
@@ -70,6 +77,7 @@ impl Remote {
         stats.compactions.print("vltava_remote_compaction_", page);
         page.counter(&format!("{PREFIX}copybytes_total"), &[], self.throttles.remote_copy.total());
         page.counter(&format!("{PREFIX}fetchbytes_total"), &[], self.throttles.remote_fetch.total());
+        page.counter("vltava_remote_evicted_bytes_total", &[], stats.evicted_bytes.load(Ordering::Relaxed));
         let mut topics = BTreeMap::<&str, [u64; 6]>::new();
         for partition in partitions.iter().filter(|it| it.log().is_tiered() && it.is_leader()) {
             let sums = topics.entry(partition.topic_name()).or_default();

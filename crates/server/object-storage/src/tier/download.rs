@@ -12,10 +12,13 @@ use super::clean::{SEQUENTIAL, read};
 use crate::remote::{Cursor, Remote, RemoteError};
 
 pub(super) fn is_due(partition: &Partition) -> bool {
+    needs_whole_log(partition) && partition.log().has_remote_only_records()
+}
+
+pub(super) fn needs_whole_log(partition: &Partition) -> bool {
     let rules = *Tiered::of(partition).state().rules.lock();
     let is_unlimited = rules.local_retention_ms < 0 && rules.local_retention_bytes < 0;
-    let log = partition.log();
-    is_unlimited && rules.tiering != Tiering::Off && log.options().compact && log.has_remote_only_records()
+    is_unlimited && rules.tiering != Tiering::Off && partition.log().options().compact
 }
 
 /// Returns true if the disk has the whole log now.

@@ -44,11 +44,39 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     if end <= start {
         return Ok(false);
     }
+    remove(remote, partition, Removable { rules, truncations, chain, offsets: start..end, reason: Reason::Expired })
+        .await
+}
+
+/// Local segments that a chain covers, with the state in which they were chosen.
+pub(super) struct Removable {
+    pub(super) rules: TierRules,
+    pub(super) truncations: u64,
+    pub(super) chain: Arc<Chain>,
+    pub(super) offsets: Range<Offset>,
+    pub(super) reason: Reason,
+}
+
+pub(super) enum Reason {
+    /// The local retention has ended.
+    Expired,
+    /// The disk needs the space now.
+    Evicted,
+}
+
+/// Checks the objects, and deletes the first few of the segments. Returns false if the log has changed meanwhile.
+pub(super) async fn remove(
+    remote: &Arc<Remote>,
+    partition: &Arc<Partition>,
+    Removable { rules, truncations, chain, offsets, reason }: Removable,
+) -> Result<bool, RemoteError> {
     remote.owner().await?;
-    for piece in chain.within(start..end) {
+    for piece in chain.within(offsets.clone()) {
         let checked = remote.check_stored(&Tiered::of(partition).id(), &piece.segment).await;
         let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
-        *Tiered::of(partition).state().unreadable.lock() = is_unreadable.then_some(piece.start.max(start));
+        *Tiered::of(partition).state().unreadable.lock() = is_unreadable.then_some(piece.start.max(offsets.start));
+        let is_lost = checked.as_ref().is_err_and(RemoteError::is_loss);
+        Tiered::of(partition).state().blocks_eviction.store(is_lost, Ordering::Relaxed);
         checked?;
     }
     let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
@@ -59,18 +87,31 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
             let tiered = Tiered::of(&partition);
             let current = partition.log().options().compact.then(|| tiered.state().rules.lock());
             if current.as_ref().is_some_and(|it| **it != rules) {
-                return Ok(true);
+                return Ok(matches!(reason, Reason::Expired));
             }
-            partition.log().delete_local_before(end, truncations)
+            partition.log().delete_local_before(offsets.end, truncations)
         };
         partition.log().record_end();
         partition.waiters().wake();
         let Some(removal) = removal? else { return Ok(false) };
-        Tiered::of(&partition).state().expired_end.store(partition.local_start(), Ordering::Relaxed);
-        directories.later(removal);
+        match reason {
+            Reason::Expired => {
+                Tiered::of(&partition).state().expired_end.store(partition.local_start(), Ordering::Relaxed);
+                directories.later(removal);
+            }
+            Reason::Evicted => removal.run()?,
+        }
         Ok(true)
     };
     remote.blocking(delete).await
+}
+
+/// The offset up to which the local segments from `start` on may leave the disk.
+pub(super) fn removable_end(log: &Log, chain: &Chain, start: Offset) -> Result<Offset, StorageError> {
+    let tiered_end =
+        if canary::planted("local-deletion-ignores-catalog") { Offset::MAX } else { chain.covered_from(start) };
+    // Until then, this replica would have to copy its whole log as the leader.
+    Ok(if tiered_end < log.purged_offset()? { start } else { tiered_end.min(log.high_watermark()) })
 }
 
 /// The end of the segments that can go. Rolls the active segment if it is due, so that a quiet partition is copied too.
@@ -82,10 +123,7 @@ fn deletable_end(
     Range { start, end: outdated_end }: Range<Offset>,
     now_ms: TimestampMs,
 ) -> Result<Offset, StorageError> {
-    let tiered_end =
-        if canary::planted("local-deletion-ignores-catalog") { Offset::MAX } else { chain.covered_from(start) };
-    // Until then, this replica would have to copy its whole log as the leader.
-    let limit = if tiered_end < log.purged_offset()? { start } else { tiered_end.min(log.high_watermark()) };
+    let limit = removable_end(log, chain, start)?;
     let mut end = start;
     let mut deletable = start;
     let mut left = MAX_SEGMENTS;

@@ -9,15 +9,19 @@
 //! | every replica, in a failback | downloads what a mirror truncates; the leader then deletes it (`rewind`) |
 //! | follower | skips the records that the leader has only in the store (`start`) |
 //! | leader of a partition of the catalog | deletes the segments of deleted topics (`deleted`) |
+//!
+//! One further task frees a disk that runs short (`evict`, `overdue`).
 
 mod clean;
 mod copy;
 mod deleted;
 mod download;
+pub mod evict;
 mod expire;
 mod leader;
 mod local;
 mod missing;
+mod overdue;
 mod reconcile;
 mod rewind;
 pub mod start;
@@ -70,6 +74,7 @@ pub fn start(remote: &Arc<Remote>) {
     });
     remote.tasks.spawn(remote.clone().read_catalog());
     remote.tasks.spawn(deleted::run(remote.clone(), manager.interval));
+    remote.tasks.spawn(evict::run(remote.clone()));
     remote.tasks.spawn(manager.supervise());
 }
 

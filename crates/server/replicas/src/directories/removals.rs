@@ -34,6 +34,18 @@ impl Directories {
         });
     }
 
+    /// Ends the delay of all removals, because a disk needs the space. Returns false if none was waiting.
+    pub fn hurry_removals(&self) -> bool {
+        let waiting: Vec<u64> = self.removals.lock().waiting.keys().copied().collect();
+        for number in &waiting {
+            if self.removals.lock().fall_due(*number) {
+                let removals = self.removals.clone();
+                tasks::spawn_blocking(move || remove_due(&removals));
+            }
+        }
+        !waiting.is_empty()
+    }
+
     /// Removes now what waits for it: nobody reads any more.
     pub fn remove_waiting(&self) {
         let (waiting, due) = {

@@ -42,7 +42,7 @@ impl Partition {
             if self.log.options().compact
                 && !self.is_in_isr()
                 && offset > self.log_start()
-                && directory.cleaned_offset(&self.name)?.is_some_and(|cleaned| cleaned > offset)
+                && self.compacted_end(directory)? > offset
             {
                 self.keep_copy(directory, self.log_start(), Truncation::Refetched)?;
                 return self.restart_log(directory, self.log_start());
@@ -59,6 +59,12 @@ impl Partition {
             observe::info_up_to!(LINES, MAX_LINES, now, target: "replication", partition = %self, from, to = self.log_end(), "truncated records that the leader does not have");
         }
         result.map(drop)
+    }
+
+    /// Records below this offset may have replaced older ones. A run that has skipped a segment leaves only gap limits.
+    fn compacted_end(&self, directory: &LogDirectory) -> Result<Offset, StorageError> {
+        let cleaned = directory.cleaned_offset(&self.name)?.unwrap_or(0);
+        Ok(cleaned.max(self.log.gap_limits()?.known))
     }
 
     /// A leader knows which of its own appends it has committed. A replica that is still in the ISR follows a leader

@@ -16,6 +16,7 @@ mod share_consumers;
 mod share_elections;
 mod share_state;
 mod truncation;
+mod uncleanable;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -246,6 +246,7 @@ fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mi
         let state = Some(mirrored.state.to_string()).filter(|state| state != "mirroring");
         let mut lag = Lag::default();
         lag.records = Some(mirrored.lag_records).filter(|it| *it >= 0);
+        lag.lag_records = lag.records;
         lag.ms = Some(mirrored.lag_ms).filter(|it| *it >= 0);
         topic.writers.insert(
             0,

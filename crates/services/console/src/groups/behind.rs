@@ -45,7 +45,8 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     let (mut candidates, mut seen) = (reports.lags(), BTreeSet::new());
     // A redrive keeps its progress as the offsets of a group, which no consumer follows.
     let is_redrive = |id: &str| id.starts_with(&redrive::progress_group(""));
-    candidates.retain(|it| it.offsets > 0 && !is_redrive(&it.group) && seen.insert(&it.group));
+    candidates
+        .retain(|it| it.offsets > 0 && !it.predates_assignment && !is_redrive(&it.group) && seen.insert(&it.group));
     candidates.truncate(MAX_CANDIDATES);
     if candidates.is_empty() {
         return Vec::new();
@@ -64,8 +65,8 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     for (candidate, positions) in candidates.iter().zip(positions) {
         let mut lag = Lag::of(&positions);
         // Without Read on the topic there are no timestamps.
-        lag.ms = lag.ms.or(Some(candidate.waited_ms).filter(|_| lag.records > Some(0)));
-        let unread = positions.iter().filter(|(_, position)| position.lag != Some(0));
+        lag.ms = lag.ms.or(Some(candidate.waited_ms).filter(|_| lag.lag_records > Some(0)));
+        let unread = positions.iter().filter(|(_, position)| position.lag_records != Some(0));
         let topics = Vec::from_iter(BTreeSet::from_iter(unread.map(|(partition, _)| &*partition.topic)));
         let topics = health::finding::some_of(&topics);
         behind.extend(lag.is_behind().then(|| Behind {

@@ -77,7 +77,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "topic");
     let mut rows: Vec<_> = positions.iter().filter(|(partition, _)| listing.matches(&partition.topic)).collect();
     match listing.sort.as_str() {
-        "lag" => rows.shared_sort_by_key(|(_, position)| position.lag),
+        "lag" => rows.shared_sort_by_key(|(_, position)| position.lag_records),
         "time" => rows.shared_sort_by_key(|(_, position)| position.lag_ms),
         _ => {}
     }
@@ -137,7 +137,9 @@ struct MemberRow {
 
 pub(super) async fn members(context: Context) -> Outcome {
     let group = describe(&context).await?;
-    let positions = positions_of(&context, &group).await.pop().unwrap_or_default();
+    let mut positions = positions_of(&context, &group).await;
+    lag::add_time(&context, &mut positions).await;
+    let positions = positions.pop().unwrap_or_default();
     let mut standby_tasks = standby_tasks(&context, &group).await;
     let mut listing = Listing::new(&context, "client");
     let matches = |it: &&GroupMember| listing.matches(&format!("{} {} {}", it.member_id, it.client_id, it.host));

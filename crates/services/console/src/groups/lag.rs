@@ -1,24 +1,15 @@
-//! Measures the lag of groups, in records and in time. The number of requests does not depend on the number of groups.
-//!
-//! The lag in time is the age of the oldest record that a group has not read. To get it, the console fetches the record
-//! at the committed offset.
+//! Reads the lag of groups, as [`health::lag`] defines it. The number of requests does not depend on the number of groups.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 use serde::Serialize;
-use types::SharedSort;
 use vltava_client::{AdminError, ErrorCode, GroupDescription, IsolationLevel, OffsetSpec, TopicPartition};
 
 use crate::frame::{Context, fmt};
 
-/// The most records that one page fetches for their timestamps. Each group gets an equal part, for its partitions with
-/// the largest lag.
-const MAX_PROBES: usize = 200;
-/// A Fetch request has one offset for each partition. If groups are at more offsets of a partition than this, the
-/// timestamps between the fetched ones are interpolated.
-const FETCHES_PER_PARTITION: usize = 3;
+/// The most records that one page fetches for their timestamps.
+const MAX_SEARCHES: usize = 200;
 
 /// A group's position in one partition.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -27,12 +18,17 @@ pub(crate) struct Position {
     pub(super) committed: Option<i64>,
     pub(super) start: Option<i64>,
     pub(super) end: Option<i64>,
+    /// The lag that pages show.
+    pub(super) lag_records: Option<i64>,
+    /// The offsets from the committed one on, without those that `markers` has found to hold nothing.
     pub(super) lag: Option<i64>,
-    /// Whether the lag may include transaction markers or other gaps. Otherwise it is exact.
+    /// Whether those may include transaction markers or other gaps. Otherwise they are exact.
     pub(super) is_upper_bound: bool,
     pub(super) lag_ms: Option<i64>,
     #[serde(skip)]
-    is_interpolated: bool,
+    measured: Option<health::lag::Lag>,
+    #[serde(skip)]
+    is_assigned: bool,
     /// Records after the start offset may be finished, so the lag is the one that the broker reports.
     #[serde(skip)]
     is_share: bool,
@@ -45,14 +41,25 @@ impl Position {
     }
 
     /// The offsets of a partition in which the group has no offset.
-    pub(super) fn uncommitted(&self) -> Option<i64> {
+    fn uncommitted(&self) -> Option<i64> {
         Some(self.end? - self.start?).filter(|_| self.committed.is_none())
     }
 
-    /// The offset of the oldest unread record, if there is one.
-    fn oldest_unread(&self) -> Option<i64> {
-        let (offset, end) = (self.committed?.max(self.start.unwrap_or(0)), self.end?);
-        (offset < end && self.lag != Some(0)).then_some(offset)
+    /// The same if they are no lag, because the partition has no owner either.
+    pub(super) fn uncounted(&self) -> Option<i64> {
+        self.uncommitted().filter(|offsets| *offsets > 0 && self.lag_records.is_none())
+    }
+
+    /// Nothing before this offset can be read any more.
+    pub(super) fn skip_to(&mut self, offset: i64) {
+        self.set_measured(self.measured.zip(self.end).map(|(lag, end)| lag.at_most(end - offset)));
+    }
+
+    fn set_measured(&mut self, measured: Option<health::lag::Lag>) {
+        let is_empty = self.uncommitted() == Some(0);
+        self.measured = measured;
+        self.lag_records = measured.map(|it| it.records).or(is_empty.then_some(0));
+        self.lag_ms = measured.and_then(|it| it.ms).or(is_empty.then_some(0));
     }
 }
 
@@ -61,13 +68,20 @@ pub(crate) type Positions = BTreeMap<TopicPartition, Position>;
 /// A group's lag over all its partitions.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Lag {
-    /// The sum.
+    /// The sum that pages show.
+    pub(crate) lag_records: Option<i64>,
+    /// Whether a partition is missing from it.
+    #[serde(skip)]
+    pub(super) lacks_a_partition: bool,
+    #[serde(skip)]
+    uncounted: i64,
+    /// The sum of [`Position::lag`].
     pub(crate) records: Option<i64>,
-    /// Whether the lag of a partition is unknown, so that the sum may be too low.
-    pub(super) is_partial: bool,
+    /// Whether that is unknown in a partition, so that its sum may be too low.
+    is_partial: bool,
     /// The offsets in the partitions without a committed offset. `auto.offset.reset` decides whether the group reads them.
-    pub(super) uncommitted: i64,
-    pub(super) is_upper_bound: bool,
+    uncommitted: i64,
+    is_upper_bound: bool,
     /// The maximum.
     pub(crate) ms: Option<i64>,
     /// Whether a timestamp is interpolated or unknown.
@@ -77,8 +91,12 @@ pub(crate) struct Lag {
 impl Lag {
     pub(crate) fn of(positions: &Positions) -> Lag {
         let all = || positions.values();
-        let is_estimate = all().any(|position| position.lag_ms.is_none() || position.is_interpolated);
+        let is_estimate =
+            all().any(|position| position.lag_ms.is_none() || position.measured.is_some_and(|it| it.is_estimate));
         Lag {
+            lag_records: all().filter_map(|position| position.lag_records).reduce(i64::saturating_add),
+            lacks_a_partition: all().any(|position| position.lag_records.is_none()),
+            uncounted: all().filter_map(Position::uncounted).fold(0, i64::saturating_add),
             records: all().filter_map(|position| position.lag).reduce(i64::saturating_add),
             is_partial: all().any(|position| position.lag.is_none()),
             uncommitted: all().filter_map(Position::uncommitted).fold(0, i64::saturating_add),
@@ -95,22 +113,20 @@ impl Lag {
     }
 
     pub(crate) fn records_text(&self) -> String {
-        let sign = match (self.is_partial && self.records.is_some(), self.is_upper_bound) {
-            (true, true) => "≈ ",
-            (true, false) => "≥ ",
-            (false, true) => "≤ ",
-            (false, false) => "",
-        };
-        format!("{sign}{}", fmt::count(self.records))
+        let sign = if self.lacks_a_partition && self.lag_records.is_some() { "≥ " } else { "" };
+        format!("{sign}{}", fmt::count(self.lag_records))
     }
 
-    /// Explains the sign of `records_text`.
+    /// Explains the sign of `records_text`, or says how many of its offsets hold a record.
     pub(crate) fn records_note(&self) -> String {
-        match (self.is_partial, self.is_upper_bound) {
-            _ if self.uncommitted > 0 => format!("and up to {} without a commit", fmt::count(self.uncommitted)),
-            (true, _) => "a partition is missing".to_owned(),
-            (false, true) => "offsets, with any transaction markers".to_owned(),
-            (false, false) => "records".to_owned(),
+        match self.records {
+            _ if self.uncounted > 0 => format!("and up to {} without a commit", fmt::count(self.uncounted)),
+            _ if self.lacks_a_partition => "a partition is missing".to_owned(),
+            _ if self.uncommitted > 0 => format!("of which {} are without a commit", fmt::count(self.uncommitted)),
+            Some(records) if !self.is_upper_bound && Some(records) < self.lag_records => {
+                format!("offsets, of which {} hold a record", fmt::count(records))
+            }
+            _ => "records".to_owned(),
         }
     }
 
@@ -162,9 +178,10 @@ pub(crate) async fn in_records(
     let partitions = started.values().flatten().flat_map(BTreeMap::values);
     report(context, "The start offsets of", "partition", partitions.filter_map(|it| it.as_ref().err()));
     report(context, "The committed offsets of", "group", committed.values().filter_map(|it| it.as_ref().err()));
-    let positions_of = |&(id, _): &(&str, bool)| {
+    let positions_of = |&(id, is_share): &(&str, bool)| {
         let assigned = assigned.get(id).into_iter().flatten();
-        let mut positions: Positions = assigned.map(|key| (key.clone(), Position::default())).collect();
+        let owned = Position { is_assigned: !is_share, ..Position::default() };
+        let mut positions: Positions = assigned.map(|key| (key.clone(), owned)).collect();
         for (partition, offset) in committed.remove(id).and_then(Result::ok).unwrap_or_default() {
             positions.entry(partition).or_default().committed = Some(offset);
         }
@@ -221,68 +238,25 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
         if position.uncommitted() == Some(0) {
             position.lag = Some(0);
         }
-        position.lag_ms = position.lag.filter(|_| position.oldest_unread().is_none()).map(|_| 0);
+
+        let log = position.start.zip(position.end);
+        let measured =
+            log.and_then(|(start, end)| health::lag::Lag::new(position.committed, position.is_assigned, start..end));
+        let unfinished = if position.is_share { position.lag } else { Some(i64::MAX) };
+        position.set_measured(measured.zip(unfinished).map(|(lag, records)| lag.at_most(records)));
     }
 }
 
 /// Adds the lag in time to the positions that have unread records.
 pub(crate) async fn add_time(context: &Context, groups: &mut [Positions]) {
-    let (admin, now_ms) = (context.admin(), context.now_ms());
-    let fetches = plan_fetches(groups);
-    let fetched = join_all(fetches.iter().map(|offsets| admin.record_timestamps(offsets.clone()))).await;
-    let mut known: BTreeMap<&TopicPartition, BTreeMap<i64, i64>> = BTreeMap::new();
-    for (offsets, timestamps) in fetches.iter().zip(&fetched) {
-        for (partition, offset) in offsets {
-            match timestamps.get(partition) {
-                Some(Ok(timestamp)) if timestamp.is_none_or(|it| it >= 0) => {
-                    // Without a timestamp, only transaction markers are left to read.
-                    known.entry(partition).or_default().insert(*offset, timestamp.unwrap_or(now_ms));
-                }
-                Some(Err(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                    context.missing("The lag in time needs the permission Read on the group's topics.");
-                }
-                _ => {}
-            }
-        }
+    let mut lags = Vec::new();
+    for positions in groups.iter_mut() {
+        lags.push(positions.iter_mut().filter_map(|(key, it)| Some((key, it.measured.as_mut()?))).collect());
     }
-    for (partition, position) in groups.iter_mut().flatten() {
-        if let (Some(offset), Some(known)) = (position.oldest_unread(), known.get(partition)) {
-            position.lag_ms = timestamp_at(known, offset).map(|timestamp| now_ms.saturating_sub(timestamp).max(0));
-            position.is_interpolated = !known.contains_key(&offset);
-        }
+    if health::lag::measure(&context.admin(), lags, MAX_SEARCHES, context.now_ms()).await.is_err() {
+        context.missing("The lag in time needs the permission Read on the group's topics.");
     }
-}
-
-/// The offsets of each Fetch request. They include the lowest and the highest wanted offset of each partition.
-fn plan_fetches(groups: &[Positions]) -> Vec<BTreeMap<TopicPartition, i64>> {
-    let is_behind = |positions: &&Positions| positions.values().any(|it| it.oldest_unread().is_some());
-    let probes_per_group = MAX_PROBES.div_ceil(groups.iter().filter(is_behind).count().max(1));
-    let mut wanted: BTreeMap<&TopicPartition, BTreeSet<i64>> = BTreeMap::new();
-    for positions in groups {
-        let mut behind: Vec<_> = positions.iter().filter(|(_, it)| it.oldest_unread().is_some()).collect();
-        behind.shared_sort_by_key(|(_, position)| Reverse(position.lag));
-        for (partition, position) in behind.into_iter().take(probes_per_group) {
-            wanted.entry(partition).or_default().extend(position.oldest_unread());
-        }
-    }
-    let mut fetches = vec![BTreeMap::new(); FETCHES_PER_PARTITION];
-    for (partition, offsets) in wanted {
-        let offsets = Vec::from_iter(offsets);
-        let spread = |fetch: usize| offsets[fetch * (offsets.len() - 1) / (FETCHES_PER_PARTITION - 1)];
-        let chosen: BTreeSet<i64> = (0..FETCHES_PER_PARTITION).map(spread).collect();
-        for (fetch, offset) in fetches.iter_mut().zip(chosen) {
-            fetch.insert(partition.clone(), offset);
-        }
-    }
-    fetches
-}
-
-/// The known timestamp of an offset, or a linear interpolation between its neighbours.
-fn timestamp_at(known: &BTreeMap<i64, i64>, offset: i64) -> Option<i64> {
-    let (&low, &low_ms) = known.range(..=offset).next_back()?;
-    let (&high, &high_ms) = known.range(offset..).next()?;
-    let fraction = (offset - low) as f64 / (high - low).max(1) as f64;
-    Some(low_ms.saturating_add(((high_ms - low_ms) as f64 * fraction) as i64))
+    groups.iter_mut().flatten().for_each(|(_, position)| position.set_measured(position.measured));
 }
 
 /// Adds one notice for all errors of a call.
@@ -296,23 +270,12 @@ fn report<'a>(context: &Context, what: &str, noun: &str, mut errors: impl Iterat
 mod tests {
     use super::*;
 
-    fn at(committed: i64, end: Option<i64>) -> Position {
-        Position { committed: Some(committed), end, lag: end.map(|end| end - committed), ..Position::default() }
-    }
-
-    #[test]
-    fn fifty_groups_in_one_partition_need_three_fetches() {
-        let partition = TopicPartition::new("orders", 0);
-        let groups: Vec<Positions> = (0..50).map(|it| [(partition.clone(), at(it, Some(100)))].into()).collect();
-        assert_eq!(plan_fetches(&groups).iter().map(|fetch| fetch[&partition]).collect::<Vec<_>>(), [0, 24, 49]);
-        let known = BTreeMap::from([(0, 1000), (24, 3400)]);
-        assert_eq!([0, 12, 24, 25].map(|it| timestamp_at(&known, it)), [Some(1000), Some(2200), Some(3400), None]);
-    }
-
     #[test]
     fn a_partition_without_an_end_offset_marks_the_sum() {
-        let positions = [(0, at(3, Some(10))), (1, at(3, None))];
-        let lag = Lag::of(&positions.map(|(number, it)| (TopicPartition::new("orders", number), it)).into());
+        let positions = [(0, Some(7)), (1, None)].map(|(number, lag_records)| {
+            (TopicPartition::new("orders", number), Position { lag_records, ..Position::default() })
+        });
+        let lag = Lag::of(&positions.into());
         assert_eq!([lag.records_text(), lag.time_text()], ["≥ 7", "–"]);
     }
 }

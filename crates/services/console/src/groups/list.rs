@@ -117,7 +117,7 @@ async fn furthest_behind(context: &Context, search: &str) -> Result<(Vec<Summary
     }
     let positions = positions_of(context, &found.groups).await;
     let mut rows: Vec<(Summary, Positions)> = found.groups.into_iter().zip(positions).collect();
-    rows.sort_by_cached_key(|(_, positions)| Reverse(Lag::of(positions).records));
+    rows.sort_by_cached_key(|(_, positions)| Reverse(Lag::of(positions).lag_records));
     let (groups, positions) = rows.into_iter().take(PAGE_SIZE).unzip();
     Ok((groups, positions, found.total))
 }

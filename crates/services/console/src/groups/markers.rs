@@ -1,7 +1,7 @@
-//! Subtracts the offsets from a lag that hold nothing to read: transaction markers, aborted and compacted records.
+//! Finds the offsets of a lag that hold nothing to read: transaction markers, aborted and compacted records.
 //!
 //! Only the log shows where they are, so the console fetches the unread records, within limits. An offset that it has
-//! not seen counts as a record, and marks the lag as an upper bound.
+//! not seen counts as a record, and marks the count as an upper bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -95,7 +95,10 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
         // The gaps may or may not be among the offsets that a share group has finished.
         let is_ambiguous = empty > 0 && position.lag < Some(search.end - committed);
         match search.end - committed - empty {
-            ..=0 => (position.lag, position.lag_ms) = (Some(0), Some(0)),
+            ..=0 => {
+                position.lag = Some(0);
+                position.skip_to(search.end);
+            }
             // The lag of a share group already lacks the offsets that it has finished.
             records => position.lag = position.lag.map(|lag| lag.min(records)),
         }

@@ -19,6 +19,8 @@ const MIN_DIRECTION_POINTS: usize = 6;
 pub(super) struct Trend {
     /// `growing`, `falling` or `steady`. `None` until there are enough samples, and for a partial lag.
     pub(super) direction: Option<&'static str>,
+    /// Whether it is steady because the group has records to read and finishes none.
+    is_stuck: bool,
     #[serde(skip)]
     values: Vec<Option<f64>>,
 }
@@ -33,20 +35,25 @@ impl Trend {
         let reports = Reports::read(context, &query).await;
         let trend = |index| {
             let values: Vec<_> = reports.line(&query, index).into_iter().map(|it| Some(f64::from(it?[0]))).collect();
-            Trend { direction: direction(&Vec::from_iter(values.iter().flatten().copied())), values }
+            let known = Vec::from_iter(values.iter().flatten().copied());
+            Trend { direction: direction(&known), is_stuck: is_stuck(&known), values }
         };
         (0..query.graphs.len()).map(trend).collect()
     }
 
     /// A lag that lacks a partition can fall while the group gets further behind.
     pub(super) fn unless_partial(self, lag: &Lag) -> Trend {
-        if lag.is_partial && self.direction != Some("growing") { Trend::default() } else { self }
+        if lag.lacks_a_partition && self.direction != Some("growing") { Trend::default() } else { self }
+    }
+
+    pub(super) fn label(&self) -> Option<&'static str> {
+        if self.is_stuck { Some("stuck") } else { self.direction }
     }
 
     /// The CSS class of the direction.
     pub(super) fn tone(&self) -> &'static str {
-        match self.direction {
-            Some("growing") => "warn",
+        match self.label() {
+            Some("growing" | "stuck") => "warn",
             Some("falling") => "ok",
             _ => "",
         }
@@ -72,6 +79,12 @@ fn direction(values: &[f64]) -> Option<&'static str> {
     })
 }
 
+/// The lag of a group that works is never the same for minutes, unless it is 0.
+fn is_stuck(values: &[f64]) -> bool {
+    let recent = &values[values.len().saturating_sub(DIRECTION_POINTS)..];
+    recent.len() >= MIN_DIRECTION_POINTS && recent.iter().all(|it| *it > 0.0 && *it == recent[0])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,5 +96,6 @@ mod tests {
         assert_eq!(direction(&[7.0; 6]), Some("steady"));
         assert_eq!(direction(&[5.0, 5.0, 90.0, 90.0, 180.0, 180.0]), Some("growing"));
         assert_eq!(direction(&[500.0, 400.0, 300.0, 200.0, 100.0, 0.0]), Some("falling"));
+        assert!(is_stuck(&[990.0; 6]) && !is_stuck(&[0.0; 6]) && !is_stuck(&[990.0; 2]));
     }
 }

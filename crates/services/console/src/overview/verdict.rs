@@ -15,7 +15,7 @@ use vltava_client::{AdminError, DescribeActivityResponse, ErrorCode, LogDir, Quo
 
 use super::MAX_EXAMINED_TOPICS;
 use crate::connect::Failure;
-use crate::findings::{Findings, STYLE};
+use crate::findings::{Findings, Row, STYLE};
 use crate::frame::{Context, fmt};
 use crate::groups::behind::Behind;
 use crate::survey::{NOT_VLTAVA, Survey, is_rejection, is_unsupported};
@@ -58,6 +58,8 @@ pub(super) async fn examine(
     let effects = problems.first().map_or(0, |(_, effects)| effects.len());
     // The group of a failed sink is behind because of that failure.
     let count = problems.len() + groups.iter().filter(|group| !Failure::has_group(&connectors, group.label())).count();
+    let shows_problem = |worst: &&Row| stopped_writes.is_none() && (worst.is_error || groups.is_empty());
+    details.extend(findings.rows.first().filter(shows_problem).and_then(|worst| worst.clients_sentence.clone()));
     let sentence = match (stopped_writes, findings.rows.first(), groups) {
         (Some((sentence, detail)), ..) => {
             tone = "bad";
@@ -102,7 +104,8 @@ async fn examine_cluster(
 ) -> (Vec<Finding>, Option<(String, String)>) {
     let unfit = health::fitness::unfit(survey.responses());
     let (cluster_id, voters) = (survey.cluster.cluster_id.clone(), quorum.ok().map(Voters::of));
-    let mut snapshot = Snapshot { cluster_id, voters, brokers: brokers(survey), unfit, ..Snapshot::default() };
+    let files = health::conditions::files(survey.responses());
+    let mut snapshot = Snapshot { cluster_id, voters, brokers: brokers(survey), unfit, files, ..Snapshot::default() };
     let down: Vec<i32> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
     let mut found = match quorum {
         Ok(_) => checks::quorum_findings(&snapshot),

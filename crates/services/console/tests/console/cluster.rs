@@ -37,9 +37,14 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
 
     cluster.kill(3).await;
     let has_effects = |html: &String| {
-        html.contains("Broker 3 is down.") && html.contains("Effect</span> Partitions are under-replicated")
+        let is_explained =
+            html.contains("Clients are not affected.") && html.contains("href=\"manual/replace-a-machine\"");
+        is_explained
+            && html.contains("Broker 3 is down.")
+            && html.contains("Effect</span> Partitions are under-replicated")
     };
     wait_until("the cause is named", async || browser.html("/").await, has_effects).await;
+    assert!(browser.html("/manual/replace-a-machine").await.contains("<h2 id=\"steps\">Steps</h2>"));
     cluster.await_metadata().await;
     let overview = browser.json("/").await;
     assert_eq!((&overview["running_brokers"], &overview["partitions"]), (&json!(2), &json!(1)));
@@ -57,8 +62,11 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let nodes = wait_until("only the dead node is safe to stop", query, is_settled).await;
     let health = browser.html("/operations/health").await;
     assert_eq!(column(&nodes["nodes"][0]["findings"], "check"), ["under-min-isr", "quorum-majority"]);
-    assert!(health.contains("is not healthy") && health.contains("<code>vltava format --cluster-id="), "{health}");
-    assert!(health.contains("how-to/replace-a-machine.md") && !health.contains("cluster drain"), "{health}");
+    assert!(
+        health.contains("is not healthy") && health.contains("data-copy=\"vltava format --cluster-id="),
+        "{health}"
+    );
+    assert!(health.contains("href=\"manual/replace-a-machine\"") && !health.contains("cluster drain"), "{health}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,6 +53,7 @@ fn requests(browser: &Browser) -> Vec<(RouteKind, String, RequestBuilder)> {
         let segments = pattern.split('/').map(|segment| match segment {
             "{partition}" | "{offset}" | "{task}" => "0",
             "{version}" | "{node}" | "{id}" => "1",
+            "{page}" => "full-disk",
             "{entity}" => "user=target",
             _ if segment.starts_with('{') => TARGET,
             _ => segment,

@@ -48,11 +48,14 @@ async fn the_lag_in_a_topic_counts_the_committed_records_of_generated_transactio
     browser.submit("/groups/g00/delete-offsets", &[("topic", "t"), ("confirm", "g00")]).await;
     assert_eq!(shown().await, json!(lags[1..]));
     assert_eq!(column(&browser, "/groups/g00", "partitions", "/topic").await, json!(["other"]));
-    assert!(!browser.html("/topics/t/groups").await.contains('≤'));
+    // Pages show the offsets from the first record that is left to read.
+    let first_unread = |offset: usize| (offset..is_readable.len()).find(|it| is_readable[*it]);
+    let lag = first_unread(1).map_or(0, |offset| is_readable.len() - offset);
+    assert_eq!(column(&browser, "/groups/g01", "partitions", "/lag_records").await, json!([1, lag]));
 
     // The markers are now far from the end of the log.
     crate::topics::produce(broker.address().to_string(), "t", 10_001).await;
-    assert!(browser.html("/groups/g01").await.contains("≤ 10,0"));
+    assert!(browser.html("/groups/g01").await.contains("10,0"));
     let large = column(&browser, "/topics/t/groups", "groups", "/lag").await;
     for (index, records) in lags[1..].iter().enumerate() {
         let lag = &large[index];

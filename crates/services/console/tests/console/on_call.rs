@@ -1,6 +1,8 @@
 //! What an engineer on call reads: the overview's problems, partial lag, graphs and the flow.
 #![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
+use std::collections::BTreeSet;
+
 use formats::client::Definition;
 use formats::schema::SchemaType;
 use security::{Operation, ResourceType};
@@ -52,6 +54,57 @@ async fn a_partition_with_records_and_without_a_commit_makes_the_lag_partial() {
     commit(&admin, "slow", "clicks", 1, 1).await;
     let lag = &browser.json("/groups").await["groups"][0]["lag"];
     assert_eq!((&lag["records"], &lag["is_partial"]), (&json!(9), &json!(false)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_and_metrics_have_the_same_lag_at_every_offset_of_a_generated_log() {
+    let (broker, browser) = support::open().await;
+    let admin = admin(&broker);
+    create_topic(&admin, "t", 1).await;
+    let mut config = ProducerConfig::new(broker.address().to_string());
+    config.transactional_id = Some("writer".to_owned());
+    let (producer, random) = (Producer::new(config).unwrap(), runtime::Random::seeded(8));
+    producer.init_transactions().await.unwrap();
+
+    // Each transaction is an hour younger than the one before it. The last stays open.
+    let now_ms = runtime::Clock::system().now_ms();
+    let mut end = 0;
+    for hours in (1..=6).rev() {
+        producer.begin_transaction().unwrap();
+        for _ in 0..=random.next_u64() % 2 {
+            let record = ProducerRecord::to("t").timestamp_ms(now_ms - hours * HOUR_MS).value("v");
+            producer.send(record).await.unwrap().await.unwrap();
+            end += 1;
+        }
+        match hours {
+            1 => break,
+            2 | 4 => producer.abort_transaction().await.unwrap(),
+            _ => producer.commit_transaction().await.unwrap(),
+        }
+        end += 1;
+    }
+    let partition = TopicPartition::new("t", 0);
+    assert!(admin.delete_records([(partition.clone(), 1)]).await[&partition].is_ok());
+    for offset in 0..=end {
+        commit(&admin, &format!("g{offset}"), "t", 0, offset).await;
+    }
+
+    let mut seen = BTreeSet::new();
+    for offset in 0..=end {
+        let lag = browser.json(&format!("/groups/g{offset}")).await["lag"].clone();
+        let shown = (lag["lag_records"].as_i64(), lag["ms"].as_i64().map(|it| it / HOUR_MS));
+        let metric = |unit: &str| {
+            broker.metric(&format!("vltava_group_lag_{unit}{{group=\"g{offset}\",topic=\"t\",type=\"consumer\"}}"))
+        };
+        let reported = async || {
+            // The overview requests a sample.
+            browser.json("/").await;
+            (metric("records").map(|it| it as i64), metric("seconds").map(|it| it as i64 / 3_600))
+        };
+        eventually_eq(&format!("the lag at offset {offset}"), reported, shown).await;
+        seen.extend(shown.1);
+    }
+    assert!(seen.is_superset(&[0, 1, 3, 5].into()) && seen.is_disjoint(&[2, 4].into()), "{seen:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use coordinators::share_partitions::check_dead_letter_topic;
 use metadata::image::ResourceType;
 use metadata::{ConfigResource, Refusal};
-use object_storage::topic_rules::ends_compacted_tiering;
+use object_storage::topic_rules::{AtStake, ends_tiering};
 use replicas::peers::SOFTWARE_NAME;
 use request_path::request::Context;
 use security::{Operation, Resource};
@@ -70,22 +70,23 @@ pub(super) fn as_told(context: &Context, kind: ResourceType, refusal: Refusal) -
     }
 }
 
-/// Rejects a change of a topic that would lose the keys of a compacted one. Only a broker can ask the leaders.
+/// Rejects a change of a topic that would lose records which are only in the object store. Only a broker can ask the leaders.
 pub(super) async fn check_tiering(
     context: &Context,
     resource: &ConfigResource,
     change: impl FnOnce(&mut std::collections::BTreeMap<String, String>),
 ) -> Result<(), Refused> {
     let node = &context.node;
-    let is_checked = resource.kind == ResourceType::TOPIC
-        && !was_checked_by_sender(context)
-        && ends_compacted_tiering(&node.cluster.announced().1, (node.id, &node.settings), &resource.name, change);
-    if !is_checked {
+    if resource.kind != ResourceType::TOPIC || was_checked_by_sender(context) {
         return Ok(());
     }
-    let checked = match node.broker.as_ref().and_then(|it| it.remote.as_ref()) {
-        Some(remote) => Box::pin(remote.check_all_keys_local(&resource.name)).await,
-        None => Err(format!(
+    let at_stake = ends_tiering(&node.cluster.announced().1, (node.id, &node.settings), &resource.name, change);
+    let checked = match (at_stake, node.broker.as_ref().and_then(|it| it.remote.as_ref())) {
+        (Some(AtStake::Keys), Some(remote)) => Box::pin(remote.check_all_keys_local(&resource.name)).await,
+        (Some(AtStake::Records), Some(remote)) => Box::pin(remote.check_all_records_local(&resource.name)).await,
+        // Apache Kafka accepts this change, and its brokers must keep working with a controller of Vltava.
+        (None, _) | (Some(AtStake::Records), None) => Ok(()),
+        (Some(AtStake::Keys), None) => Err(format!(
             "the compacted topic {} may have keys that are only in the object store, and this node cannot check that; \
              send the request to a broker of this release with vltava.store.url. To lose these keys, set cleanup.policy=delete first",
             resource.name

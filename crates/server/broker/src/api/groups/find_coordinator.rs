@@ -60,7 +60,7 @@ async fn respond(context: &Context, request: FindCoordinatorRequest) -> FindCoor
 /// coordinator, so that must open a second later. The client retries an error, whereas a delay could exceed its timeout.
 fn is_too_early_for_librdkafka(context: &Context) -> bool {
     let is_new = || context.session.usage().age(context.node.clock.now_ms()) < RECENT;
-    context.session.is_librdkafka()
+    crate::api::transactions::needs_librdkafka_workarounds(context)
         && context.node.cluster.any_left_within(if is_new() { GRACE_PERIOD } else { RECENT })
 }
 

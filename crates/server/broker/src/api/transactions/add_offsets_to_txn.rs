@@ -23,7 +23,7 @@ pub(crate) async fn handle(context: Context, request: AddOffsetsToTxnRequest) ->
         Ok(()) => ErrorCode::None,
         Err(code) => ask::known_since(code, context.version(), 2),
     };
-    context.session.set_may_hang(code.is_none() && context.session.is_librdkafka());
+    context.session.set_may_hang(code.is_none() && super::needs_librdkafka_workarounds(&context));
     AddOffsetsToTxnResponse { error_code: code.code(), ..AddOffsetsToTxnResponse::default() }
 }
 

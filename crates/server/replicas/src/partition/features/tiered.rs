@@ -1,7 +1,7 @@
 //! A replica of a tiered topic: its settings, and the reads that go to the object store.
 
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -51,6 +51,8 @@ pub struct Tier {
     pub chain: Mutex<Option<(u64, u64, Arc<Chain>)>>,
     /// A local offset whose remote segment is missing or corrupt.
     pub unreadable: Mutex<Option<Offset>>,
+    /// The last check of the oldest local segment has not found it in the store, so eviction cannot pass it.
+    pub blocks_eviction: AtomicBool,
     /// An offset that is only in the store, and whose object is missing or corrupt.
     pub missing: Mutex<Option<Offset>>,
     /// The claimed incarnation in which the catalog's segments were compared with the store.

@@ -9,9 +9,11 @@
 //! | T5 | a tombstone goes only after every older version of the records before it |
 //! | T6 | an empty leader continues after the segments in the store, and deletes none |
 //! | T7 | a cluster that does not own the store neither writes nor deletes segments |
+//! | T8 | when the store returns, full disks take writes again without a command, and every acknowledged record is there |
 
 mod catalog;
 mod compaction;
+mod full_disks;
 pub(super) mod scenarios;
 
 use std::collections::BTreeMap;

@@ -19,7 +19,16 @@ use crate::world::World;
 const THROTTLED_COPY: &[(&str, &str)] = &[("remote.log.manager.copy.max.bytes.per.second", "1")];
 
 pub(super) fn start(replicas: &[NodeId], configs: &'static [(&str, &str)]) -> World {
+    start_with(&[], replicas, configs)
+}
+
+pub(super) fn start_with(
+    settings: &[(&'static str, &'static str)],
+    replicas: &[NodeId],
+    configs: &'static [(&str, &str)],
+) -> World {
     let mut shape = with_store(shape(1));
+    shape.settings.extend(settings);
     shape.settings.extend([
         ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
         ("transaction.partition.verification.enable", "false"),

@@ -19,6 +19,9 @@ use crate::names;
 use crate::producers::Producers;
 use crate::segment::{CleanedSegment, Segment, Step, WholeBatches};
 
+/// A run leaves half of the free space to others, and at most this much. So only a disk that has a warning lacks space.
+const MAX_SPARED_BYTES: u64 = 1 << 30;
+
 /// What a run may use.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanerOptions {
@@ -52,12 +55,28 @@ pub struct CleanStats {
 /// What a run came to.
 #[derive(Debug)]
 pub struct Cleaned {
-    /// The log is clean up to here. Below where the run was to go if the table was full.
+    /// The log is clean up to here. Below where the run was to go if the table was full, or the disk lacked space.
     pub end: Offset,
     /// What it took.
     pub stats: CleanStats,
     /// Expired tombstones or markers stayed because another replica may lack them.
     pub awaits_replicas: bool,
+    /// A segment was skipped, because its copy does not fit on the disk.
+    pub lacks_space: bool,
+}
+
+/// What has become of a group of segments.
+#[derive(PartialEq, Eq)]
+enum Group {
+    Clean,
+    /// Its copy does not fit on the disk, so it stays as it is.
+    TooLarge,
+}
+
+struct Copied {
+    /// The copy differs from the group.
+    changed: bool,
+    is_complete: bool,
 }
 
 /// Why a run ends early.
@@ -144,7 +163,7 @@ impl Run<'_> {
             self.log.sync_up_to(self.cleanable.first_uncleanable)?;
         }
         let producers = self.log.with_writer(|open| Ok(open.producers.last_records()))?;
-        let rules = Rules {
+        let mut rules = Rules {
             map: &map,
             producers: &producers,
             first_uncleanable: self.cleanable.first_uncleanable,
@@ -157,15 +176,32 @@ impl Run<'_> {
                 true => 0,
                 false => replicated.map_or(Offset::MAX, |offset| offset.min(self.cleanable.first_dirty)),
             },
+            has_skipped: false,
             purged: 0.into(),
             last_kept: None.into(),
         };
         let mut transactions = SeenTransactions::new(aborted(&state, Offset::MIN)?);
+        let mut clean_end = end.max(self.cleanable.first_dirty);
         for group in self.groups(&state, end)? {
-            self.clean_group(&group, &rules, &mut transactions)?;
+            if self.clean_group(&group, &rules, &mut transactions)? == Group::TooLarge {
+                // The later groups can still free space. This one keeps old values, so their tombstones must stay too,
+                // and the next run must read the same keys again.
+                rules.keeps_from = 0;
+                rules.has_skipped = true;
+                // The cleaner's checkpoint will not show a truncation which records have replaced older ones.
+                self.log.allow_gaps(GapLimits { known: end, inherited: 0 })?;
+                clean_end = self.cleanable.first_dirty;
+            }
         }
         let awaits_replicas = rules.last_kept.get().zip(replicated).is_some_and(|(kept, offset)| kept >= offset);
-        Ok(Cleaned { end: end.max(self.cleanable.first_dirty), stats: self.stats, awaits_replicas })
+        Ok(Cleaned { end: clean_end, stats: self.stats, awaits_replicas, lacks_space: rules.has_skipped })
+    }
+
+    /// The most that the copy of one group may take. The rest is for the writes that continue meanwhile.
+    fn space_for_copy(&self) -> u64 {
+        let home = &self.log.home;
+        let Ok(space) = home.disk.free_space(&home.path()) else { return u64::MAX };
+        space.available - (space.available / 2).min(MAX_SPARED_BYTES)
     }
 
     /// The offsets that the batches of a segment can have. Retention or a truncation may have removed it.
@@ -264,6 +300,7 @@ impl Run<'_> {
     /// Puts neighbours together as long as the result fits one segment, its indexes, and its relative offsets.
     fn groups(&self, state: &LogState, end: Offset) -> Result<Vec<Vec<Arc<Segment>>>, StorageError> {
         let options = self.log.options();
+        let size_limit = self.space_for_copy().min(options.segment_bytes.into());
         let index_limit = u64::from(options.segment_index_bytes);
         let mut groups: Vec<Vec<Arc<Segment>>> = Vec::new();
         let mut sizes = [0; 3];
@@ -271,7 +308,7 @@ impl Run<'_> {
             let next = state.segments.get(index + 1).map_or(end, |next| next.base_offset);
             let (offsets, times) = segment.index_bytes()?;
             let more = [segment.size(), offsets, times];
-            let limits = [u64::from(options.segment_bytes), index_limit, index_limit];
+            let limits = [size_limit, index_limit, index_limit];
             let fits = (0..3).all(|at| sizes[at] + more[at] <= limits[at]);
             match groups.last_mut() {
                 Some(group)
@@ -294,7 +331,7 @@ impl Run<'_> {
         group: &[Arc<Segment>],
         rules: &Rules<'_>,
         transactions: &mut SeenTransactions,
-    ) -> Result<(), Halt> {
+    ) -> Result<Group, Halt> {
         let snapshot = self.log.home.read_if_there(&group[0].name(names::SNAPSHOT))?;
         if let Some(Ok(producers)) = snapshot.map(|it| Producers::from_snapshot(&it, group[0].base_offset, usize::MAX))
         {
@@ -302,10 +339,11 @@ impl Run<'_> {
         }
         let interval = self.log.options.load().index_interval_bytes;
         let mut output = CleanedSegment::create(&self.log.home, group[0].base_offset, interval)?;
+        let purged_before = rules.purged.get();
         let copied = self.copy_group(group, rules, transactions, &mut output);
-        let copied = copied.and_then(|changed| Ok((changed, self.offsets_of(&group[group.len() - 1])?.end)));
+        let copied = copied.and_then(|copy| Ok((copy, self.offsets_of(&group[group.len() - 1])?.end)));
         let aborted = transactions.take_left();
-        let (changed, end) = match copied {
+        let (Copied { changed, is_complete }, end) = match copied {
             Ok(copied) => copied,
             Err(halt) => {
                 output.discard()?;
@@ -313,9 +351,14 @@ impl Run<'_> {
             }
         };
         // What would be replaced by its like may as well stay.
-        if !changed && group.len() == 1 {
+        if !changed && (group.len() == 1 || !is_complete) {
             output.discard()?;
-            return Ok(());
+            return Ok(Group::Clean);
+        }
+        if !is_complete {
+            rules.purged.set(purged_before);
+            output.discard()?;
+            return Ok(Group::TooLarge);
         }
         let noted = self.log.update_purged(|purged| purged.offset = purged.offset.max(rules.purged.get()));
         let limits = GapLimits { known: if changed { end } else { 0 }, inherited: 0 };
@@ -328,18 +371,20 @@ impl Run<'_> {
             }
         };
         (self.replaced)(self.log.replace(group, finished)?.ok_or(Halt::Interrupted)?);
-        Ok(())
+        Ok(Group::Clean)
     }
 
-    /// True: something has changed.
+    /// Reads the whole group even if the copy does not fit, because the markers in later groups depend on its batches.
     fn copy_group(
         &mut self,
         group: &[Arc<Segment>],
         rules: &Rules<'_>,
         transactions: &mut SeenTransactions,
         output: &mut CleanedSegment,
-    ) -> Result<bool, Halt> {
+    ) -> Result<Copied, Halt> {
+        let space = self.space_for_copy();
         let mut changed = false;
+        let mut is_complete = true;
         let mut scratch = Scratch::default();
         for segment in group {
             let mut batches = WholeBatches::new(segment.file()?, 0, segment.size()).reading(self.options.io_bytes);
@@ -357,17 +402,24 @@ impl Run<'_> {
                 let upgraded = upgrade(&batch)?;
                 let current = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
                 self.stats.records_read += current.count().max(0) as u64;
-                match rules.apply(&current, transactions, &mut scratch)? {
+                let kept: &[u8] = match rules.apply(&current, transactions, &mut scratch)? {
                     Kept::Untouched => {
                         self.stats.records_written += current.count().max(0) as u64;
-                        output.add(batch.bytes(), self.options.io_bytes)?;
+                        batch.bytes()
                     }
                     Kept::Rewritten(count) => {
                         changed |= scratch.output != batch.bytes();
                         self.stats.records_written += count as u64;
-                        output.add(&scratch.output, self.options.io_bytes)?;
+                        &scratch.output
                     }
-                    Kept::Nothing => changed = true,
+                    Kept::Nothing => {
+                        changed = true;
+                        &[]
+                    }
+                };
+                is_complete &= output.size() + kept.len() as u64 <= space;
+                if is_complete && !kept.is_empty() {
+                    output.add(kept, self.options.io_bytes)?;
                 }
                 let done = position + batch.size() as u64;
                 if done - paced >= self.options.io_bytes as u64 {
@@ -380,7 +432,7 @@ impl Run<'_> {
         }
         self.stats.bytes_written += output.size();
         self.pace(output.size())?;
-        Ok(changed)
+        Ok(Copied { changed, is_complete })
     }
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Rules<'a> {
     pub delete_retention_ms: i64,
     /// Tombstones and markers from this offset on stay even after that time.
     pub keeps_from: Offset,
+    /// An earlier segment has kept its old values, so the time of later tombstones must not start yet.
+    pub has_skipped: bool,
     /// The offset after the last tombstone or marker that has been removed.
     pub purged: Cell<Offset>,
     /// The last one that stayed because of `keeps_from`.
@@ -95,7 +97,8 @@ impl Rules<'_> {
         }
         // Behind the end of a full table, what a tombstone deletes is still there to be read.
         let has_deleted = retained.has_tombstones && batch.last_offset() <= self.map.latest();
-        let sets_horizon = horizon.is_none() && (has_deleted || (discardable && batch.is_control()));
+        let is_spent = has_deleted || (discardable && batch.is_control());
+        let sets_horizon = horizon.is_none() && is_spent && !self.has_skipped;
         if retained.dropped == 0 && !sets_horizon {
             return Ok(Kept::Untouched);
         }

@@ -98,6 +98,7 @@ impl StreamCleaner {
             now_ms: self.now_ms,
             delete_retention_ms: self.delete_retention_ms,
             keeps_from: self.keeps_from,
+            has_skipped: false,
             purged: 0.into(),
             last_kept: None.into(),
         };

@@ -54,8 +54,9 @@ pub(super) fn add_listing(context: &Context, request: &DescribeActivityRequest, 
 
 fn listing(context: &Context, filter: &Subject) -> Listing {
     let all = context.node.conditions.list();
+    let may_see_cluster = context.would_allow(Operation::Describe, Resource::CLUSTER);
     // With a filter, a count would tell about a subject that the caller may not describe.
-    let counts_hidden = *filter == Subject::default() && context.would_allow(Operation::Describe, Resource::CLUSTER);
+    let counts_hidden = *filter == Subject::default() && may_see_cluster;
     let may_see_configs = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
     let mut unlisted: BTreeMap<String, usize> = BTreeMap::new();
     unlisted.extend(all.unlisted.into_iter().filter(|_| counts_hidden).map(|it| (it.name, it.count)));
@@ -76,7 +77,8 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
         conditions.truncate(per_name);
     }
     let unlisted = unlisted.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| Unlisted { name, count });
-    Listing { conditions: visible.into_values().flatten().collect(), unlisted: unlisted.collect() }
+    let file = context.node.conditions.value("file").filter(|_| may_see_cluster).unwrap_or_default();
+    Listing { conditions: visible.into_values().flatten().collect(), unlisted: unlisted.collect(), file }
 }
 
 fn may_see(context: &Context, active: &Active) -> bool {

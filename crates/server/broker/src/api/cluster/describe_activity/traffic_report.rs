@@ -119,6 +119,7 @@ impl<'a> Builder<'a> {
                 offsets: row.progress.lag,
                 rate: row.rate,
                 waited_ms: row.waited_ms,
+                predates_assignment: row.progress.predates_assignment,
             })
         });
         limited(rows, selection, |row| row.group.len() + row.topic.len())

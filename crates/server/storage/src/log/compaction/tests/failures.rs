@@ -131,6 +131,38 @@ fn full_disk_at_any_operation_of_a_run_costs_nothing_but_the_run() {
     assert!(ended_early > 10, "{ended_early}");
 }
 
+#[test]
+fn segment_whose_copy_does_not_fit_waits_until_the_others_have_made_room() {
+    let simulated = SimulatedDisk::new(1);
+    let bench = Bench::on(simulated.disk(), LogOptions { segment_bytes: 100_000, delete_retention_ms: 0, ..options() });
+    // The first segment loses only the value of key 0, and the others lose nearly all.
+    (0..9).for_each(|key| append(&bench, trusted(keyed(&[(key, Some(10_000))], Codec::None))));
+    bench.log().roll().unwrap();
+    append(&bench, trusted(keyed(&[(0, None)], Codec::None)));
+    (0..60).for_each(|_| append(&bench, trusted(keyed(&[(20, Some(10_000))], Codec::None))));
+    bench.log().roll().unwrap();
+    let before = values(&bench);
+    let leave_free = |bytes| {
+        let space = simulated.disk().free_space(&bench.log().path()).unwrap();
+        simulated.set_capacity(space.total - space.available + bytes);
+    };
+
+    // The second run would be past the tombstone's horizon.
+    for now_ms in [0, DAY] {
+        leave_free(60_000);
+        assert_eq!(clean(&bench, None, now_ms, &OPTIONS).unwrap().end, 0);
+        assert!(bench.log().size() < 110_000, "{}", bench.log().size());
+        assert_eq!(values(&bench), before);
+        assert_eq!(bench.log().gap_limits().unwrap().known, 70);
+    }
+
+    leave_free(500_000);
+    assert_eq!(clean(&bench, None, DAY, &OPTIONS).unwrap().end, 70);
+    assert!(bench.log().size() < 95_000, "{}", bench.log().size());
+    assert_eq!(values(&bench), before);
+    assert_eq!(bench.log().purged_offset().unwrap(), 0, "the tombstone outlives its value");
+}
+
 /// Nothing is synced when the run begins: older records must not make way for what a loss of power can take.
 #[test]
 fn power_cut_at_any_operation_of_a_run_takes_the_end_of_the_log_and_no_key_before_it() {

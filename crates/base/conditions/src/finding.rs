@@ -1,8 +1,11 @@
-//! What a check has found.
+//! What a check has found, or what several conditions have in common.
 
-use conditions::Active;
-pub use conditions::Severity;
+use std::collections::{BTreeMap, BTreeSet};
+
 use types::{NodeId, SharedSort, TimestampMs, TopicPartition};
+
+pub use crate::Severity;
+use crate::{Active, Clients, Listing, table};
 
 /// A text names this many items of a list.
 const MAX_NAMED: usize = 5;
@@ -20,6 +23,8 @@ pub struct Finding {
     pub cause: String,
     /// What to do.
     pub remedy: String,
+    /// What clients notice of it. A check that knows more replaces the value of its row.
+    pub clients: Clients,
     /// The nodes that cause it.
     pub nodes: Vec<NodeId>,
     /// The affected partitions.
@@ -33,7 +38,8 @@ impl Finding {
     pub fn new(severity: Severity, check: &'static str, problem: impl Into<String>) -> Finding {
         let (cause, remedy) = (String::new(), String::new());
         let (nodes, partitions, conditions) = (Vec::new(), Vec::new(), Vec::new());
-        Finding { severity, check, problem: problem.into(), cause, remedy, nodes, partitions, conditions }
+        let clients = table::kind(check).map_or(Clients::AffectedIf("its cause stops partitions"), |kind| kind.clients);
+        Finding { severity, check, problem: problem.into(), cause, remedy, clients, nodes, partitions, conditions }
     }
 
     /// When it began, if a part has raised it.
@@ -78,6 +84,42 @@ impl Finding {
         partitions.shared_sort_by_key(|it| it.topic.starts_with('_'));
         (!partitions.is_empty()).then_some(Finding { partitions, ..self })
     }
+}
+
+/// One finding for the conditions with the same name and problem. It has the cause and the remedy of the oldest.
+pub fn findings(listing: Listing) -> Vec<Finding> {
+    let mut unlisted: BTreeMap<String, usize> = listing.unlisted.into_iter().map(|it| (it.name, it.count)).collect();
+    let mut groups: BTreeMap<(String, String), Vec<Active>> = BTreeMap::new();
+    for active in listing.conditions {
+        groups.entry((active.name.clone(), active.problem.clone())).or_default().push(active);
+    }
+    let findings =
+        groups.into_iter().filter_map(|((name, _), group)| finding(group, unlisted.remove(&name).unwrap_or(0)));
+    let mut findings: Vec<Finding> = findings.collect();
+    findings.extend(unlisted.into_iter().map(|(name, count)| {
+        let kind = table::kind(&name).unwrap_or(&table::cluster::UNKNOWN);
+        Finding::new(kind.severity, kind.name, format!("brokers report {name} for {count} subjects"))
+            .cause("the ACLs hide these subjects from this principal")
+            .remedy("run `vltava cluster conditions` with a principal that may describe all topics and groups")
+    }));
+    findings
+}
+
+fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
+    let oldest = conditions.first()?;
+    let check = table::kind(&oldest.name).unwrap_or(&table::cluster::UNKNOWN).name;
+    let mut remedy = oldest.remedy.clone();
+    if unlisted > 0 || conditions.iter().any(|it| it.remedy != oldest.remedy) {
+        let more = conditions.len() - 1 + unlisted;
+        remedy += &format!("; `vltava cluster conditions --name {}` has the commands for {more} more", oldest.name);
+    }
+    let nodes: BTreeSet<NodeId> = conditions.iter().filter_map(|it| it.subject.node.or(it.reporting_node)).collect();
+    let partition = |it: &Active| Some(TopicPartition::new(it.subject.topic.as_deref()?, it.subject.partition?));
+    let partitions: BTreeSet<TopicPartition> = conditions.iter().filter_map(partition).collect();
+    let finding =
+        Finding::new(oldest.severity, check, &oldest.problem).cause(&oldest.cause).remedy(remedy).nodes(nodes);
+    let finding = finding.clone().affecting(partitions).unwrap_or(finding);
+    Some(Finding { conditions, ..finding })
 }
 
 /// `a, b, c, d, e and 3 more`.

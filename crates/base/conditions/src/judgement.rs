@@ -1,0 +1,299 @@
+//! Groups findings by their cause, so that one dead node is one problem.
+//!
+//! A finding says that some parts of the cluster are broken, and it may follow from other broken parts. It is an effect
+//! if earlier findings have broken *all* parts that it follows from. So partitions that lack a replica on a dead broker
+//! and another on a running one remain a problem of their own.
+//!
+//! `cluster health` and the console pass the findings of the whole cluster to [`group`]. Each node passes what it knows,
+//! and [`print`] shows the result as metrics. The alert rules omit what those metrics call an effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use observe::Page;
+use types::{NodeId, SharedSort, TopicPartition};
+
+use crate::finding::Finding;
+use crate::table::cluster::{NO_QUORUM, UNDER_REPLICATED};
+use crate::{Active, Clients, Severity, table};
+
+/// One cause with its effects. The numbers are indexes into the findings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The finding that no other explains.
+    pub cause: usize,
+    /// The findings that follow from it, directly or through each other.
+    pub effects: Vec<usize>,
+    /// The worst severity of the cause and the effects.
+    pub severity: Severity,
+    /// The worst that clients notice of them.
+    pub clients: Clients,
+}
+
+/// Which parts of a finding a rule means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Quorum,
+    /// Some broker is missing.
+    AnyBroker,
+    /// Its nodes as a whole.
+    Nodes,
+    /// The replicas on its nodes.
+    Replicas,
+    /// The replicas on the nodes that report it.
+    ReporterReplicas,
+    /// The free disk space of its nodes.
+    Space,
+    /// The access of its nodes to the object store.
+    Store,
+    /// The object store, for all nodes. Each node notices an outage in its own way, and at its own time.
+    Bucket,
+    /// A replica of each of its partitions.
+    Logs,
+    /// The availability of its partitions.
+    Partitions,
+    /// The availability of its topics.
+    Topics,
+    /// The availability of this topic.
+    Topic(&'static str),
+    /// The processes that report it.
+    Reporters,
+    Connectors,
+    Mirrors,
+    /// Its check. Each node reports the failure of something shared, and the first report stands for all.
+    Check,
+}
+
+impl Scope {
+    /// Whether one node's report stands for those of all others.
+    fn is_shared(self) -> bool {
+        matches!(self, Scope::Check | Scope::Bucket)
+    }
+}
+
+/// Something that can be broken.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part<'a> {
+    Quorum,
+    AnyBroker,
+    Node(NodeId),
+    Replicas(NodeId),
+    Space(NodeId),
+    Store(NodeId),
+    Bucket,
+    Log(&'a TopicPartition),
+    Partition(&'a TopicPartition),
+    Topic(&'a str),
+    Reporter(&'a str),
+    Connector(&'a str),
+    Mirror(&'a str),
+    Check(&'a str),
+}
+
+/// Checks, the scopes of which any one explains them, and the scopes that they break.
+type Rule = (&'static [&'static str], &'static [Scope], &'static [Scope]);
+
+/// Causes precede their effects, so there are no cycles. A check without a rule is always a problem of its own.
+const RULES: &[Rule] = {
+    use Scope::*;
+    &[
+        // Its nodes are the voters that are down. They have one remedy, which differs from that of a single node.
+        (&["no-quorum"], &[], &[Quorum, Nodes]),
+        (&["hung-disk"], &[], &[Nodes, Replicas]),
+        (&["stale-metadata"], &[Nodes, Quorum], &[Nodes, Replicas]),
+        (&["broker-down", "broker-unreachable"], &[Nodes], &[Nodes, Replicas, AnyBroker]),
+        (&["too-few-brokers"], &[Nodes], &[AnyBroker]),
+        (&["controller-failing"], &[Quorum, Nodes, Check], &[Check]),
+        (&["internal-topic-missing"], &[AnyBroker, Quorum], &[]),
+        (&["disk-failed"], &[], &[Replicas]),
+        (&["full-disk"], &[], &[Replicas, Space]),
+        (&["disk-full"], &[Space], &[Replicas]),
+        (&["disk-low", "compaction-failed"], &[Space], &[]),
+        (&["voter-behind"], &[Nodes, Space], &[]),
+        (&["store-wrong-url", "store-foreign", "store-taken", "store-lost"], &[Check], &[Store, Check]),
+        (&["store-failing"], &[Store, Bucket], &[Store, Bucket]),
+        (&["denied-store"], &[Store, Bucket], &[Store, Bucket]),
+        (&["tiering-stalled", "diskless-backlog", "backup-behind", "store-cleanup-failing"], &[Store, Bucket], &[]),
+        (&["rebuild-stalled"], &[Store, Bucket], &[Logs]),
+        (&["corrupt-log", "missing-records"], &[], &[Logs]),
+        (&["replica-stuck"], &[Replicas, Logs], &[Logs]),
+        (&["leader-unreachable"], &[Nodes, Quorum], &[ReporterReplicas]),
+        (&["offline", "under-min-isr"], &[Replicas, Logs], &[Partitions, Topics]),
+        (&["under-replicated", "compaction-waits"], &[Replicas, Logs], &[]),
+        (&["coordinator-failing", "transaction-markers-failing"], &[Partitions, Quorum], &[]),
+        (&["share-state-failing"], &[Topic("__share_group_state")], &[]),
+        (&["store-catalog-unavailable"], &[Topic("__remote_log_metadata"), Quorum, Space], &[]),
+        (&["dead-letter-copy-failing", "registry-failing"], &[Topics], &[]),
+        (&["worker-stalled", "table-writer-stalled"], &[Topics, Quorum], &[Reporters]),
+        (&["table-stalled"], &[Reporters, Topics], &[]),
+        (&["connector-failed"], &[Reporters], &[Connectors]),
+        (&["task-failed", "task-stalled", "task-degraded"], &[Reporters, Connectors], &[]),
+        (&["mirror-paused", "mirror-stalled"], &[], &[Mirrors]),
+        (&["mirror-lag", "mirror-sync", "mirror-waiting"], &[Mirrors], &[]),
+    ]
+};
+
+fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
+    let nodes = finding.nodes.iter().copied();
+    let conditions = finding.conditions.iter();
+    let subjects = finding.conditions.iter().map(|it: &Active| &it.subject);
+    match scope {
+        Scope::Quorum => vec![Part::Quorum],
+        Scope::AnyBroker => vec![Part::AnyBroker],
+        Scope::Nodes => nodes.map(Part::Node).collect(),
+        Scope::Replicas => nodes.map(Part::Replicas).collect(),
+        Scope::ReporterReplicas => conditions.filter_map(|it| it.reporting_node).map(Part::Replicas).collect(),
+        Scope::Space => nodes.map(Part::Space).collect(),
+        Scope::Store => nodes.map(Part::Store).collect(),
+        Scope::Bucket => vec![Part::Bucket],
+        Scope::Logs => finding.partitions.iter().map(Part::Log).collect(),
+        Scope::Partitions => finding.partitions.iter().map(Part::Partition).collect(),
+        Scope::Topics => {
+            let of_partitions = finding.partitions.iter().map(|it| &*it.topic);
+            subjects.filter_map(|it| it.topic.as_deref()).chain(of_partitions).map(Part::Topic).collect()
+        }
+        Scope::Topic(name) => vec![Part::Topic(name)],
+        Scope::Reporters => conditions.map(|it| Part::Reporter(&it.reporter)).collect(),
+        Scope::Connectors => subjects.filter_map(|it| it.connector.as_deref()).map(Part::Connector).collect(),
+        Scope::Mirrors => subjects.filter_map(|it| it.mirror.as_deref()).map(Part::Mirror).collect(),
+        Scope::Check => vec![Part::Check(finding.check)],
+    }
+}
+
+/// Puts each finding of a health check into exactly one problem. Errors come first, and otherwise the order stays.
+pub fn group(findings: &[Finding]) -> Vec<Problem> {
+    let mut cause_of: Vec<usize> = (0..findings.len()).collect();
+    // For each broken part, the cause behind it.
+    let mut broken: BTreeMap<Part<'_>, usize> = BTreeMap::new();
+    for (checks, follows, breaks) in RULES {
+        for (index, finding) in findings.iter().enumerate().filter(|(_, it)| checks.contains(&it.check)) {
+            let explained = follows.iter().find_map(|scope| {
+                let causes: Option<Vec<usize>> =
+                    parts(finding, *scope).iter().map(|part| broken.get(part).copied()).collect();
+                causes?.first().copied()
+            });
+            cause_of[index] = explained.unwrap_or(index);
+
+            // A report with a cause of its own says nothing about the reports of other nodes.
+            let scopes = breaks.iter().filter(|scope| !scope.is_shared() || explained.is_none());
+            for part in scopes.flat_map(|scope| parts(finding, *scope)) {
+                broken.entry(part).or_insert(cause_of[index]);
+            }
+        }
+    }
+
+    let mut problems: Vec<Problem> = Vec::new();
+    let mut positions: BTreeMap<usize, usize> = BTreeMap::new();
+    for (index, cause) in cause_of.into_iter().enumerate() {
+        let position = *positions.entry(cause).or_insert_with(|| {
+            let Finding { severity, clients, .. } = findings[cause];
+            problems.push(Problem { cause, effects: Vec::new(), severity, clients });
+            problems.len() - 1
+        });
+        let problem = &mut problems[position];
+        problem.severity = problem.severity.min(findings[index].severity);
+        problem.clients = problem.clients.min(findings[index].clients);
+        problem.effects.extend((index != cause).then_some(index));
+    }
+    problems.shared_sort_by_key(|it| it.severity);
+    problems
+}
+
+impl Problem {
+    /// The effects whose remedy offers a way to continue without the cause's repair. The remedy of any other effect
+    /// assumes that it has a cause of its own, and could contradict the problem's.
+    pub fn effects_with_own_remedy(&self, findings: &[Finding]) -> Vec<usize> {
+        let cause = &findings[self.cause];
+        // Each such command needs the controller.
+        if cause.check == NO_QUORUM.name {
+            return Vec::new();
+        }
+
+        let mut known: Vec<&str> = cause.commands().collect();
+        let mut selected = Vec::new();
+        for index in &self.effects {
+            let effect = &findings[*index];
+            let has_stopgap = table::kind(effect.check).is_some_and(|kind| kind.has_stopgap);
+            if has_stopgap && effect.commands().any(|it| !known.contains(&it)) {
+                selected.push(*index);
+                known.extend(effect.commands());
+            }
+        }
+        selected
+    }
+}
+
+/// Prints the problems among the findings of one node, and the checks of which it has only effects.
+pub fn print(findings: &[Finding], page: &mut Page) {
+    let mut causes: BTreeMap<&str, (usize, Severity, Clients)> = BTreeMap::new();
+    let mut effects: BTreeSet<(&str, &str)> = BTreeSet::new();
+    for problem in group(findings) {
+        let name = findings[problem.cause].check;
+        let (count, severity, clients) = causes.entry(name).or_insert((0, problem.severity, problem.clients));
+        *count += 1;
+        *severity = problem.severity.min(*severity);
+        *clients = problem.clients.min(*clients);
+        effects.extend(problem.effects.iter().map(|index| (findings[*index].check, name)));
+    }
+
+    for (name, (count, severity, clients)) in &causes {
+        let labels = [("name", *name), ("severity", severity.name()), ("clients", clients.name())];
+        page.gauge("vltava_problem", &labels, *count as f64);
+    }
+    for (name, cause) in effects.into_iter().filter(|(name, _)| !causes.contains_key(name)) {
+        page.gauge("vltava_problem_effect", &[("name", name), ("cause", cause)], 1.0);
+    }
+}
+
+fn rule_of(check: &str) -> Option<(usize, &'static Rule)> {
+    RULES.iter().enumerate().find(|(_, (checks, ..))| checks.contains(&check))
+}
+
+/// Whether any finding can explain this check.
+pub(crate) fn can_be_effect(check: &str) -> bool {
+    rule_of(check).is_some_and(|(_, (_, follows, _))| !follows.is_empty())
+}
+
+/// Whether the reports of all nodes are one problem.
+pub(crate) fn is_shared(check: &str) -> bool {
+    rule_of(check).is_some_and(|(_, (_, follows, _))| follows.iter().any(|scope| scope.is_shared()))
+}
+
+/// The checks that explain this one although another node reports them, so that no single node can judge it.
+pub(crate) fn causes_on_other_nodes(check: &str) -> Vec<&'static str> {
+    let Some((position, (_, follows, _))) = rule_of(check) else { return Vec::new() };
+    let is_elsewhere = |scope: &Scope| match scope {
+        Scope::Quorum | Scope::Bucket => follows.contains(scope),
+        // A leader sees that a replica is missing, and only the follower knows why.
+        Scope::ReporterReplicas => check == UNDER_REPLICATED.name,
+        _ => false,
+    };
+    let causes = RULES[..position].iter().filter(|(.., breaks)| breaks.iter().any(is_elsewhere));
+    causes.flat_map(|(checks, ..)| checks.iter().copied()).collect()
+}
+
+/// The same for checks that each explain only the partitions which they name.
+pub(crate) fn causes_in_single_logs(check: &str) -> Vec<&'static str> {
+    let causes = RULES.iter().filter(|(.., breaks)| check == UNDER_REPLICATED.name && breaks.contains(&Scope::Logs));
+    causes.flat_map(|(checks, ..)| checks.iter().copied()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_name_known_checks_once() {
+        let checks: Vec<&str> = RULES.iter().flat_map(|(checks, ..)| checks.iter().copied()).collect();
+        for (index, check) in checks.iter().enumerate() {
+            assert!(table::kind(check).is_some() && !checks[..index].contains(check), "{check}");
+        }
+    }
+
+    #[test]
+    fn alert_of_a_shared_failure_yields_to_the_earlier_reports_of_any_node() {
+        assert_eq!(causes_on_other_nodes("store-failing"), [""; 0]);
+        assert_eq!(causes_on_other_nodes("backup-behind"), ["store-failing", "denied-store"]);
+        assert_eq!(causes_on_other_nodes("coordinator-failing"), ["no-quorum"]);
+        assert!(is_shared("denied-store") && !is_shared("full-disk"));
+    }
+}

@@ -1,0 +1,105 @@
+//! What this node knows to be wrong with the cluster, apart from its own conditions. The judgement takes both, so it can
+//! tell the alert rules which of this node's series are effects. These findings need no texts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use broker_state::node::Node;
+use conditions::finding::Finding;
+use conditions::table::cluster::{
+    BROKER_DOWN, DISK_FAILED, DISK_LOW, NO_QUORUM, OFFLINE, UNDER_MIN_ISR, UNDER_REPLICATED,
+};
+use conditions::{Clients, Kind, table};
+use metadata::ClusterImage;
+use replicas::partition::Partition;
+use types::{NodeId, TopicPartition};
+use wire::fitness::{Cause, Stage};
+
+pub(super) fn findings(node: &Node, partitions: &[Arc<Partition>]) -> Vec<Finding> {
+    let image = node.cluster.image();
+    let mut found = stopped_nodes(node, &image);
+    found.extend(node.kraft.status().report().leader_id.is_none().then(|| finding(&NO_QUORUM)));
+    found.extend(disks(node));
+    found.extend(missing_replicas(&image, partitions));
+    found
+}
+
+fn finding(kind: &Kind) -> Finding {
+    Finding::new(kind.severity, kind.name, "")
+}
+
+/// The nodes that are unfit or fenced. Failed writes to the object store stop no replica.
+fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let mut unfit = BTreeSet::new();
+    for (id, report) in node.fitness.describe().reports() {
+        for problem in report.established().filter(|it| it.cause != Cause::DeniedStore) {
+            unfit.insert(id);
+            let leads = || image.topics().flat_map(|it| it.partitions.values()).any(|it| it.leader == id);
+            let clients =
+                if problem.stage == Stage::Confirmed && leads() { Clients::Affected } else { Clients::Unaffected };
+            let kind = table::kind(problem.cause.name());
+            found.extend(kind.map(|kind| Finding { clients, ..finding(kind).nodes([id]) }));
+        }
+    }
+
+    let down = image.brokers().values().filter(|it| !it.is_active() && !unfit.contains(&it.id));
+    found.extend(down.map(|broker| finding(&BROKER_DOWN).nodes([broker.id])));
+    found
+}
+
+fn disks(node: &Node) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for directory in node.directories.iter() {
+        if directory.is_offline() {
+            found.push(finding(&DISK_FAILED).nodes([node.id]));
+        } else if directory.space().is_ok_and(|space| space.available < space.total / 10) {
+            found.push(finding(&DISK_LOW).nodes([node.id]));
+        }
+    }
+    found
+}
+
+/// The partitions that have one kind of damage, and the brokers whose replicas they lack.
+#[derive(Default)]
+struct Damaged {
+    partitions: Vec<TopicPartition>,
+    absent: BTreeSet<NodeId>,
+}
+
+/// It follows the gauges: all offline partitions, and the others of this leader. So a partition can count twice.
+fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>]) -> Vec<Finding> {
+    let [mut offline, mut below_min_isr, mut under_replicated]: [Damaged; 3] = Default::default();
+    let mut failed_disks = BTreeSet::new();
+    let mut add = |damaged: &mut Damaged, topic: &str, number: i32| {
+        let Some(partition) = image.partition(topic, number) else { return };
+        damaged.partitions.push(TopicPartition::new(topic, number));
+        for id in partition.replicas.iter().filter(|id| !partition.has_leader() || !partition.isr.contains(id)) {
+            damaged.absent.insert(*id);
+            let directory = image.broker(*id).zip(partition.directory_of(*id));
+            failed_disks.extend(directory.filter(|(broker, it)| !broker.has_online_directory(*it)).map(|_| *id));
+        }
+    };
+
+    for topic in image.topics() {
+        for (number, _) in topic.partitions.iter().filter(|(_, it)| !it.has_leader()) {
+            add(&mut offline, &topic.name, *number);
+        }
+    }
+    for partition in partitions {
+        let Some(replicas) = partition.replicas() else { continue };
+        if replicas.in_sync < replicas.required {
+            add(&mut below_min_isr, partition.topic_name(), partition.number());
+        }
+        if replicas.in_sync < replicas.all {
+            add(&mut under_replicated, partition.topic_name(), partition.number());
+        }
+    }
+
+    let mut found: Vec<Finding> = failed_disks.into_iter().map(|id| finding(&DISK_FAILED).nodes([id])).collect();
+    for (kind, damaged) in [(&OFFLINE, offline), (&UNDER_MIN_ISR, below_min_isr), (&UNDER_REPLICATED, under_replicated)]
+    {
+        found.extend(finding(kind).nodes(damaged.absent).affecting(damaged.partitions));
+    }
+    found
+}

@@ -1,0 +1,140 @@
+//! Predicts when each log directory will be full, and raises `disk-low` six hours before.
+//!
+//! Retention and uploads make the used space a sawtooth, so the rate comes from its low points. Segments that the object
+//! store has too are no growth, because the broker evicts them when it needs their space.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use broker_state::node::Node;
+use conditions::Condition;
+use conditions::table::cluster::DISK_LOW;
+use object_storage::tier::evict::Cached;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
+const HISTORY: Duration = MINUTE.saturating_mul(60);
+/// Each half of this covers two runs of retention.
+const TREND: Duration = MINUTE.saturating_mul(20);
+/// A rate over this time can be one tooth. So it counts only if it would fill the disk within `URGENT`.
+const BURST: Duration = MINUTE.saturating_mul(2);
+const URGENT: Duration = MINUTE.saturating_mul(30);
+/// The alert rule has the same limit.
+const WARNING: Duration = MINUTE.saturating_mul(6 * 60);
+
+/// The forecasts of a broker's log directories.
+#[derive(Default)]
+pub(super) struct Disks {
+    growths: Vec<Growth>,
+    due: Duration,
+}
+
+impl Disks {
+    /// Waits for the disk if a sample is due.
+    pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
+        let now = node.clock.monotonic();
+        if node.broker.is_some() && now >= self.due {
+            self.due = now + SAMPLE_INTERVAL;
+            let full_in = self.sample(node, now);
+            *node.surveyed.full_in.lock() = full_in;
+        }
+
+        let full_in = node.surveyed.full_in.lock().clone();
+        let mut found = Vec::new();
+        for (directory, time) in node.directories.iter().zip(full_in) {
+            let Some(time) = time.filter(|it| *it < WARNING) else { continue };
+            let path = directory.path().display();
+            let cause = format!("at the present rate, it is full in {} minutes", time.as_secs().div_ceil(60));
+            let condition = DISK_LOW.because(cause).path(&path).with("directory", &path);
+            found.push(condition.with("instance", node.id).with("cluster", &node.cluster_id));
+        }
+        found
+    }
+
+    fn sample(&mut self, node: &Node, now: Duration) -> Vec<Option<Duration>> {
+        self.growths.resize_with(node.directories.iter().count(), Growth::default);
+        let remote = node.broker().remote.as_ref();
+        let partitions = remote.map(|_| node.all_partitions()).unwrap_or_default();
+        let directories = node.directories.iter().zip(&mut self.growths).enumerate();
+        let forecasts = directories.map(|(index, (directory, growth))| {
+            let space = directory.space().ok().filter(|_| !directory.is_offline())?;
+            let cached = remote.map(|it| Cached::of(it, &partitions, index)).unwrap_or_default();
+            growth.add(now, space.total.saturating_sub(space.available + cached.bytes));
+            growth.time_to_use(space.available + cached.evictable_bytes())
+        });
+        forecasts.collect()
+    }
+}
+
+/// The used bytes of one disk at earlier times, the oldest first.
+#[derive(Default)]
+struct Growth(VecDeque<(Duration, u64)>);
+
+impl Growth {
+    fn add(&mut self, now: Duration, used: u64) {
+        self.0.push_back((now, used));
+        while self.0.pop_front_if(|(time, _)| *time + HISTORY < now).is_some() {}
+    }
+
+    /// `None` if the disk is not filling, or if that is not known yet.
+    fn time_to_use(&self, bytes: u64) -> Option<Duration> {
+        let (first, last) = (self.0.front()?.0, self.0.back()?.0);
+        let time_at = |rate: f64| Duration::try_from_secs_f64(bytes as f64 / rate).ok().filter(|_| rate > 0.0);
+        // The shorter window ends a warning soon after the growth has ended.
+        let trend = self.rate(TREND).zip(self.rate(last - first)).and_then(|(recent, all)| time_at(recent.min(all)));
+        let burst = self.rate(BURST).and_then(time_at).filter(|time| *time < URGENT);
+        trend.into_iter().chain(burst).min()
+    }
+
+    /// The bytes per second between the low points of the two halves of the last `window`.
+    fn rate(&self, window: Duration) -> Option<f64> {
+        let first = self.0.front()?.0;
+        let start = self.0.back()?.0.checked_sub(window).filter(|start| *start >= first)?;
+        let middle = start + window / 2;
+        let lowest = |from: Duration, to: Duration| {
+            self.0.iter().filter(|(time, _)| (from..to).contains(time)).map(|(_, used)| *used as f64).reduce(f64::min)
+        };
+        Some((lowest(middle, Duration::MAX)? - lowest(start, middle)?) / (window / 2).as_secs_f64())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GB: u64 = 1_000_000_000;
+
+    /// The forecast in minutes after each minute, for a disk of 1,000 GB with this use at each second.
+    fn forecasts(minutes: u64, used: impl Fn(u64) -> u64) -> Vec<Option<u64>> {
+        let mut growth = Growth::default();
+        let samples = (0..=minutes * 4).map(|step| {
+            growth.add(SAMPLE_INTERVAL * step as u32, used(step * 15));
+            growth.time_to_use(1_000 * GB - used(step * 15)).map(|time| time.as_secs() / 60)
+        });
+        samples.collect::<Vec<_>>().into_iter().step_by(4).collect()
+    }
+
+    #[test]
+    fn steady_growth_is_known_after_twenty_minutes_and_fast_growth_after_two() {
+        let steady = forecasts(90, |second| 700 * GB + second * GB / 60);
+        assert_eq!((steady[19], steady[20]), (None, Some(280)));
+        assert!(steady[90].unwrap().abs_diff(210) <= 1, "{steady:?}");
+        let fast = forecasts(3, |second| 700 * GB + second * GB / 3);
+        assert_eq!((fast[1], fast[2]), (None, Some(13)));
+    }
+
+    #[test]
+    fn retention_that_keeps_up_gives_no_warning_whatever_its_phase() {
+        for (period, phase) in [(300, 0), (300, 170), (317, 40), (600, 299)] {
+            let all = forecasts(180, |second| 700 * GB + (second + phase) % period * GB / 50);
+            assert!(all.iter().flatten().all(|minutes| *minutes > 6 * 60), "{period}, {phase}: {all:?}");
+        }
+    }
+
+    #[test]
+    fn warning_ends_twenty_minutes_after_a_copy() {
+        let all = forecasts(90, |second| 500 * GB + second.clamp(1_800, 3_000) * GB / 10);
+        assert!(all[50] < Some(6 * 60) && all[50].is_some(), "{all:?}");
+        assert_eq!(all[70..], [None; 21]);
+    }
+}

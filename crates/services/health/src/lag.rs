@@ -1,0 +1,226 @@
+//! The lag of a group in a partition, as the console and `vltava groups` show it. A broker's metrics follow the same
+//! definition, and `console/tests/console/on_call.rs` compares the two.
+//!
+//! The *oldest unread record* is the first one from the committed offset on that the log still has, apart from
+//! transaction markers and aborted records. In a partition that has an owner and no committed offset, it is the log's
+//! first. The lag in records counts the offsets from there to the high watermark, and the lag in time is that record's age.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use types::{ErrorCode, Offset, SharedSort, TimestampMs, TopicPartition};
+use vltava_client::{Admin, FetchedRecords, IsolationLevel};
+
+/// A Fetch request has one offset for each partition. If groups are at more offsets of a partition than this, the
+/// timestamps between the fetched ones are interpolated.
+const SEARCHES_PER_PARTITION: usize = 3;
+/// The bytes for each partition in the rounds of a search. A batch that does not fit is fetched again in the next.
+const ROUND_BYTES: [usize; 4] = [16 << 10, 16 << 10, 128 << 10, 2 << 20];
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+const MAX_DECOMPRESSED_BYTES: u64 = 8 << 20;
+const MAX_HEADERS: i32 = 10_000;
+
+/// The lag in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lag {
+    /// Until [`measure`] has found the oldest unread record, markers before it count too.
+    pub records: i64,
+    /// `None` until then.
+    pub ms: Option<i64>,
+    /// Whether the time is interpolated.
+    pub is_estimate: bool,
+    from: Offset,
+    end: Offset,
+}
+
+impl Lag {
+    /// `log` reaches from the log start offset to the high watermark. `None` if the partition does not count.
+    pub fn new(committed: Option<Offset>, is_assigned: bool, log: Range<Offset>) -> Option<Lag> {
+        let from = committed.or(is_assigned.then_some(log.start))?.max(log.start);
+        let unlimited = Lag { records: i64::MAX, ms: None, is_estimate: false, from, end: log.end };
+        Some(unlimited.at_most(log.end.saturating_sub(from)))
+    }
+
+    /// Limits the records. A share group may have finished some of those behind the oldest unread one.
+    #[must_use]
+    pub fn at_most(self, records: i64) -> Lag {
+        let records = self.records.min(records).max(0);
+        Lag { records, ms: if records == 0 { Some(0) } else { self.ms }, ..self }
+    }
+}
+
+/// The lags of one group.
+pub type Lags<'a> = Vec<(&'a TopicPartition, &'a mut Lag)>;
+
+/// The caller lacks Read on a topic, so the time is unknown there.
+#[derive(Clone, Copy, Debug)]
+pub struct Denied;
+
+/// The oldest unread record. If there is none, the offset is the log's end.
+#[derive(Clone, Copy)]
+struct Unread {
+    offset: Offset,
+    timestamp_ms: Option<TimestampMs>,
+}
+
+/// Fetches the oldest unread records, at most `max_searches`. Each group gets an equal part of those, for its partitions
+/// with the largest lag. The number of requests does not depend on the number of groups.
+pub async fn measure(
+    admin: &Admin,
+    groups: Vec<Lags<'_>>,
+    max_searches: usize,
+    now_ms: TimestampMs,
+) -> Result<(), Denied> {
+    let [first, second, third] = plan(&groups, max_searches);
+    let results = tokio::join!(search(admin, first), search(admin, second), search(admin, third));
+    let mut known: BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> = BTreeMap::new();
+    let mut outcome = Ok(());
+    for (partition, from, result) in [results.0, results.1, results.2].into_iter().flatten() {
+        match result {
+            Ok(unread) => _ = known.entry(partition).or_default().insert(from, unread),
+            Err(denied) => outcome = Err(denied),
+        }
+    }
+
+    for (partition, lag) in groups.into_iter().flatten().filter(|(_, lag)| lag.records > 0) {
+        known.get(partition).into_iter().for_each(|known| complete(lag, known, now_ms));
+    }
+    outcome
+}
+
+/// The offsets that each search covers. They include the lowest and the highest wanted offset of each partition.
+fn plan(groups: &[Lags<'_>], max_searches: usize) -> [BTreeMap<TopicPartition, Range<Offset>>; SEARCHES_PER_PARTITION] {
+    let behind_groups = groups.iter().filter(|lags| lags.iter().any(|(_, lag)| lag.records > 0)).count();
+    let per_group = max_searches.div_ceil(behind_groups.max(1));
+    let mut wanted: BTreeMap<&TopicPartition, (BTreeSet<Offset>, Offset)> = BTreeMap::new();
+    for lags in groups {
+        let mut behind: Vec<_> = lags.iter().filter(|(_, lag)| lag.records > 0).collect();
+        behind.shared_sort_by_key(|(_, lag)| Reverse(lag.records));
+        for (partition, lag) in behind.into_iter().take(per_group) {
+            wanted.entry(partition).or_insert((BTreeSet::new(), lag.end)).0.insert(lag.from);
+        }
+    }
+
+    let mut searches: [BTreeMap<TopicPartition, Range<Offset>>; SEARCHES_PER_PARTITION] = Default::default();
+    for (partition, (offsets, end)) in wanted {
+        let offsets = Vec::from_iter(offsets);
+        let spread = |search: usize| offsets[search * (offsets.len() - 1) / (SEARCHES_PER_PARTITION - 1)];
+        let chosen: BTreeSet<Offset> = (0..SEARCHES_PER_PARTITION).map(spread).collect();
+        for (search, offset) in searches.iter_mut().zip(chosen) {
+            search.insert(partition.clone(), offset..end);
+        }
+    }
+    searches
+}
+
+/// `known` has the results of a partition's searches, by the offset from which each started.
+fn complete(lag: &mut Lag, known: &BTreeMap<Offset, Unread>, now_ms: TimestampMs) {
+    let age_ms = |timestamp_ms: TimestampMs| now_ms.saturating_sub(timestamp_ms).max(0);
+    let Some((_, below)) = known.range(..=lag.from).next_back() else { return };
+    if below.offset >= lag.from {
+        lag.ms = below.timestamp_ms.map(age_ms);
+        *lag = lag.at_most(lag.end - below.offset);
+        return;
+    }
+
+    let Some((_, above)) = known.range(lag.from..).next() else { return };
+    let Some(low_ms) = below.timestamp_ms else { return };
+    let fraction = (lag.from - below.offset) as f64 / (above.offset - below.offset).max(1) as f64;
+    let later_ms = above.timestamp_ms.unwrap_or(now_ms).saturating_sub(low_ms) as f64 * fraction;
+    lag.ms = Some(age_ms(low_ms.saturating_add(later_ms as i64)));
+    lag.is_estimate = true;
+}
+
+/// The search in one partition.
+struct Search {
+    offsets: Range<Offset>,
+    position: Offset,
+    isolation: IsolationLevel,
+}
+
+/// Returns each partition with the offset from which its search started. One that cannot be read is left out.
+async fn search(
+    admin: &Admin,
+    wanted: BTreeMap<TopicPartition, Range<Offset>>,
+) -> Vec<(TopicPartition, Offset, Result<Unread, Denied>)> {
+    let begin =
+        |offsets: Range<Offset>| Search { position: offsets.start, offsets, isolation: IsolationLevel::ReadCommitted };
+    let mut pending: BTreeMap<TopicPartition, Search> = wanted.into_iter().map(|(key, it)| (key, begin(it))).collect();
+    let mut results = Vec::new();
+    for bytes in ROUND_BYTES {
+        for isolation in [IsolationLevel::ReadCommitted, IsolationLevel::ReadUncommitted] {
+            let due = pending.iter().filter(|(_, it)| it.isolation == isolation).take(MAX_RESPONSE_BYTES / bytes);
+            let offsets: Vec<(TopicPartition, Offset)> = due.map(|(key, it)| (key.clone(), it.position)).collect();
+            if offsets.is_empty() {
+                continue;
+            }
+            for (partition, fetched) in admin.fetch_records(&offsets, bytes, isolation).await {
+                let Some(mut search) = pending.remove(&partition) else { continue };
+                match fetched.map(|records| search.read(records)) {
+                    Ok(Some(unread)) => results.push((partition, search.offsets.start, Ok(unread))),
+                    Ok(None) => _ = pending.insert(partition, search),
+                    Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                        results.push((partition, search.offsets.start, Err(Denied)));
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+    }
+    results
+}
+
+impl Search {
+    /// `None` if the search must continue.
+    fn read(&mut self, mut records: FetchedRecords) -> Option<Unread> {
+        records.limit_decompression(MAX_DECOMPRESSED_BYTES);
+        records.limit_headers(MAX_HEADERS);
+        let batches = records.batches();
+        match records.next() {
+            Some(Ok(record)) => {
+                // The broker reads only headers, so it counts the offsets that compaction has removed within a batch.
+                let batch = batches.iter().find(|it| it.offsets.contains(&record.offset));
+                let offset = batch.map_or(record.offset, |it| it.offsets.start).max(self.position);
+                Some(Unread { offset, timestamp_ms: Some(record.timestamp_ms).filter(|it| *it >= 0) })
+            }
+            Some(Err(_)) => Some(Unread { offset: self.position, timestamp_ms: None }),
+            None => {
+                self.position = self.position.max(records.next_offset());
+                // The records of an open transaction wait too.
+                if self.position >= records.end_offset() {
+                    self.isolation = IsolationLevel::ReadUncommitted;
+                }
+                (self.position >= self.offsets.end).then_some(Unread { offset: self.offsets.end, timestamp_ms: None })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_starts_at_the_log_start_for_deleted_records_and_for_an_owner_without_a_commit() {
+        let records = |committed, is_assigned| Lag::new(committed, is_assigned, 60..100).map(|it| it.records);
+        assert_eq!([Some(70), Some(5), Some(120)].map(|it| records(it, false)), [Some(30), Some(40), Some(0)]);
+        assert_eq!([true, false].map(|it| records(None, it)), [Some(40), None]);
+    }
+
+    #[test]
+    fn fifty_groups_in_one_partition_need_three_searches() {
+        let partition = TopicPartition::new("orders", 0);
+        let mut lags: Vec<Lag> = (0..50).filter_map(|it| Lag::new(Some(it), false, 0..100)).collect();
+        let groups: Vec<Lags<'_>> = lags.iter_mut().map(|lag| vec![(&partition, lag)]).collect();
+        assert_eq!(plan(&groups, 200).map(|search| search[&partition].start), [0, 24, 49]);
+
+        let found = |offset, timestamp_ms| Unread { offset, timestamp_ms: Some(timestamp_ms) };
+        let known = BTreeMap::from([(0, found(4, 1_000)), (24, found(24, 3_000))]);
+        let completed = [2, 14, 24, 25].map(|index| {
+            complete(&mut lags[index], &known, 10_000);
+            (lags[index].records, lags[index].ms)
+        });
+        assert_eq!(completed, [(96, Some(9_000)), (86, Some(8_000)), (76, Some(7_000)), (75, None)]);
+    }
+}
