@@ -310,7 +310,7 @@ class ConsoleTest(BrowserTest):
         self.save("failed-connector")
         self.context.grant_permissions(["clipboard-read", "clipboard-write"])
         self.open("")
-        row = self.page.get_by_label("Problems").locator("tr", has_text="Connector archive")
+        row = self.page.get_by_label("Problems").locator("article", has_text="Connector archive")
         row.get_by_role("button").click()
         copied = wait_for("the copied command", lambda: self.page.evaluate("navigator.clipboard.readText()"))
         self.assertRegex(copied, "^vltava connect .*archive")

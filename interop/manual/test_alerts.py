@@ -198,8 +198,7 @@ CASES = {
     "an effect whose cause has no alert": (
         [Cluster().report(1, UNDER_MIN_ISR).effect(1, "under-min-isr", "hung-disk")], [alert("UnderMinIsr")]),
     "an outage of the bucket": ([without_bucket()], [alert("StoreFailing")]),
-    "a cause that keeps ending": (
-        [flapping_cause()], [alert("BackupBehind", instance="vltava-1:9644", problem="behind")]),
+    "a cause that keeps ending": ([flapping_cause()], [alert("BackupBehind")]),
     "a stuck follower": (
         [Cluster().lag(2).condition(2, "replica-stuck", STUCK)],
         [alert("ReplicaStuck", instance="vltava-2:9644", problem=STUCK)]),

@@ -7,7 +7,7 @@ groups:
         for: 2m
         labels: {condition: no-quorum, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''no-quorum''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has no active controller'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''no-quorum''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has no active controller'
           description: 'The controller quorum has no reachable leader, so nothing fails over. Start the missing controllers, and check with `vltava quorum describe`. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/repair-the-quorum.md'
@@ -16,7 +16,7 @@ groups:
         for: 2m
         labels: {condition: broker-down, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''broker-down''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}Broker {{ $labels.broker }}{{ with printf "last_over_time(kafka_server_app_info{namespace=%q,job=%q,cluster=%q,id=%q}[1d])" $labels.namespace $labels.job $labels.cluster $labels.broker | query }} ({{ . | first | label "instance" }}){{ end }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is down'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''broker-down''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}Broker {{ $labels.broker }}{{ with printf "last_over_time(kafka_server_app_info{namespace=%q,job=%q,cluster=%q,id=%q}[1d])" $labels.namespace $labels.job $labels.cluster $labels.broker | query }} ({{ . | first | label "instance" }}){{ end }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is down'
           description: 'A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only warns if it holds no replica. Start it; if its machine is lost for good, format a new one with node.id={{ $labels.broker }}, the same host name and the cluster id that `vltava cluster describe` shows, and start that; if only its disk has failed, follow docs/how-to/replace-a-disk.md. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-machine.md'
@@ -25,7 +25,7 @@ groups:
         for: 2m
         labels: {condition: offline, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''offline''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has partitions without a leader: {{ $value | printf "%.0f" }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''offline''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has partitions without a leader: {{ $value | printf "%.0f" }}'
           description: 'Partitions have no leader, and cannot be read or written. Start the brokers that `vltava cluster health` names. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#offline'
@@ -34,7 +34,7 @@ groups:
         for: 2m
         labels: {condition: under-min-isr, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''under-min-isr''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has partitions that reject acks=all writes: {{ $value | printf "%.0f" }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''under-min-isr''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has partitions that reject acks=all writes: {{ $value | printf "%.0f" }}'
           description: 'Partitions are below `min.insync.replicas`, and reject `acks=all` writes. Start their brokers, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#under-min-isr'
@@ -43,7 +43,7 @@ groups:
         for: 2m
         labels: {condition: under-replicated, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''under-replicated''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has under-replicated partitions: {{ $value | printf "%.0f" }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''under-replicated''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} has under-replicated partitions: {{ $value | printf "%.0f" }}'
           description: 'Replicas are outside the ISR. Start their brokers, or check the disks and the network of those that run, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#under-replicated'
@@ -52,7 +52,7 @@ groups:
         for: 2m
         labels: {condition: disk-failed, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''disk-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}A log directory of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is offline'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''disk-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}A log directory of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is offline'
           description: 'A log directory is offline. Repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-disk.md'
@@ -61,8 +61,8 @@ groups:
         for: 2m
         labels: {condition: disk-low, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''disk-low''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}Log directory {{ $labels.logDirectory }} of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is low on space'
-          description: 'A log directory has less than 10% free, or will be full within six hours at the present rate. Enlarge the disk; if the topics use a bucket, end its problems or lower their local.retention.bytes, which loses nothing; otherwise lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''disk-low''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}Log directory {{ $labels.logDirectory }} of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is low on space'
+          description: 'A log directory has less than 10% free, or will be full within six hours at the present rate. If the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
       - alert: VltavaHungDisk
@@ -70,7 +70,7 @@ groups:
         for: 2m
         labels: {condition: hung-disk, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''hung-disk''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}hung-disk on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''hung-disk''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}hung-disk on {{ $labels.instance }}{{ end }}'
           description: 'A read, a write or an fsync does not return, so the node is unfit. Check the volume and the kernel log, and replace a broken disk; the node returns by itself when the disk responds, which `vltava cluster health --wait 300` waits for. `vltava cluster conditions --name hung-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name hung-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-disk.md'
@@ -79,8 +79,8 @@ groups:
         for: 2m
         labels: {condition: full-disk, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''full-disk''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}full-disk on {{ $labels.instance }}{{ end }}'
-          description: 'A disk is full, so the broker rejects writes to it and hands its partitions to other replicas where it can. Enlarge the disk; if the topics use a bucket, end its problems or lower their local.retention.bytes, which loses nothing; otherwise lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''full-disk''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}full-disk on {{ $labels.instance }}{{ end }}'
+          description: 'A disk is full, so the broker rejects writes to it and hands its partitions to other replicas where it can. If the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
       - alert: VltavaStaleMetadata
@@ -88,7 +88,7 @@ groups:
         for: 2m
         labels: {condition: stale-metadata, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''stale-metadata''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}stale-metadata on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''stale-metadata''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}stale-metadata on {{ $labels.instance }}{{ end }}'
           description: 'A broker does not apply committed metadata, so it is unfit. Check the node''s log, its metadata disk and its progress in `vltava quorum describe`, or restart it. `vltava cluster conditions --name stale-metadata` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name stale-metadata` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#stale-metadata'
@@ -97,7 +97,7 @@ groups:
         for: 2m
         labels: {condition: denied-store, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''denied-store''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''denied-store''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}denied-store{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''denied-store''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''denied-store''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}denied-store{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'A broker''s writes to the object store fail or hang, so it is unfit. Restore the store''s service, or correct the node''s credentials or its network. `vltava cluster conditions --name denied-store` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name denied-store` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
@@ -106,7 +106,7 @@ groups:
         for: 2m
         labels: {condition: controller-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''controller-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''controller-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}controller-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''controller-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''controller-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}controller-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'A broker''s heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced. Start the controllers that `vltava quorum describe` lacks, or correct the broker''s network, its credentials or its ClusterAction permission. `vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-failing'
@@ -115,7 +115,7 @@ groups:
         for: 0s
         labels: {condition: broker-unregistered, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''broker-unregistered''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}broker-unregistered on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''broker-unregistered''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}broker-unregistered on {{ $labels.instance }}{{ end }}'
           description: 'A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this. Stop it. `vltava cluster conditions --name broker-unregistered` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name broker-unregistered` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#broker-unregistered'
@@ -124,7 +124,7 @@ groups:
         for: 2m
         labels: {condition: internal-topic-missing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''internal-topic-missing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}internal-topic-missing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''internal-topic-missing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}internal-topic-missing on {{ $labels.instance }}{{ end }}'
           description: 'Clients wait for a coordinator whose topic cannot be created, because it needs more brokers than the cluster has. `vltava cluster conditions --name internal-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name internal-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#internal-topic-missing'
@@ -133,7 +133,7 @@ groups:
         for: 2m
         labels: {condition: limit-reached, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''limit-reached''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}limit-reached on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''limit-reached''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}limit-reached on {{ $labels.instance }}{{ end }}'
           description: 'A node has used 7/8 of a limit on its state, or has rejected work at a limit within the last minute. Delete what is not needed, make the clients use less, or raise the limit on every node, because clients, leaders and coordinators move. `vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#limit-reached'
@@ -142,7 +142,7 @@ groups:
         for: 2m
         labels: {condition: batch-too-large, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''batch-too-large''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}batch-too-large on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''batch-too-large''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}batch-too-large on {{ $labels.instance }}{{ end }}'
           description: 'A broker has rejected a producer''s batch at a limit of its topic within the last minute. `vltava cluster conditions --name batch-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name batch-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#batch-too-large'
@@ -151,7 +151,7 @@ groups:
         for: 2m
         labels: {condition: fixed-limit-reached, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''fixed-limit-reached''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}fixed-limit-reached on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''fixed-limit-reached''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}fixed-limit-reached on {{ $labels.instance }}{{ end }}'
           description: 'A node has rejected work at a limit without a key within the last minute. Make the clients send less at once; `vltava cluster conditions --name fixed-limit-reached` counts the rejections. `vltava cluster conditions --name fixed-limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name fixed-limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#fixed-limit-reached'
@@ -160,7 +160,7 @@ groups:
         for: 2m
         labels: {condition: connections-rejected, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''connections-rejected''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connections-rejected on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''connections-rejected''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connections-rejected on {{ $labels.instance }}{{ end }}'
           description: 'A node has closed new connections at a connection limit within the last 10 s. `vltava cluster conditions --name connections-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name connections-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connections-rejected'
@@ -169,7 +169,7 @@ groups:
         for: 2m
         labels: {condition: open-files-low, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''open-files-low''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}open-files-low on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''open-files-low''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}open-files-low on {{ $labels.instance }}{{ end }}'
           description: 'A node uses 3/4 of its open file limit, so producers to further partitions wait, or has closed new connections for that limit within the last minute. `vltava cluster conditions --name open-files-low` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name open-files-low` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#open-files-low'
@@ -178,7 +178,7 @@ groups:
         for: 2m
         labels: {condition: certificate-expiring, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''certificate-expiring''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}certificate-expiring on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''certificate-expiring''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}certificate-expiring on {{ $labels.instance }}{{ end }}'
           description: 'A listener''s certificate, or a CA that has signed it, has expired or expires within 30 days. Replace the certificate''s file, after the CA if that expires; the node loads both within 10 s, which `vltava cluster conditions --name certificate-expiring` shows. `vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/rotate-certificates.md'
@@ -187,7 +187,7 @@ groups:
         for: 2m
         labels: {condition: group-denials-ignored, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''group-denials-ignored''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-denials-ignored on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''group-denials-ignored''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-denials-ignored on {{ $labels.instance }}{{ end }}'
           description: 'An ACL denies a group something, but a broker ignores groups. Set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups'' users by name; `vltava acls list` shows the ACLs. `vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-denials-ignored'
@@ -196,7 +196,7 @@ groups:
         for: 2m
         labels: {condition: token-keys-failing, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''token-keys-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}token-keys-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''token-keys-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}token-keys-failing on {{ $labels.instance }}{{ end }}'
           description: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones. Make the JWKS endpoint return its keys. `vltava cluster conditions --name token-keys-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name token-keys-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#token-keys-failing'
@@ -205,7 +205,7 @@ groups:
         for: 2m
         labels: {condition: corrupt-log, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''corrupt-log''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}corrupt-log on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''corrupt-log''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}corrupt-log on {{ $labels.instance }}{{ end }}'
           description: 'A replica is corrupt and not repaired yet. Start all replicas. `vltava cluster conditions --name corrupt-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name corrupt-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#corrupt-log'
@@ -214,7 +214,7 @@ groups:
         for: 0s
         labels: {condition: records-lost, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''records-lost''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}records-lost on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''records-lost''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}records-lost on {{ $labels.instance }}{{ end }}'
           description: 'A partition came back shorter than its high watermark was. This is stored until a dismissal. Produce them again if they are needed, and check the offsets of their consumers. `vltava cluster conditions --name records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#records-lost'
@@ -223,7 +223,7 @@ groups:
         for: 0s
         labels: {condition: truncated-committed, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''truncated-committed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-committed on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''truncated-committed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-committed on {{ $labels.instance }}{{ end }}'
           description: 'A broker has a copy of committed records that it truncated, after a failback or an unclean election. `vltava cluster conditions --name truncated-committed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name truncated-committed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-committed'
@@ -232,7 +232,7 @@ groups:
         for: 0s
         labels: {condition: truncated-after-outage, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''truncated-after-outage''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-after-outage on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''truncated-after-outage''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-after-outage on {{ $labels.instance }}{{ end }}'
           description: 'A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed. `vltava cluster conditions --name truncated-after-outage` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name truncated-after-outage` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-after-outage'
@@ -241,7 +241,7 @@ groups:
         for: 2m
         labels: {condition: truncated-unconfirmed, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''truncated-unconfirmed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-unconfirmed on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''truncated-unconfirmed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-unconfirmed on {{ $labels.instance }}{{ end }}'
           description: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one. `vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-unconfirmed'
@@ -250,7 +250,7 @@ groups:
         for: 0s
         labels: {condition: journal-unplaced, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''journal-unplaced''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}journal-unplaced on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''journal-unplaced''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}journal-unplaced on {{ $labels.instance }}{{ end }}'
           description: 'A broker has a copy of journal entries that did not continue their segment. `vltava cluster conditions --name journal-unplaced` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name journal-unplaced` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#journal-unplaced'
@@ -259,7 +259,7 @@ groups:
         for: 2m
         labels: {condition: missing-records, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''missing-records''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}missing-records on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''missing-records''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}missing-records on {{ $labels.instance }}{{ end }}'
           description: 'A replica starts later than its leader, and is about to be fetched again. `vltava cluster conditions --name missing-records` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name missing-records` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#missing-records'
@@ -268,7 +268,7 @@ groups:
         for: 2m
         labels: {condition: stray-log, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''stray-log''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}stray-log on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''stray-log''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}stray-log on {{ $labels.instance }}{{ end }}'
           description: 'A broker has set a log aside. `vltava cluster conditions --name stray-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name stray-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#stray-log'
@@ -277,16 +277,16 @@ groups:
         for: 0s
         labels: {condition: corrupt-journal, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''corrupt-journal''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}corrupt-journal on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''corrupt-journal''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}corrupt-journal on {{ $labels.instance }}{{ end }}'
           description: 'A node found its journal corrupt or missing after a power failure. Check the disk; find the partitions without another replica with `vltava topics describe --long`, and resend their last records. `vltava cluster conditions --name corrupt-journal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name corrupt-journal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/power-cut.md'
       - alert: VltavaLeaderUnreachable
-        expr: '((vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="leader-unreachable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="leader-unreachable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="leader-unreachable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: '((vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)) unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="leader-unreachable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="leader-unreachable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="leader-unreachable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
         for: 2m
         labels: {condition: leader-unreachable, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''leader-unreachable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}leader-unreachable on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''leader-unreachable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}leader-unreachable on {{ $labels.instance }}{{ end }}'
           description: 'A follower cannot fetch from a leader that is not fenced. `vltava cluster conditions --name leader-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name leader-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#leader-unreachable'
@@ -295,7 +295,7 @@ groups:
         for: 2m
         labels: {condition: replica-stuck, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''replica-stuck''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}replica-stuck on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''replica-stuck''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}replica-stuck on {{ $labels.instance }}{{ end }}'
           description: 'The leader rejects the fetches of one replica, or the replica cannot be written. Remove the cause, and the replica catches up by itself. `vltava cluster conditions --name replica-stuck` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name replica-stuck` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#replica-stuck'
@@ -304,7 +304,7 @@ groups:
         for: 2m
         labels: {condition: compaction-failed, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''compaction-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}compaction-failed on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''compaction-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}compaction-failed on {{ $labels.instance }}{{ end }}'
           description: 'A compacted log cannot be compacted, so it grows. `vltava cluster conditions --name compaction-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name compaction-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#compaction-failed'
@@ -313,7 +313,7 @@ groups:
         for: 2m
         labels: {condition: transaction-hanging, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''transaction-hanging''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}transaction-hanging on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''transaction-hanging''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}transaction-hanging on {{ $labels.instance }}{{ end }}'
           description: 'A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked. `vltava cluster conditions --name transaction-hanging` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name transaction-hanging` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#transaction-hanging'
@@ -322,7 +322,7 @@ groups:
         for: 2m
         labels: {condition: compaction-waits, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''compaction-waits''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}compaction-waits on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''compaction-waits''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}compaction-waits on {{ $labels.instance }}{{ end }}'
           description: 'Compacted logs keep tombstones for an absent replica. `vltava cluster conditions --name compaction-waits` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name compaction-waits` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#compaction-waits'
@@ -331,7 +331,7 @@ groups:
         for: 2m
         labels: {condition: producers-rejected, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''producers-rejected''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}producers-rejected on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''producers-rejected''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}producers-rejected on {{ $labels.instance }}{{ end }}'
           description: 'A topic has too many producer ids, and rejects new producers. Make the applications reuse their producers; idle ones expire after an hour, or sooner after `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.memory.bytes. `vltava cluster conditions --name producers-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name producers-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#producers-rejected'
@@ -340,7 +340,7 @@ groups:
         for: 7m
         labels: {condition: producers-evicted, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''producers-evicted''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}producers-evicted on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''producers-evicted''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}producers-evicted on {{ $labels.instance }}{{ end }}'
           description: 'A partition has evicted idle producers within the last five minutes. Make the applications reuse their producers, or expire idle ones sooner with `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.max.producers.per.partition and vltava.memory.bytes. `vltava cluster conditions --name producers-evicted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name producers-evicted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#producers-evicted'
@@ -349,7 +349,7 @@ groups:
         for: 2m
         labels: {condition: dead-letter-topic-missing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-topic-missing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-topic-missing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-topic-missing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-topic-missing on {{ $labels.instance }}{{ end }}'
           description: 'A share group''s dead letter topic does not exist. Its letters wait. `vltava cluster conditions --name dead-letter-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-topic-missing'
@@ -358,7 +358,7 @@ groups:
         for: 2m
         labels: {condition: dead-letters-rejected, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letters-rejected''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-rejected on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letters-rejected''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-rejected on {{ $labels.instance }}{{ end }}'
           description: 'A setting of a dead letter topic rejects even a letter without a copy. The letters wait. `vltava cluster conditions --name dead-letters-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letters-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-rejected'
@@ -367,7 +367,7 @@ groups:
         for: 2m
         labels: {condition: dead-letter-topic-unusable, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-topic-unusable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-topic-unusable on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-topic-unusable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-topic-unusable on {{ $labels.instance }}{{ end }}'
           description: 'A share group has dead letters to write, but names no topic that can take them. The letters wait. `vltava cluster conditions --name dead-letter-topic-unusable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-topic-unusable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-topic-unusable'
@@ -376,7 +376,7 @@ groups:
         for: 2m
         labels: {condition: dead-letter-copy-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-copy-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-copy-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-copy-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-copy-failing on {{ $labels.instance }}{{ end }}'
           description: 'A record cannot be read for its dead letter. The letters from that record on wait. `vltava cluster conditions --name dead-letter-copy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-copy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-copy-failing'
@@ -385,7 +385,7 @@ groups:
         for: 2m
         labels: {condition: dead-letters-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letters-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letters-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-failing on {{ $labels.instance }}{{ end }}'
           description: 'Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait. `vltava cluster conditions --name dead-letters-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letters-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-failing'
@@ -394,7 +394,7 @@ groups:
         for: 7m
         labels: {condition: dead-letter-loop, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-loop''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-loop on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letter-loop''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letter-loop on {{ $labels.instance }}{{ end }}'
           description: 'Within the last five minutes, a share group has failed a dead letter that came from its own dead letter topic. `vltava cluster conditions --name dead-letter-loop` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-loop` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-loop'
@@ -403,7 +403,7 @@ groups:
         for: 2m
         labels: {condition: dead-letters-disabled, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letters-disabled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-disabled on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''dead-letters-disabled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}dead-letters-disabled on {{ $labels.instance }}{{ end }}'
           description: 'A share group has a dead letter topic, but the cluster''s `share.version` is 1. Failed records get no letter. Run `vltava features upgrade share.version=2`. `vltava cluster conditions --name dead-letters-disabled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letters-disabled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-disabled'
@@ -412,7 +412,7 @@ groups:
         for: 0s
         labels: {condition: share-records-deleted, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-records-deleted''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-records-deleted on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-records-deleted''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-records-deleted on {{ $labels.instance }}{{ end }}'
           description: 'Retention or DeleteRecords has removed records before a share group had finished them. `vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-records-deleted'
@@ -421,7 +421,7 @@ groups:
         for: 2m
         labels: {condition: share-window-blocked, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-window-blocked''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-window-blocked on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-window-blocked''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-window-blocked on {{ $labels.instance }}{{ end }}'
           description: 'A share partition''s window is full, and has not moved for longer than a lock lasts. `vltava cluster conditions --name share-window-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-window-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/lagging-group.md'
@@ -430,7 +430,7 @@ groups:
         for: 2m
         labels: {condition: share-state-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-state-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-state-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-state-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-state-failing on {{ $labels.instance }}{{ end }}'
           description: 'The state of a share partition cannot be created, read or written, so it is not assigned or delivers nothing. Start the replicas that `vltava topics describe __share_group_state` lacks; after POLICY_VIOLATION, raise vltava.offset.memory.bytes; after INVALID_REQUEST, restart the group''s consumers. `vltava cluster conditions --name share-state-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-state-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-state-failing'
@@ -439,7 +439,7 @@ groups:
         for: 2m
         labels: {condition: share-state-compacted, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-state-compacted''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-state-compacted on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-state-compacted''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-state-compacted on {{ $labels.instance }}{{ end }}'
           description: '`__share_group_state` is compacted. The share coordinators need all its updates, and delete old ones themselves. `vltava cluster conditions --name share-state-compacted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-state-compacted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-state-compacted'
@@ -448,7 +448,7 @@ groups:
         for: 2m
         labels: {condition: group-unassigned, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''group-unassigned''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-unassigned on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''group-unassigned''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-unassigned on {{ $labels.instance }}{{ end }}'
           description: 'A group''s assignment does not fit into memory or into one batch. Its members keep the partitions that they have. Delete unused groups, or raise the limit on every broker, because coordinators move. `vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-unassigned'
@@ -457,7 +457,7 @@ groups:
         for: 2m
         labels: {condition: state-too-large, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''state-too-large''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-too-large on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''state-too-large''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-too-large on {{ $labels.instance }}{{ end }}'
           description: 'Within the last minute, the records of a group, a share partition or a transaction did not fit into one batch of their internal topic. Its requests fail. `vltava cluster conditions --name state-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name state-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-too-large'
@@ -466,7 +466,7 @@ groups:
         for: 2m
         labels: {condition: coordinator-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''coordinator-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}coordinator-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''coordinator-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}coordinator-failing on {{ $labels.instance }}{{ end }}'
           description: 'A group, transaction or share coordinator cannot load or write its partition, so it rejects requests. `vltava cluster conditions --name coordinator-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name coordinator-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#coordinator-failing'
@@ -475,7 +475,7 @@ groups:
         for: 2m
         labels: {condition: transaction-markers-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''transaction-markers-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}transaction-markers-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''transaction-markers-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}transaction-markers-failing on {{ $labels.instance }}{{ end }}'
           description: 'Transactions cannot end, because their markers cannot be written to a partition. Their producers wait. `vltava cluster conditions --name transaction-markers-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name transaction-markers-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#transaction-markers-failing'
@@ -484,7 +484,7 @@ groups:
         for: 2m
         labels: {condition: store-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'A broker cannot use the object store. Restore the store''s service, or correct the node''s credentials or its network, before the disks fill. `vltava cluster conditions --name store-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
@@ -493,7 +493,7 @@ groups:
         for: 0s
         labels: {condition: store-wrong-url, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-wrong-url''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-wrong-url''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-wrong-url{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-wrong-url''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-wrong-url''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-wrong-url{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'A broker''s `vltava.store.url` is not the one that the cluster remembers. `vltava cluster conditions --name store-wrong-url` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-wrong-url` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-wrong-url'
@@ -502,7 +502,7 @@ groups:
         for: 0s
         labels: {condition: store-foreign, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-foreign''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-foreign''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-foreign{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-foreign''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-foreign''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-foreign{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'The store belongs to an unrelated cluster, or to an earlier one with the same id. `vltava cluster conditions --name store-foreign` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-foreign` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-foreign'
@@ -511,7 +511,7 @@ groups:
         for: 0s
         labels: {condition: store-taken, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-taken''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-taken''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-taken{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-taken''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-taken''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-taken{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'A restore has taken the store from this cluster. If this cluster was replaced, stop it. `vltava cluster conditions --name store-taken` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-taken` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-taken'
@@ -520,7 +520,7 @@ groups:
         for: 2m
         labels: {condition: store-lost, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-lost''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-lost''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-lost{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-lost''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-lost''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-lost{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'The store is empty, although the cluster has used it. Correct the endpoint, mount the directory or put the objects back. `vltava cluster conditions --name store-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-lost'
@@ -529,7 +529,7 @@ groups:
         for: 2m
         labels: {condition: store-object-missing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-object-missing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-object-missing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-object-missing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-object-missing on {{ $labels.instance }}{{ end }}'
           description: 'Records are only in the store, and their object is missing or corrupt. `vltava cluster conditions --name store-object-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-object-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-object-missing'
@@ -538,7 +538,7 @@ groups:
         for: 0s
         labels: {condition: store-records-lost, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-records-lost''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-records-lost on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-records-lost''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-records-lost on {{ $labels.instance }}{{ end }}'
           description: 'A restore or a rebuild has lost records. The WAL objects after them are kept. Produce again what is needed. `vltava cluster conditions --name store-records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-records-lost'
@@ -547,7 +547,7 @@ groups:
         for: 2m
         labels: {condition: store-segment-limit, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-segment-limit''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-segment-limit on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-segment-limit''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-segment-limit on {{ $labels.instance }}{{ end }}'
           description: 'The cluster has as many remote segments as a broker''s memory allows. `vltava cluster conditions --name store-segment-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-segment-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-segment-limit'
@@ -556,7 +556,7 @@ groups:
         for: 2m
         labels: {condition: store-catalog-unavailable, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-catalog-unavailable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-catalog-unavailable on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-catalog-unavailable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-catalog-unavailable on {{ $labels.instance }}{{ end }}'
           description: 'A broker cannot create, read or write `__remote_log_metadata`. Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; only while the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store. `vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-catalog-unavailable'
@@ -565,7 +565,7 @@ groups:
         for: 2m
         labels: {condition: tiering-stalled, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''tiering-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''tiering-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}tiering-stalled{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''tiering-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''tiering-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}tiering-stalled{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'A replica''s segments are not copied, compacted or deleted, so its disk fills. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
@@ -574,7 +574,7 @@ groups:
         for: 2m
         labels: {condition: diskless-backlog, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''diskless-backlog''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''diskless-backlog''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}diskless-backlog{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''diskless-backlog''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''diskless-backlog''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}diskless-backlog{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'Records of a diskless topic in mode `never` have waited over 5 s for their upload, and `acks=all` waits with them. `vltava cluster conditions --name diskless-backlog` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name diskless-backlog` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
@@ -583,7 +583,7 @@ groups:
         for: 2m
         labels: {condition: backup-behind, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''backup-behind''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''backup-behind''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}backup-behind{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''backup-behind''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''backup-behind''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}backup-behind{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'Metadata, group offsets or records do not reach the bucket, so a restore would lose more than it should. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name backup-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name backup-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
@@ -592,7 +592,7 @@ groups:
         for: 2m
         labels: {condition: rebuild-stalled, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''rebuild-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''rebuild-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}rebuild-stalled{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''rebuild-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''rebuild-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}rebuild-stalled{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'An elected replica cannot recover its records from the bucket, so its partition is unavailable. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name rebuild-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name rebuild-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#rebuild-stalled'
@@ -601,7 +601,7 @@ groups:
         for: 2m
         labels: {condition: store-cleanup-failing, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-cleanup-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-cleanup-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-cleanup-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-cleanup-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''store-cleanup-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}store-cleanup-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'Objects that are no longer needed cannot be deleted, such as those of a deleted topic. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name store-cleanup-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-cleanup-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
@@ -610,7 +610,7 @@ groups:
         for: 0s
         labels: {condition: mirror-failed, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-failed on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-failed on {{ $labels.instance }}{{ end }}'
           description: 'The copy of a mirrored topic would be wrong if it continued. `vltava cluster conditions --name mirror-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-failed'
@@ -619,7 +619,7 @@ groups:
         for: 2m
         labels: {condition: mirror-topic-not-copied, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-topic-not-copied''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-topic-not-copied on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-topic-not-copied''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-topic-not-copied on {{ $labels.instance }}{{ end }}'
           description: 'A topic of the source matches a mirror, but is not being copied. A failover would lose all of it. `vltava cluster conditions --name mirror-topic-not-copied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-topic-not-copied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-topic-not-copied'
@@ -628,7 +628,7 @@ groups:
         for: 2m
         labels: {condition: mirror-pattern-unmatched, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-pattern-unmatched''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-pattern-unmatched on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-pattern-unmatched''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-pattern-unmatched on {{ $labels.instance }}{{ end }}'
           description: 'A pattern in `topics.include` or `groups.include` matches nothing at the source. `vltava cluster conditions --name mirror-pattern-unmatched` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-pattern-unmatched` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-pattern-unmatched'
@@ -637,7 +637,7 @@ groups:
         for: 2m
         labels: {condition: mirror-stalled, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-stalled on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-stalled on {{ $labels.instance }}{{ end }}'
           description: 'A mirror does not fetch. It keeps trying. Correct the cause. `vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/fail-over.md'
@@ -646,7 +646,7 @@ groups:
         for: 2m
         labels: {condition: mirror-paused, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-paused''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-paused on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-paused''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-paused on {{ $labels.instance }}{{ end }}'
           description: 'A mirror is paused. `vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-paused'
@@ -655,7 +655,7 @@ groups:
         for: 2m
         labels: {condition: mirror-lag, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-lag''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-lag on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-lag''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-lag on {{ $labels.instance }}{{ end }}'
           description: 'A mirror is over a minute behind. `vltava cluster conditions --name mirror-lag` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-lag` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-lag'
@@ -664,7 +664,7 @@ groups:
         for: 2m
         labels: {condition: mirror-sync, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-sync''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-sync on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-sync''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-sync on {{ $labels.instance }}{{ end }}'
           description: 'A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended retention after a failover. `vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-sync'
@@ -673,7 +673,7 @@ groups:
         for: 2m
         labels: {condition: mirror-waiting, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-waiting''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-waiting on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-waiting''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-waiting on {{ $labels.instance }}{{ end }}'
           description: 'A switch, or the truncation on the way back, waits for a broker or a group. The topics are read-only until then. `vltava cluster conditions --name mirror-waiting` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-waiting` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-waiting'
@@ -682,7 +682,7 @@ groups:
         for: 0s
         labels: {condition: mirror-left-behind, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-left-behind''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-left-behind on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-left-behind''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-left-behind on {{ $labels.instance }}{{ end }}'
           description: 'After a switch, the source has records that are not here. `vltava cluster conditions --name mirror-left-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-left-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-left-behind'
@@ -691,7 +691,7 @@ groups:
         for: 0s
         labels: {condition: mirror-records-skipped, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-records-skipped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-records-skipped on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-records-skipped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-records-skipped on {{ $labels.instance }}{{ end }}'
           description: 'The source has deleted records before they were copied. The copy continues after them. `vltava cluster conditions --name mirror-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-records-skipped'
@@ -700,7 +700,7 @@ groups:
         for: 2m
         labels: {condition: mirror-rehearsal, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-rehearsal''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-rehearsal on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-rehearsal''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-rehearsal on {{ $labels.instance }}{{ end }}'
           description: 'A failover is being rehearsed, so the standby does not follow the primary. `vltava cluster conditions --name mirror-rehearsal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-rehearsal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-rehearsal'
@@ -709,7 +709,7 @@ groups:
         for: 2m
         labels: {condition: state-not-backed-up, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''state-not-backed-up''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-not-backed-up on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''state-not-backed-up''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-not-backed-up on {{ $labels.instance }}{{ end }}'
           description: 'The cluster has a backup, but a topic with a service''s or an application''s state is not in it. `vltava cluster conditions --name state-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name state-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-not-backed-up'
@@ -718,7 +718,7 @@ groups:
         for: 2m
         labels: {condition: topic-not-backed-up, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''topic-not-backed-up''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}topic-not-backed-up on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''topic-not-backed-up''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}topic-not-backed-up on {{ $labels.instance }}{{ end }}'
           description: 'The cluster backs up all topics, but the controller could not add this one. `vltava cluster conditions --name topic-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name topic-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#topic-not-backed-up'
@@ -727,7 +727,7 @@ groups:
         for: 2m
         labels: {condition: state-not-mirrored, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''state-not-mirrored''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-not-mirrored on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''state-not-mirrored''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}state-not-mirrored on {{ $labels.instance }}{{ end }}'
           description: 'A mirror copies a group''s offsets, but not a topic that the group''s application needs. `vltava cluster conditions --name state-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name state-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-not-mirrored'
@@ -736,7 +736,7 @@ groups:
         for: 2m
         labels: {condition: group-configs-not-mirrored, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''group-configs-not-mirrored''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-configs-not-mirrored on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''group-configs-not-mirrored''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}group-configs-not-mirrored on {{ $labels.instance }}{{ end }}'
           description: 'A mirror cannot copy a group''s configs, such as a queue''s dead letter topic. `vltava cluster conditions --name group-configs-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-configs-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-configs-not-mirrored'
@@ -745,7 +745,7 @@ groups:
         for: 2m
         labels: {condition: connector-failed, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''connector-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connector-failed on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''connector-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connector-failed on {{ $labels.instance }}{{ end }}'
           description: 'A connector cannot divide its work into tasks, or cannot store their configurations. `vltava cluster conditions --name connector-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name connector-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connector-failed'
@@ -754,7 +754,7 @@ groups:
         for: 2m
         labels: {condition: task-failed, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''task-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-failed on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''task-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-failed on {{ $labels.instance }}{{ end }}'
           description: 'A connector''s task has failed. The condition lasts through automatic restarts until the task works again. `vltava cluster conditions --name task-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name task-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-failed'
@@ -763,7 +763,7 @@ groups:
         for: 2m
         labels: {condition: task-stalled, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''task-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-stalled on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''task-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-stalled on {{ $labels.instance }}{{ end }}'
           description: 'A task is `RUNNING`, but keeps retrying or waiting for Kafka or for the other system. Remove the cause, and the task continues. `vltava cluster conditions --name task-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name task-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-stalled'
@@ -772,7 +772,7 @@ groups:
         for: 2m
         labels: {condition: task-degraded, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''task-degraded''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-degraded on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''task-degraded''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-degraded on {{ $labels.instance }}{{ end }}'
           description: 'A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations. Remove the cause, and the task continues. `vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-degraded'
@@ -781,7 +781,7 @@ groups:
         for: 0s
         labels: {condition: copy-differs, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''copy-differs''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}copy-differs on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''copy-differs''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}copy-differs on {{ $labels.instance }}{{ end }}'
           description: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal. The subcommand `tables empty` empties an Iceberg table. `vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#copy-differs'
@@ -790,7 +790,7 @@ groups:
         for: 0s
         labels: {condition: copy-unverified, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''copy-unverified''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}copy-unverified on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''copy-unverified''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}copy-unverified on {{ $labels.instance }}{{ end }}'
           description: 'A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is stored until a dismissal. `vltava cluster conditions --name copy-unverified` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name copy-unverified` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#copy-unverified'
@@ -799,7 +799,7 @@ groups:
         for: 2m
         labels: {condition: worker-stalled, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''worker-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}worker-stalled on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''worker-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}worker-stalled on {{ $labels.instance }}{{ end }}'
           description: 'A Connect worker cannot reach the cluster, use an internal topic, or join its group. Correct the worker''s address, credentials or ACLs, or what `vltava cluster health` finds; the worker keeps retrying. `vltava cluster conditions --name worker-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name worker-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#worker-stalled'
@@ -808,7 +808,7 @@ groups:
         for: 2m
         labels: {condition: worker-on-standby, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''worker-on-standby''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}worker-on-standby on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''worker-on-standby''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}worker-on-standby on {{ $labels.instance }}{{ end }}'
           description: 'A worker''s internal topics are read-only copies, so it runs no connector before the switch. Nothing, while this cluster is the standby. `vltava cluster conditions --name worker-on-standby` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name worker-on-standby` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#worker-on-standby'
@@ -817,7 +817,7 @@ groups:
         for: 2m
         labels: {condition: registry-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''registry-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}registry-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''registry-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}registry-failing on {{ $labels.instance }}{{ end }}'
           description: 'A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded. `vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#registry-failing'
@@ -826,7 +826,7 @@ groups:
         for: 2m
         labels: {condition: proxy-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''proxy-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}proxy-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''proxy-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}proxy-failing on {{ $labels.instance }}{{ end }}'
           description: 'A REST proxy cannot deliver records, or cannot join the group in which proxies find each other. Correct the proxy''s address, credentials or ACLs, or what `vltava cluster health` finds. `vltava cluster conditions --name proxy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name proxy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#proxy-failing'
@@ -835,7 +835,7 @@ groups:
         for: 2m
         labels: {condition: proxy-at-limit, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''proxy-at-limit''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}proxy-at-limit on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''proxy-at-limit''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}proxy-at-limit on {{ $labels.instance }}{{ end }}'
           description: 'A REST proxy has just rejected requests with status 429. `vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#proxy-at-limit'
@@ -844,7 +844,7 @@ groups:
         for: 0s
         labels: {condition: service-open, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''service-open''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-open on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''service-open''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-open on {{ $labels.instance }}{{ end }}'
           description: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions. Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`. `vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-open'
@@ -853,7 +853,7 @@ groups:
         for: 2m
         labels: {condition: service-stopped, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''service-stopped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-stopped on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''service-stopped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-stopped on {{ $labels.instance }}{{ end }}'
           description: 'A service is configured in a node, but could not start or has ended. `vltava cluster conditions --name service-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name service-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-stopped'
@@ -862,7 +862,7 @@ groups:
         for: 0s
         labels: {condition: table-stopped, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-stopped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-stopped on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-stopped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-stopped on {{ $labels.instance }}{{ end }}'
           description: 'A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written. `vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stopped'
@@ -871,7 +871,7 @@ groups:
         for: 2m
         labels: {condition: table-stalled, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-stalled on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-stalled on {{ $labels.instance }}{{ end }}'
           description: 'A table''s writer keeps retrying the catalog, the store, the Schema Registry or the topic. Remove the cause, and the table continues. `vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stalled'
@@ -880,7 +880,7 @@ groups:
         for: 0s
         labels: {condition: table-differs, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-differs''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-differs on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-differs''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-differs on {{ $labels.instance }}{{ end }}'
           description: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal. `vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-differs'
@@ -889,7 +889,7 @@ groups:
         for: 2m
         labels: {condition: table-column-errors, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-column-errors''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-column-errors on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-column-errors''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-column-errors on {{ $labels.instance }}{{ end }}'
           description: 'The values of one field keep failing to fit their column. `vltava cluster conditions --name table-column-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-column-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-column-errors'
@@ -898,7 +898,7 @@ groups:
         for: 2m
         labels: {condition: table-record-errors, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-record-errors''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-record-errors on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-record-errors''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-record-errors on {{ $labels.instance }}{{ end }}'
           description: 'Records keep having errors that concern no single column, as when they cannot be decoded or have no key. `vltava cluster conditions --name table-record-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-record-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-record-errors'
@@ -907,7 +907,7 @@ groups:
         for: 2m
         labels: {condition: table-full, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-full''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-full on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-full''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-full on {{ $labels.instance }}{{ end }}'
           description: 'A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map. `vltava cluster conditions --name table-full` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-full` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-full'
@@ -916,7 +916,7 @@ groups:
         for: 2m
         labels: {condition: table-unmaintained, severity: warning}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-unmaintained''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-unmaintained on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-unmaintained''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-unmaintained on {{ $labels.instance }}{{ end }}'
           description: 'Merging a table''s files or deleting its old ones fails. Remove the cause, and it continues. `vltava cluster conditions --name table-unmaintained` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-unmaintained` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-unmaintained'
@@ -925,7 +925,7 @@ groups:
         for: 2m
         labels: {condition: table-writer-stalled, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-writer-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-writer-stalled on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-writer-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-writer-stalled on {{ $labels.instance }}{{ end }}'
           description: 'A process that writes tables cannot list the topics or join its group. Correct its address, credentials or ACLs, or what `vltava cluster health` finds; it keeps retrying. `vltava cluster conditions --name table-writer-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-writer-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-writer-stalled'

@@ -82,7 +82,7 @@ const GROUP_LAGGING: &str = "max by ($CLUSTER, group, topic, type) (vltava_group
 /// The start of a summary: the worst that any node has found out about the clients. NAME stands for the condition.
 const CLIENTS: &str = "{{ with printf \"vltava_problem{namespace=%q,job=%q,cluster=%q,name='NAME'}\" \
      $labels.namespace $labels.job $labels.cluster | query }}\
-     Clients are {{ . | sortByLabel \"clients\" | first | label \"clients\" }}. {{ end }}";
+     Clients are {{ . | sortByLabel \"clients\" | first | label \"clients\" | reReplaceAll \"maybe\" \"possibly\" }}. {{ end }}";
 /// The problem of the first node among those that share it, and their number.
 const SHARED_PROBLEM: &str = "{{ with printf \"vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name='NAME'}\" \
      $labels.namespace $labels.job $labels.cluster | query }}\
@@ -157,8 +157,11 @@ fn raised(kind: &Kind) -> String {
     let is_about_reporter =
         kind.source == Source::Node && template::placeholders(kind.problem).any(|it| matches!(it, "reporter" | "node"));
     let grouping = if is_about_reporter { "" } else { "max by ($CLUSTER, problem) " };
+    // A node's judgement is for a whole check, of which only some subjects may be about a broker that is down.
+    let is_about_leader = name == table::logs::LEADER_UNREACHABLE.name;
+    let others = if is_about_leader { " unless on ($CLUSTER, broker) $DOWN" } else { "" };
     // The second part is for an earlier build, or a scrape configuration that drops the problems.
-    format!("{grouping}({series} $UNLESS_EFFECT) or ({reports} unless on ($TARGET) {series} $UNLESS_EFFECT)")
+    format!("{grouping}({series}{others} $UNLESS_EFFECT) or ({reports} unless on ($TARGET) {series} $UNLESS_EFFECT)")
 }
 
 /// Makes an expression omit the effects of other alerts. Its `$UNLESS_EFFECT` follows a vector of the nodes' series.

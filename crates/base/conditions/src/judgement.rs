@@ -164,13 +164,17 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
     let mut cause_of: Vec<usize> = (0..findings.len()).collect();
     // For each broken part, the cause behind it.
     let mut broken: BTreeMap<Part<'_>, usize> = BTreeMap::new();
+    // Several causes can share an effect. It is listed under the first, but its clients notice each.
+    let mut shared: Vec<(usize, Clients)> = Vec::new();
     for (checks, follows, breaks) in RULES {
         for (index, finding) in findings.iter().enumerate().filter(|(_, it)| checks.contains(&it.check)) {
-            let explained = follows.iter().find_map(|scope| {
+            let causes = follows.iter().find_map(|scope| {
                 let causes: Option<Vec<usize>> =
                     parts(finding, *scope).iter().map(|part| broken.get(part).copied()).collect();
-                causes?.first().copied()
+                causes.filter(|it| !it.is_empty())
             });
+            let explained = causes.as_ref().map(|it| it[0]);
+            shared.extend(causes.into_iter().flatten().map(|cause| (cause, finding.clients)));
             cause_of[index] = explained.unwrap_or(index);
 
             // A report with a cause of its own says nothing about the reports of other nodes.
@@ -193,6 +197,10 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
         problem.severity = problem.severity.min(findings[index].severity);
         problem.clients = problem.clients.min(findings[index].clients);
         problem.effects.extend((index != cause).then_some(index));
+    }
+    for (cause, clients) in shared {
+        let problem = &mut problems[positions[&cause]];
+        problem.clients = problem.clients.min(clients);
     }
     problems.shared_sort_by_key(|it| it.severity);
     problems

@@ -130,6 +130,16 @@ mod tests {
     }
 
     #[test]
+    fn clients_are_affected_by_each_cause_of_a_shared_effect() {
+        let mut snapshot = Snapshot::example(3, &[(ALL, &[1], 2)]);
+        for id in [2, 3] {
+            snapshot.brokers.get_mut(&id).unwrap().liveness = Liveness::Fenced;
+        }
+        let clients: Vec<Clients> = group(&examine(&snapshot)).iter().map(|it| it.clients).collect();
+        assert_eq!(clients, [Clients::Affected; 2]);
+    }
+
+    #[test]
     fn every_generated_finding_appears_exactly_once() {
         let names: Vec<&str> = table::all().map(|kind| kind.name).collect();
         for seed in 0..500 {

@@ -85,8 +85,20 @@ impl Describe {
         }
         total.note().into_iter().for_each(|note| report.line(note));
         for (key, lag) in lags {
-            if let Err(error) = lag {
-                report.fail("offset of", key, error);
+            match lag {
+                Ok(position) if position.deleted > 0 => {
+                    let offsets = counted(position.deleted as usize, "offset");
+                    report.line(format!(
+                        "{key}: the log starts {offsets} after the committed offset, so those were deleted unread"
+                    ));
+                }
+                Ok(position)
+                    if position.committed.as_ref().zip(position.end).is_some_and(|(it, end)| it.offset > end) =>
+                {
+                    report.line(format!("{key}: the committed offset is beyond the end of the log"));
+                }
+                Ok(_) => {}
+                Err(error) => report.fail("offset of", key, error),
             }
         }
     }

@@ -22,6 +22,8 @@ pub(super) struct Position {
     pub(super) end: Option<i64>,
     pub(super) kafka_lag: Option<i64>,
     lag: Option<Lag>,
+    /// The offsets from the committed one to the log start, which the group can no longer read.
+    pub(super) deleted: i64,
     /// The index of the member that owns the partition. Share groups have no owners.
     pub(super) member: Option<usize>,
 }
@@ -51,6 +53,7 @@ pub(super) async fn positions(
         let Ok(position) = position else { continue };
         let Some((start, end)) = offset(&starts, key).zip(position.end) else { continue };
         let committed = position.committed.as_ref().map(|it| it.offset);
+        position.deleted = committed.map_or(0, |committed| start.saturating_sub(committed).max(0));
         let lag = Lag::new(committed, position.member.is_some(), start..end);
         position.lag = if is_share { lag.zip(position.kafka_lag).map(|(lag, left)| lag.at_most(left)) } else { lag };
         lags.extend(position.lag.as_mut().map(|lag| (key, lag)));
@@ -68,6 +71,7 @@ async fn of_consumers(admin: &Admin, group: &GroupDescription) -> Result<Each<To
             committed: it.committed,
             end: it.end,
             lag: None,
+            deleted: 0,
             member: it.member,
         });
         positions.insert(key, position);
@@ -85,6 +89,7 @@ async fn of_share_group(admin: &Admin, group: &GroupDescription) -> Result<Each<
             end: offset(&ends, &key),
             kafka_lag: it.lag,
             lag: None,
+            deleted: 0,
             member: None,
         });
         positions.insert(key, position);

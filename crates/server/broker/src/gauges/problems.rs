@@ -18,7 +18,11 @@ use wire::fitness::{Cause, Stage};
 pub(super) fn findings(node: &Node, partitions: &[Arc<Partition>]) -> Vec<Finding> {
     let image = node.cluster.image();
     let mut found = stopped_nodes(node, &image);
-    found.extend(node.kraft.status().report().leader_id.is_none().then(|| finding(&NO_QUORUM)));
+    if node.kraft.status().report().leader_id.is_none() {
+        // Without a quorum, no fenced broker can return, whatever has stopped it.
+        let down: Vec<NodeId> = found.iter().filter(|it| it.check == BROKER_DOWN.name).map(|it| it.nodes[0]).collect();
+        found.push(finding(&NO_QUORUM).nodes(down));
+    }
     found.extend(disks(node));
     found.extend(missing_replicas(&image, partitions));
     found

@@ -9,6 +9,7 @@ use conditions::table::cluster::DISK_LOW;
 use config::Settings;
 use storage::{Room, RoomMarks};
 use tasks::Group;
+use wire::fitness::Cause;
 
 /// How often a disk with enough room is looked at.
 const CALM: Duration = Duration::from_secs(1);
@@ -17,7 +18,7 @@ const CALM_IN_CLUSTER: Duration = Duration::from_millis(500);
 /// How often one that is filling up is.
 const WATCHFUL: Duration = Duration::from_millis(100);
 
-/// How often retention runs while producers are rejected, whatever `log.retention.check.interval.ms` is.
+/// How often retention runs while a disk of the cluster is full, whatever `log.retention.check.interval.ms` is.
 const URGENT_RETENTION: Duration = Duration::from_secs(5);
 
 /// Looks until it is dropped. Each look is on a thread that may wait: a network's file system can take its time.
@@ -31,14 +32,15 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
             return;
         }
         let least = group.blocking(move || look(&looking, &marks)).await.unwrap_or_default();
-        if least >= Room::Little && node.may_repair() {
-            let is_retention_due = least >= Room::Scarce && tasks::now() >= next_retention;
+        let is_time = tasks::now() >= next_retention;
+        if is_time {
+            next_retention = tasks::now() + URGENT_RETENTION;
+        }
+        let is_retention_due = is_time && (least >= Room::Scarce || is_any_disk_full(&node));
+        if (least >= Room::Little || is_retention_due) && node.may_repair() {
             let freeing = node.clone();
             // An error means that the work panicked; the next round tries again.
-            let _ = group.blocking(move || free_space(&freeing, is_retention_due)).await;
-            if is_retention_due {
-                next_retention = tasks::now() + URGENT_RETENTION;
-            }
+            let _ = group.blocking(move || free_space(&freeing, least, is_retention_due)).await;
         }
         let period = match least {
             Room::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => CALM_IN_CLUSTER,
@@ -49,12 +51,18 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
     }
 }
 
+/// A full follower frees space only when its leaders apply retention.
+fn is_any_disk_full(node: &Node) -> bool {
+    let fitness = node.fitness.describe();
+    fitness.reports().values().any(|report| report.established().any(|it| it.cause == Cause::FullDisk))
+}
+
 /// Does now what would free space in a few minutes anyway.
-fn free_space(node: &Node, applies_retention: bool) {
+fn free_space(node: &Node, room: Room, applies_retention: bool) {
     if applies_retention {
         super::background::retain(node);
     }
-    if node.directories.hurry_removals() {
+    if room >= Room::Little && node.directories.hurry_removals() {
         let what = "removed deleted files before the end of file.delete.delay.ms, because a disk is nearly full";
         node.conditions.repaired(&DISK_LOW, what);
     }

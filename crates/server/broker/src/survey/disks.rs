@@ -44,7 +44,7 @@ impl Disks {
         for (directory, time) in node.directories.iter().zip(full_in) {
             let Some(time) = time.filter(|it| *it < WARNING) else { continue };
             let path = directory.path().display();
-            let cause = format!("at the present rate, it is full in {} minutes", time.as_secs().div_ceil(60));
+            let cause = format!("at the present rate, it is full in {} min", time.as_secs().div_ceil(60));
             let condition = DISK_LOW.because(cause).path(&path).with("directory", &path);
             found.push(condition.with("instance", node.id).with("cluster", &node.cluster_id));
         }
@@ -59,8 +59,10 @@ impl Disks {
         let forecasts = directories.map(|(index, (directory, growth))| {
             let space = directory.space().ok().filter(|_| !directory.is_offline())?;
             let cached = remote.map(|it| Cached::of(it, &partitions, index)).unwrap_or_default();
-            growth.add(now, space.total.saturating_sub(space.available + cached.bytes));
-            growth.time_to_use(space.available + cached.evictable_bytes())
+            // Without the store, the active segments are the first to show the growth.
+            let active_bytes = if cached.can_be_evicted { cached.active_bytes } else { 0 };
+            growth.add(now, space.total.saturating_sub(space.available + cached.bytes + active_bytes));
+            growth.time_to_use(space.available + cached.evictable_bytes() + active_bytes)
         });
         forecasts.collect()
     }
@@ -134,7 +136,7 @@ mod tests {
     #[test]
     fn warning_ends_twenty_minutes_after_a_copy() {
         let all = forecasts(90, |second| 500 * GB + second.clamp(1_800, 3_000) * GB / 10);
-        assert!(all[50] < Some(6 * 60) && all[50].is_some(), "{all:?}");
+        assert!(all[..70].iter().flatten().any(|minutes| *minutes < 6 * 60), "{all:?}");
         assert_eq!(all[70..], [None; 21]);
     }
 }

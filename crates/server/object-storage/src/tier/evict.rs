@@ -69,9 +69,15 @@ async fn make_room(remote: &Arc<Remote>, index: usize) -> Result<u64, RemoteErro
         return Ok(0);
     }
 
+    replicas.retain(|it| is_evictable(it));
+    if !remote.is_usable() {
+        // Retention deletes only whole segments, and it may be all that an operator has left.
+        let (all, min_bytes) = (replicas.clone(), (4 * MIN_ROLLED_BYTES).min(percent));
+        remote.blocking(move || roll_largest(all, u64::MAX, min_bytes)).await?;
+    }
+
     // The bytes are counted, because a file system can take a while to show the space of a removed file.
     let shortage = GOAL_PERCENT * percent - space.available;
-    replicas.retain(|it| is_evictable(it));
     let mut freed = 0;
     let evicted = evict_oldest(remote, &replicas, shortage, &mut freed).await;
     report(remote, directory, freed);
@@ -193,6 +199,8 @@ fn report(remote: &Remote, directory: &LogDirectory, freed: u64) {
 pub struct Cached {
     /// What eviction may remove. It is 0 if that is turned off.
     pub bytes: u64,
+    /// Their active segments, which eviction rolls if it needs their space.
+    pub active_bytes: u64,
     /// Eviction checks each object, so it stops while the store fails.
     pub can_be_evicted: bool,
 }
@@ -203,14 +211,18 @@ impl Cached {
         if !is_enabled(remote) || remote.is_read_only() {
             return Cached::default();
         }
-        let in_store = |partition: &Arc<Partition>| {
+        let mut cached = Cached { can_be_evicted: remote.is_usable(), ..Cached::default() };
+        for partition in partitions.iter().filter(|it| it.directory() == index && is_evictable(it)) {
+            if Tiered::of(partition).state().blocks_eviction.load(Ordering::Relaxed) {
+                continue;
+            }
             let log = partition.log();
-            let is_blocked = Tiered::of(partition).state().blocks_eviction.load(Ordering::Relaxed);
-            let end = remote.tiered_end(partition).filter(|_| !is_blocked)?;
-            Some(log.closed_from(partition.local_start()).1.saturating_sub(log.closed_from(end).1))
-        };
-        let evictable = partitions.iter().filter(|it| it.directory() == index && is_evictable(it));
-        Cached { bytes: evictable.filter_map(in_store).sum(), can_be_evicted: remote.is_usable() }
+            let closed_bytes = log.closed_from(partition.local_start()).1;
+            let only_local = remote.tiered_end(partition).map_or(closed_bytes, |end| log.closed_from(end).1);
+            cached.bytes += closed_bytes.saturating_sub(only_local);
+            cached.active_bytes += log.size_from(log.closed_end());
+        }
+        cached
     }
 
     /// The space that eviction can free now.

@@ -12,6 +12,7 @@ use serde::Serialize;
 use types::SharedSort;
 use vltava_client::describe_activity_response::LogDir as ReportedDir;
 use vltava_client::{AdminError, DescribeActivityResponse, ErrorCode, LogDir, QuorumDescription};
+use wire::fitness::{Cause, Stage};
 
 use super::MAX_EXAMINED_TOPICS;
 use crate::connect::Failure;
@@ -135,6 +136,17 @@ async fn examine_cluster(
 
 /// The headline and its detail if writes fail in some of the cluster's `total` partitions.
 fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) -> bool) -> Option<(String, String)> {
+    // Such leaders keep their ISRs, so the partitions look healthy.
+    let is_full = |id: &i32| {
+        let mut problems = snapshot.unfit.get(id).into_iter().flatten();
+        problems.any(|it| it.cause == Cause::FullDisk && it.stage == Stage::Confirmed)
+    };
+    let alive = snapshot.alive();
+    if !alive.is_empty() && alive.iter().all(|id| is_full(id) && snapshot.brokers[id].directories.len() <= 1) {
+        let detail = "Producers get KAFKA_STORAGE_ERROR and retry. Consumers can still read.";
+        return Some(("Writes have stopped: every broker's disk is full.".to_owned(), detail.to_owned()));
+    }
+
     let has_quorum = snapshot.voters.is_some();
     let mut down: Vec<i32> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
     // While there is a quorum, a broker that does not respond is fenced within seconds, or only the console misses it.
@@ -244,5 +256,18 @@ mod tests {
         let headline = |total| stopped_writes(&snapshot, total, |_| false).unwrap().0;
         assert_eq!(headline(7), "Writes fail in 1 of 7 partitions: broker 3 is down.");
         assert_eq!(headline(1), "Writes have stopped: broker 3 is down.");
+    }
+
+    #[test]
+    fn writes_have_stopped_if_every_disk_is_full() {
+        let mut snapshot = Snapshot::example(2, &[(&[1, 2], &[1, 2], 1)]);
+        snapshot.voters = Some(Voters::example(&[true]));
+        let (cause, stage) = (Cause::FullDisk, Stage::Confirmed);
+        let full = wire::fitness::Problem { cause, stage, directory: types::Uuid::ZERO, path: "/a".into() };
+
+        snapshot.unfit.insert(1, vec![full.clone()]);
+        assert_eq!(stopped_writes(&snapshot, 1, |_| false), None);
+        snapshot.unfit.insert(2, vec![full]);
+        assert!(stopped_writes(&snapshot, 1, |_| false).unwrap().0.starts_with("Writes have stopped"));
     }
 }

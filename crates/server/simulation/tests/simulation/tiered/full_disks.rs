@@ -165,6 +165,17 @@ fn tiering_cannot_end_while_only_a_follower_has_evicted_records() {
 }
 
 #[test]
+fn retention_has_segments_to_delete_although_none_has_reached_its_size() {
+    let mut load = Load::start(&[("remote.storage.enable", "true")]);
+    load.world.bucket.set_available(false);
+    load.world.run_for(5_000);
+    load.fill();
+
+    configure(&mut load.world, Some(TOPIC), &[("retention.bytes", "50000")]);
+    put(&mut load.world, "key", Some("again"));
+}
+
+#[test]
 fn retention_frees_a_full_follower_without_the_store() {
     let (mut load, _) = with_one_small_disk(TIERED);
     load.world.bucket.set_available(false);
