@@ -207,7 +207,8 @@ CASES = {
          .report(3, "kafka_server_replicamanager_underreplicatedpartitions", 4, topic="others")],
         [alert("ReplicaStuck", instance="vltava-2:9644", problem=STUCK), alert("UnderReplicated")]),
     "disks with 9 % free, of which eviction frees one": (
-        [disk(disk(disk(Cluster(), 1, 90), 2, 90, evictable=500), 3, 110)], [alert("DiskLow", instance="vltava-1:9644")]),
+        [disk(disk(disk(Cluster(), 1, 90), 2, 90, evictable=500), 3, 110)],
+        [alert("DiskLow", instance="vltava-1:9644")]),
     "disks that are full in five and in seven hours": (
         [disk(Cluster(), 1, 500).report(1, FULL_IN, 5 * 3600, logDirectory="/data")
          .report(2, FULL_IN, 7 * 3600, logDirectory="/data")], [alert("DiskLow", instance="vltava-1:9644")]),

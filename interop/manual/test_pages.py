@@ -25,10 +25,10 @@ def test_operator(machines, checks):
     for page in TO_PRODUCTION:
         with checks.step(page):
             machines.follow(f"how-to/{page}")
-    with checks.step("the console asks for a login"):
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-                f"http://{NETWORK}1:{machines.ports[9080]}/", timeout=TIMEOUT_SECONDS) as response:
-            assert b'type="password"' in response.read()
+    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    console = f"http://{NETWORK}1:{machines.ports[9080]}/"
+    with checks.step("the console asks for a login"), browser.open(console, timeout=TIMEOUT_SECONDS) as response:
+        assert b'type="password"' in response.read()
     with checks.step("bucket-outage.md"):
         survive_bucket_outage(machines)
     with checks.step("rehearse-a-restore.md"):
