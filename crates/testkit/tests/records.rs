@@ -166,7 +166,8 @@ async fn refusals_carry_kafkas_codes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_deleted_only_when_the_disk_knows_it() {
     let simulated = SimulatedDisk::new(1);
-    let broker = TestBroker::on(simulated.disk(), &[]).await;
+    // The records are old, and a full disk applies retention at once.
+    let broker = TestBroker::on(simulated.disk(), &[("log.retention.ms", "-1")]).await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
     client.ask(9, &produce_request("t", 0, &["a", "b", "c"])).await;

@@ -56,7 +56,8 @@ async fn count(client: &mut Client, topic: &str) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_refuses_producers_and_nothing_else() {
     let Some(disk) = SmallDisk::mount(16) else { return };
-    let set = [("log.segment.delete.delay.ms", "0"), ("vltava.durability", "kafka")];
+    // The records are old, and a full disk applies retention at once.
+    let set = [("log.segment.delete.delay.ms", "0"), ("vltava.durability", "kafka"), ("log.retention.ms", "-1")];
     let mut process =
         BrokerProcess::prepare_at(Path::new(env!("CARGO_BIN_EXE_vltava")), &disk.path().join("data"), &set);
     process.format();
