@@ -112,7 +112,8 @@ def check_groups(nodes: Cluster, report: Callable[[str], None]) -> None:
     expect([(it["value"], it["delivery_count"]) for it in records] == [("b", 2), ("c", 1)], str(records))
     queue.run("groups reset-offsets new --all-topics --to-earliest --execute")
     described = queue.run("groups describe new")
-    expect(described.split()[-6:] == ["tasks", "0", "0", "3", "3", "0"], described)
+    *position, _seconds, members = described.split()[-7:]
+    expect((position, members) == (["tasks", "0", "0", "3", "3"], "0"), described)
     expect(queue.run(consume) == "a\nb\nc\n", "the reset had no effect")
     queue.run(f"{consume} --from earliest", "share.auto.offset.reset")
     queue.run("groups delete-offsets new tasks:0", "whole topics")
