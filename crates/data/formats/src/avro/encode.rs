@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use data::Losses;
 use data::time::{Temporal, TimeUnit};
+use data::{Decimal, Losses};
 
 use super::binary::{Reader, write_bytes, write_long};
 use super::{AvroSchema, Field, Kind, Logical, Node, NodeId, Record, logical};
@@ -51,13 +51,14 @@ impl<'a> Encoder<'a> {
 
     fn mismatch(&self, id: NodeId, tree: &Tree) -> DataError {
         let node = self.schema.node(id);
-        let temporal = match &node.kind {
-            Kind::Union(branches) => branches.iter().find_map(|branch| self.schema.node(*branch).temporal()),
-            _ => node.temporal(),
+        let example = match &node.kind {
+            Kind::Union(branches) => branches.iter().find_map(|branch| example(self.schema.node(*branch))),
+            _ => example(node),
         };
-        let expected = match (temporal.map(example), &node.kind) {
+        let expected = match (example, &node.kind) {
             (Some(example), Kind::Union(_)) => format!("{} with {example}", self.schema.describe(id)),
             (Some(example), _) => example.to_owned(),
+            (None, Kind::Enum(it)) => format!("{} ({})", self.schema.describe(id), listed(&it.symbols)),
             (None, _) => self.schema.describe(id),
         };
         DataError::new(format_args!("expected {expected}, found {}", tree.summary()))
@@ -182,8 +183,11 @@ impl<'a> Encoder<'a> {
         if let (Value::Number(digits) | Value::String(digits), Some(Logical::Decimal { scale, .. })) =
             (&tree.value, node.logical)
             && !self.is_default
-            && (tree::is_number(digits) || resembles_number(digits))
+            && !is_binary(digits)
         {
+            if !tree::is_number(digits) && digits.parse::<Decimal>().is_err() {
+                return Err(self.mismatch(id, tree));
+            }
             return node.encode_decimal(&logical::parse_decimal(digits, scale)?, self.out).map_err(DataError::new);
         }
         let written = match (&node.kind, &tree.value) {
@@ -225,10 +229,17 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// Whether a string such as `12,50` or `+1.5` is more likely meant as a number than as the bytes of a decimal.
-fn resembles_number(text: &str) -> bool {
-    float::is_name(text)
-        || (text.len() > 2 && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.,_ ".contains(&byte)))
+/// Whether a string is the bytes of a decimal, as in Avro's JSON encoding. Text such as `n/a` would be valid bytes too,
+/// but nobody who types it means that number.
+fn is_binary(text: &str) -> bool {
+    text.contains(|character: char| character.is_control() && !matches!(character, '\t' | '\n' | '\r'))
+}
+
+/// The first symbols of an enum.
+fn listed(symbols: &[String]) -> String {
+    const MAX_LISTED: usize = 20;
+    let first: Vec<String> = symbols.iter().take(MAX_LISTED).cloned().map(tree::shorten).collect();
+    first.join(", ") + if symbols.len() > MAX_LISTED { ", ..." } else { "" }
 }
 
 /// Rules out most branches of a union without building an error.
@@ -250,14 +261,17 @@ fn may_accept(node: &Node, tree: &Tree) -> bool {
     }
 }
 
-/// The text form of a date or a time. An error that named only Avro's `int` would invite `20260304` for a date.
-fn example(temporal: Temporal) -> &'static str {
-    match temporal {
+/// The text form of a logical type. An error that named only Avro's `int` would invite `20260304` for a date.
+fn example(node: &Node) -> Option<&'static str> {
+    if let Some(Logical::Decimal { .. }) = node.logical {
+        return Some("a decimal number such as 12.50");
+    }
+    Some(match node.temporal()? {
         Temporal::Date => "a date such as 2026-03-04",
         Temporal::Time(_) => "a time such as 12:30:00",
         Temporal::Timestamp(_) => "a timestamp such as 2026-03-04T12:30:00Z",
         _ => "a timestamp such as 2026-03-04T12:30:00",
-    }
+    })
 }
 
 fn integer(node: &Node, tree: &Tree) -> Option<i64> {

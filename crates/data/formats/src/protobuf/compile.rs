@@ -31,6 +31,14 @@ pub(super) fn compile(text: &str, references: &[&ResolvedReference]) -> Result<P
     Ok(ProtobufSchema { file, descriptor, text: stored })
 }
 
+/// The paths that the text of a Protobuf file imports, except those of the built-in files. Each needs a reference.
+pub fn imports(text: &str) -> Result<Vec<String>, SchemaError> {
+    let is_built_in = |name: &str| GoogleFileResolver::new().open_file(name).is_ok() || builtin::source(name).is_some();
+    let mut names = parse(ROOT, text)?.dependency;
+    names.retain(|name| !is_built_in(name));
+    Ok(names)
+}
+
 /// Confluent's converter uses options such as `confluent.field_meta` without importing their file.
 fn with_meta_import(mut file: FileDescriptorProto, text: &str) -> FileDescriptorProto {
     let is_used = ["file", "message", "field", "enum", "enum_value"]

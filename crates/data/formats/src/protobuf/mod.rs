@@ -20,6 +20,7 @@ pub use prost_reflect;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
+pub use self::compile::imports;
 pub(crate) use self::encode::{check_numbers, encode};
 pub use self::lower::has_presence;
 use self::print::Style;

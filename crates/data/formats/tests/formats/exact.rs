@@ -51,6 +51,34 @@ fn protobuf_merges_messages_and_keeps_the_last_member_of_a_oneof() {
 }
 
 #[test]
+fn text_for_a_decimal_is_its_number_or_rejected() {
+    let price = codec(
+        Avro,
+        r#"{"type":"record","name":"R","fields":[{"name":"p","type":
+        {"type":"bytes","logicalType":"decimal","precision":9,"scale":2}}]}"#,
+    );
+    let stored = |json: &str| {
+        let payload = encode(&price, &format!(r#"{{"p":{json}}}"#)).map_err(|error| error.to_string())?;
+        decode(&price, &payload).map_err(|error| error.to_string())
+    };
+    for (json, number) in [(r#"".5""#, "0.50"), (r#""+1.5""#, "1.50"), (r#""\u0004Ò""#, "12.34"), ("[100]", "1.00")] {
+        assert_eq!(stored(json), Ok(format!(r#"{{"p":{number}}}"#)));
+    }
+    for json in [r#""n/a""#, r#""""#, r#""-""#, r#""$5""#, r#""£5""#, r#""12.5\r""#, r#""NaN""#, "null"] {
+        assert!(stored(json).is_err_and(|error| error.contains("expected a decimal number")), "{json}");
+    }
+}
+
+#[test]
+fn unknown_symbol_lists_the_symbols() {
+    let state = r#"{"type":"enum","name":"State","symbols":["OPEN","PAID"]}"#;
+    for schema in [state.to_owned(), format!(r#"["null",{state}]"#)] {
+        let error = encode(&codec(Avro, &schema), r#""open""#).unwrap_err().to_string();
+        assert!(error.contains("enum State (OPEN, PAID)"), "{error}");
+    }
+}
+
+#[test]
 fn input_that_would_change_is_rejected() {
     for (codec, json) in [
         (logical("long", "timestamp-millis"), r#""2024-01-01T00:00:00.0001Z""#),
