@@ -1,6 +1,9 @@
 //! Logs a retry loop that has failed for a long time: once with its cause, and once when it succeeds again.
+//!
+//! A command line has no log and a person who waits, so it can install a reporter that gets the causes sooner.
 
 use std::fmt::Display;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,6 +12,31 @@ use tokio::time::Instant;
 const LOG_AFTER: Duration = Duration::from_secs(10);
 /// After a longer gap, the loop was idle, and its next failure begins a new series.
 const MAX_GAP: Duration = Duration::from_secs(600);
+
+/// The reporter gets each failure of an operation that has waited this long.
+const REPORT_AFTER: Duration = Duration::from_secs(4);
+/// The same for an operation without a response. It is later, so that a known cause comes first.
+const REPORT_SILENCE_AFTER: Duration = Duration::from_secs(6);
+
+static REPORTER: OnceLock<fn(&str)> = OnceLock::new();
+
+/// Passes a failure to the reporter if the operation began long ago. `operation` follows "cannot".
+pub(crate) fn report(began: Instant, operation: &str, cause: &dyn Display) {
+    if let Some(reporter) = REPORTER.get().filter(|_| began.elapsed() >= REPORT_AFTER) {
+        reporter(&format!("cannot {operation}: {cause}"));
+    }
+}
+
+/// Awaits a call, and informs the reporter if it takes long.
+pub(crate) async fn report_if_slow<T>(call: &str, mut work: impl Future<Output = T> + Unpin) -> T {
+    if let Some(reporter) = REPORTER.get() {
+        match tokio::time::timeout(REPORT_SILENCE_AFTER, &mut work).await {
+            Ok(done) => return done,
+            Err(_) => reporter(&format!("the cluster has not responded to {call} for {REPORT_SILENCE_AFTER:?}")),
+        }
+    }
+    work.await
+}
 
 /// The failures of one operation since its last success. Vltava's other libraries use it too; it is not a stable API.
 #[derive(Debug, Default)]
@@ -23,12 +51,18 @@ struct Series {
 }
 
 impl LongWait {
+    /// Installs the reporter for all clients of this process. It is called again for each further failure.
+    pub fn report_to(reporter: fn(&str)) {
+        REPORTER.get_or_init(|| reporter);
+    }
+
     /// Counts a failure, and returns whether it was logged. `operation` follows "cannot" in the log line.
     pub fn failed(&mut self, operation: &'static str, cause: &dyn Display) -> bool {
         let now = Instant::now();
         self.0.take_if(|series| series.logged.is_none() && now - series.last > MAX_GAP);
         let series = self.0.get_or_insert(Series { first: now, last: now, logged: None });
         series.last = now;
+        report(series.first, operation, cause);
         let waited = now - series.first;
         let is_due = series.logged.is_none() && waited >= LOG_AFTER;
         if is_due {

@@ -20,6 +20,7 @@ use super::error::AdminError;
 use super::{Admin, Each};
 use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, refusal_of};
 use crate::connection::{Connection, RequestError, ServerKind};
+use crate::long_wait;
 use crate::together::{Boxed, together};
 
 /// A topic that is missing may have been created a moment ago on another broker: so often it is looked for.
@@ -184,8 +185,9 @@ impl Admin {
         count: usize,
         exchange: &'a Exchange<'a>,
     ) -> Boxed<'a, Failures<AdminError>> {
-        Box::pin(async move {
-            let deadline = Instant::now() + self.timeout();
+        let all_rounds = Box::pin(async move {
+            let began = Instant::now();
+            let deadline = began + self.timeout();
             let mut failed = Vec::new();
             let mut pending: Vec<usize> = (0..count).collect();
             let mut rounds = 0;
@@ -215,12 +217,14 @@ impl Admin {
                     break;
                 }
                 pending = sorted(retried.iter().map(|(key, _)| *key).collect());
-                if !pending.is_empty() {
+                if let Some((_, cause)) = retried.first() {
+                    long_wait::report(began, "complete a request", &format_args!("{}: {cause}", call.name));
                     tokio::time::sleep_until(next).await;
                 }
             }
             failed
-        })
+        });
+        Box::pin(long_wait::report_if_slow(call.name, all_rounds))
     }
 
     fn timed_out(&self, call: &'static str, last: AdminError) -> AdminError {

@@ -13,6 +13,7 @@ use super::identity::Identity;
 use super::request::BatchAnswer;
 use super::sender::Sender;
 use super::window::{BatchState, SentBatch};
+use crate::long_wait;
 
 impl Sender {
     /// An answer for a batch. One that has ended meanwhile, because its time was over, is passed over.
@@ -100,7 +101,9 @@ impl Sender {
         tracing::debug!(%partition, code = %answer.code, attempts, "retrying a batch");
         if let Some(batch) = self.windows[place].find(serial) {
             batch.state = BatchState::Retry(Instant::now() + pause);
-            batch.last_error = Some(SendError::Refused { partition, code: answer.code, message: answer.message });
+            let error = SendError::Refused { partition, code: answer.code, message: answer.message };
+            long_wait::report(batch.created, "deliver records", &error);
+            batch.last_error = Some(error);
         }
     }
 

@@ -1,11 +1,13 @@
 //! What the sender hears from what it started, and what others ask of it.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 
 use types::{NodeId, TopicPartition};
 
 use super::{Command, Event, Link, Sender};
 use crate::connection::ConnectError;
+use crate::long_wait;
 use crate::producer::delivery::BatchOutcome;
 use crate::producer::error::SendError;
 use crate::producer::identity::NoIdentity;
@@ -20,6 +22,7 @@ impl Sender {
                     Err(error) => {
                         tracing::debug!(node, %error, "cannot reach a partition leader");
                         self.remember_failure(node, &error);
+                        self.report("connect to a partition leader", &error);
                         self.shared.cluster.refresh();
                         Link::Down
                     }
@@ -34,6 +37,10 @@ impl Sender {
             }
             Event::Identity(Err(error)) if error.is_retriable() => {
                 self.asking_for_identity = false;
+                match &error {
+                    NoIdentity::Request(error) => self.report("get a producer id", error),
+                    NoIdentity::Refused(code) => self.report("get a producer id", code),
+                }
             }
             Event::Identity(Err(error)) => {
                 self.asking_for_identity = false;
@@ -54,6 +61,13 @@ impl Sender {
                     }
                 }
             }
+        }
+    }
+
+    /// Reports a failure that has delayed the oldest batch for long.
+    fn report(&self, operation: &str, cause: &dyn Display) {
+        if let Some(oldest) = self.windows.iter().filter_map(|window| window.oldest()).min() {
+            long_wait::report(oldest, operation, cause);
         }
     }
 
