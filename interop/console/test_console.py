@@ -163,6 +163,14 @@ class ConsoleTest(BrowserTest):
         time = self.page.locator(".when time[data-utc]").first
         local = datetime.fromisoformat(time.get_attribute("data-utc")) + timedelta(hours=5.5)
         expect(time).to_have_text(local.isoformat(" ", "milliseconds"))
+        self.follow("Count by value.items[*].sku")
+        self.see("A-17, B-4")
+        self.save("counts")
+        self.open("groups/billing/reset")
+        self.page.locator("select[name=to]").select_option("time")
+        self.fill({"value": "2020-01-01 12:00"})
+        self.press("Preview")
+        self.assertEqual(dict(parse_qsl(urlsplit(self.page.url).query))["value"], "2020-01-01 12:00+05:30")
 
     def test_3_records_are_decoded_by_choice(self) -> None:
         self.cluster.vltava("topics", "create", "sensors")

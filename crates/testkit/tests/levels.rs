@@ -11,7 +11,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
     (3, &["records", "replication", "storage", "store", "net", "oauth", "aws", "kerberos"]),
     (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http"]),
-    (5, &["formats", "access", "health", "redrive"]),
+    (5, &["formats", "access", "health", "redrive", "selection"]),
     (6, &["iceberg", "replicas", "streams", "registry", "proxy", "connect-api", "planner"]),
     (7, &["metadata-link", "connect", "connector-support", "console", "tables"]),
     (8, &["log-upkeep", "change-capture"]),
@@ -295,7 +295,7 @@ fn connect_modules_import_from_lower_layers_only() {
 
 const TERMINAL: Layers = &[
     &["screen", "stop"],
-    &["output", "quick_build"],
+    &["output", "quick_build", "waiting"],
     &["conditions", "exit", "parse"],
     &["input"],
     &["pairs", "password"],
@@ -307,7 +307,7 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["conditions"],
+    &["conditions", "csv"],
     &["groups", "quorum", "schemas", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
       "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],

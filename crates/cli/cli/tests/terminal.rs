@@ -3,11 +3,14 @@
 #![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
 
 mod connect;
+mod copy;
+mod doubts;
 mod files;
 mod help;
 mod lists;
 mod profiles;
 mod records;
+mod selection;
 mod user;
 
 use std::process::{Command, Stdio};

@@ -191,7 +191,8 @@ impl Resources {
 impl Acls {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Acls { connect, verb } = self;
+        let Acls { mut connect, verb } = self;
+        connect.is_destructive = matches!(verb, Verb::Remove(_));
         connect.run(async |admin: Admin| match verb {
             Verb::List(verb) => verb.run(&admin).await,
             Verb::Add(verb) => verb.run(&admin).await,

@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod completion;
 pub mod conditions;
 pub mod configs;
+mod csv;
 pub mod features;
 pub mod groups;
 pub mod log;

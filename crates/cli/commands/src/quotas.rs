@@ -87,7 +87,7 @@ struct Whom {
 struct Changes {
     /// Set a quota; may be repeated.
     #[arg(long, value_name = "KEY=NUMBER", value_parser = limit)]
-    set: Vec<(String, f64)>,
+    set: Vec<Limit>,
     /// Remove a quota; may be repeated.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
@@ -102,10 +102,18 @@ const KEYS: [&str; 5] = [
     "connection_creation_rate",
 ];
 
-fn limit(text: &str) -> Result<(String, f64), String> {
-    let (key, value) = parse::setting(text)?;
+#[derive(Clone, Debug)]
+struct Limit {
+    key: String,
+    number: f64,
+    doubt: Option<String>,
+}
+
+fn limit(text: &str) -> Result<Limit, String> {
+    let (key, typed) = parse::pair(text)?;
+    let value = config::units::plain(&key, &typed);
     let number = value.parse().map_err(|_| format!("'{value}' is not a number"))?;
-    Ok((key, number))
+    Ok(Limit { doubt: health::doubts::setting(&key, &typed), key, number })
 }
 
 impl Whom {
@@ -123,7 +131,8 @@ impl Whom {
 impl Quotas {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Quotas { connect, verb } = self;
+        let Quotas { mut connect, verb } = self;
+        connect.is_destructive = matches!(verb, Verb::Alter(_));
         connect.run(async |admin: Admin| match verb {
             Verb::Describe(verb) => verb.run(&admin).await,
             Verb::Alter(verb) => verb.run(&admin).await,
@@ -160,8 +169,8 @@ impl Alter {
         }
         let mut changes: BTreeMap<String, Option<f64>> =
             self.changes.delete.into_iter().map(|key| (key, None)).collect();
-        for (key, value) in self.changes.set {
-            if changes.insert(key.clone(), Some(value)).is_some() {
+        for Limit { key, number, .. } in &self.changes.set {
+            if changes.insert(key.clone(), Some(*number)).is_some() {
                 return Err(Failure::usage(format!("{key} is changed twice: give each key only once")));
             }
         }
@@ -172,6 +181,7 @@ impl Alter {
         for (entity, outcome) in admin.alter_client_quotas([(entity, changes.into_iter().collect())], execution).await {
             match outcome {
                 Ok(()) => {
+                    self.changes.set.iter().flat_map(|limit| &limit.doubt).for_each(|doubt| terminal::warn(doubt));
                     report.line(format!("quotas of {entity}: {said}"));
                     altered.push(json!({ "entity": document(&entity), "altered": !self.validate_only }));
                 }

@@ -44,7 +44,7 @@ struct Create {
     #[arg(long, value_name = "KIND:NAME")]
     renewer: Vec<String>,
     /// Maximum lifetime of the token, including renewals [default: the cluster's maximum].
-    #[arg(long, value_name = "MS", value_parser = terminal::parse::millis::<u64>)]
+    #[arg(long, value_name = "MS", value_parser = terminal::parse::millis_from::<1_000>)]
     max_lifetime_ms: Option<u64>,
 }
 
@@ -67,7 +67,7 @@ struct Renew {
     #[command(flatten)]
     secret: Secret,
     /// Renewal period, counted from now [default: the longest that the cluster allows].
-    #[arg(long, value_name = "MS", value_parser = terminal::parse::millis::<u64>)]
+    #[arg(long, value_name = "MS", value_parser = terminal::parse::millis_from::<1_000>)]
     period_ms: Option<u64>,
 }
 
@@ -79,7 +79,7 @@ struct Expire {
     #[command(flatten)]
     secret: Secret,
     /// Expire the token after this period [default: immediately].
-    #[arg(long, value_name = "MS", value_parser = terminal::parse::millis::<u64>)]
+    #[arg(long, value_name = "MS", value_parser = terminal::parse::millis_from::<1_000>)]
     after_ms: Option<u64>,
 }
 

@@ -81,7 +81,8 @@ fn mechanism(text: &str) -> Result<ScramMechanism, String> {
 impl Users {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Users { connect, verb } = self;
+        let Users { mut connect, verb } = self;
+        connect.is_destructive = matches!(verb, Verb::Delete(_));
         connect.run(async |admin: Admin| match verb {
             Verb::List(verb) => verb.run(&admin).await,
             Verb::Set(verb) => verb.run(&admin).await,

@@ -116,14 +116,15 @@ impl Store {
         let keys = target.keys()?;
         let store = store::Store::open(&store_config(&keys)?)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let report = runtime.block_on(async {
+        let work = async {
             match &self.verb {
                 Verb::Check(_) => Ok(Check::run(&store, &keys).await),
                 Verb::Claim(claim) => claim.run(&store).await,
                 Verb::Orphans(_) => Orphans::run(&store).await,
                 Verb::Dismiss(dismiss) => dismiss.run(&store).await,
             }
-        })?;
+        };
+        let report = runtime.block_on(terminal::waiting::explained("waiting for the object store", work))?;
         Ok(report.print(target.json)?)
     }
 }

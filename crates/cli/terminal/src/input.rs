@@ -1,6 +1,6 @@
 //! Reads the files that a user names, with a size limit. `config::text` decodes them.
 
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use config::text;
@@ -26,12 +26,20 @@ pub fn secret_bytes(file: &Path) -> Result<Vec<u8>, Failure> {
     if file.as_os_str() != "-" {
         return bytes(file, limit);
     }
+    note_if_typed();
     let mut bytes = Vec::new();
     io::stdin().take(limit as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > limit {
         return Err(Failure::new(format!("standard input is larger than the limit of {limit} bytes")));
     }
     Ok(bytes)
+}
+
+/// Says that the command waits for the keyboard, where it shows no prompt.
+pub fn note_if_typed() {
+    if io::stdin().is_terminal() {
+        crate::note("reading standard input; end it with Ctrl-D");
+    }
 }
 
 /// Reads a JSON or CSV file with `parse`. Errors name the file.

@@ -17,6 +17,7 @@ pub mod quick_build;
 mod screen;
 pub mod stop;
 mod strimzi_options;
+pub mod waiting;
 
 pub use screen::{
     append_escaped, bold, data, end_progress, error, inert, is_displayed, json, name, note, output_is_file, print,

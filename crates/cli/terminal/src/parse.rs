@@ -33,6 +33,14 @@ pub fn millis<T: FromStr>(text: &str) -> Result<T, String> {
     count_of(text, 1).ok_or_else(|| "expected milliseconds, or a duration such as 30s or 1h30m".to_owned())
 }
 
+/// Like [`millis`], with a warning for a bare number below `USUAL`, which was probably meant in a larger unit.
+pub fn millis_from<const USUAL: u64>(text: &str) -> Result<u64, String> {
+    if text.parse().is_ok_and(|number| (1..USUAL).contains(&number)) {
+        crate::warn(&format!("{text} is in milliseconds; add a unit, as in {text}s, or as in {text}ms if you mean it"));
+    }
+    millis(text)
+}
+
 /// Like [`millis`], for a timeout that must not be zero.
 pub fn timeout_millis(text: &str) -> Result<u32, String> {
     millis::<NonZeroU32>(text).map(NonZeroU32::get)
@@ -155,11 +163,14 @@ pub fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
     })
 }
 
-/// Milliseconds since 1970, a time in ISO 8601, or an age.
+/// Milliseconds since 1970, a time in ISO 8601, an age, or a time by this machine's clock. Warns of an unlikely one.
 pub fn timestamp(text: &str) -> Result<i64, String> {
-    units::time_ms(text, Clock::system().now_ms()).ok_or_else(|| {
+    let now_ms = Clock::system().now_ms();
+    let time_ms = units::time_ms(text, now_ms).or_else(|| time::parse_local(text, now_ms)).ok_or_else(|| {
         "expected milliseconds since 1970, a time such as 2026-01-31T12:00:00+01:00 or an age such as 15m".to_owned()
-    })
+    })?;
+    health::doubts::time(text, time_ms, now_ms).iter().for_each(|doubt| crate::warn(doubt));
+    Ok(time_ms)
 }
 
 /// A duration, in milliseconds.

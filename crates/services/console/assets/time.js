@@ -4,7 +4,7 @@ document.addEventListener("DOMContentLoaded", () => {
   const toggle = document.querySelector("[data-zone-toggle]");
   if (!toggle) return;
   const TYPED_TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d[:.\d]*))?$/;
-  const fields = document.querySelectorAll(".selection :is([name=since], [name=until])");
+  const fields = document.querySelectorAll(".selection :is([name=since], [name=until]), [data-reset] [name=value]");
   let isLocal = false;
   try {
     isLocal = localStorage.zone === "local";

@@ -2,11 +2,12 @@
 //!
 //! The checks use only the admin client, so they also work against Apache Kafka. `snapshot` and `voters` read the cluster,
 //! and `checks` and `safe_to_stop` turn what was read into findings. `problems` groups those by their cause.
-//! `lag` measures how far groups are behind.
+//! `lag` measures how far groups are behind, and `doubts` questions what a user has typed.
 
 pub mod alerts;
 pub mod checks;
 pub mod conditions;
+pub mod doubts;
 pub mod fitness;
 pub mod lag;
 pub mod mirrors;

@@ -70,6 +70,11 @@ impl<'a> Lines<'a> {
         self.looks_like_utf16 && !self.is_converted
     }
 
+    /// The unread input after its conversion, for a format that is not made of lines.
+    pub fn into_inner(self) -> Box<dyn BufRead + 'a> {
+        self.input
+    }
+
     /// The next line, or `None` at the end of the input.
     pub fn next_line(&mut self) -> Result<Option<Vec<u8>>, LineError> {
         if std::mem::take(&mut self.is_in_long_line) {

@@ -164,3 +164,25 @@ fn a_copy_through_json_lines_is_exact_or_rejected() {
     shop.run(0, &format!("{copy} --message Refunded"), &refund);
     assert_eq!(shop.ok("consume events --raw"), shop.ok("consume e --raw"));
 }
+
+#[test]
+fn produce_finds_protobuf_imports_and_types_csv_cells_and_consume_filters_them() {
+    let shop = Shop::start();
+    std::fs::create_dir_all(shop.directory.path().join("protos/shop")).expect("created");
+    let proto = |imports: &str, message: &str| format!("syntax = 'proto3'; package shop; {imports} message {message}");
+    let imports = "import 'shop/money.proto'; import 'google/protobuf/timestamp.proto';";
+    shop.write("protos/shop/sale.proto", &proto(imports, "Sale { Money price = 1; bool paid = 2; }"));
+    let produce = "produce sales --schema protos/shop/sale.proto --csv";
+    let rows = "paid;price\nTRUE;{\"cents\": 250}\nFALSE;{\"cents\": 5}\n";
+    assert!(shop.run(1, produce, rows).1.contains("the import 'shop/money.proto' was not found"));
+
+    shop.write("protos/shop/money.proto", &proto("import 'unit.proto';", "Money { int32 cents = 1; Unit unit = 2; }"));
+    shop.write("protos/shop/unit.proto", &proto("", "Unit { string name = 1; }"));
+    shop.run(0, produce, rows);
+    assert!(shop.ok("schemas list").contains("shop/money.proto"));
+    assert_eq!(shop.ok("consume sales --filter value.price.cents>100 --fields value.paid"), "{\"value.paid\":true}\n");
+
+    shop.run(0, "produce orders --schema note.avsc --csv", "id,note\n7,007\n");
+    assert_eq!(shop.ok("consume orders"), "{\"id\":7,\"note\":\"007\"}\n");
+    assert!(shop.run(1, "produce orders --schema note.avsc --csv", "id,note\n,a\n").1.contains("line 2"));
+}

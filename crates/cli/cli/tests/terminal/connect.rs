@@ -126,6 +126,8 @@ async fn a_trial_shows_each_stage_and_writes_nothing() {
   converters       topic=lines key=null value={"line":"a"}
 "#;
     assert_eq!(user.run("connect try source.json -n 1").succeeded().out, expected);
+    let warned = user.run("connect try source.json -n 1 --set header.converter.schemas.enable=false").succeeded().err;
+    assert!(warned.contains("the connector also sets `header.converter`"), "{warned}");
     user.run("connect try source.json --set transforms.wrap.type=Nothing").failed_with("`transforms.wrap.type`");
     user.run("produce orders in.txt").succeeded();
     let sink = "connect try sink.properties --set topics=orders -n 2";

@@ -132,6 +132,9 @@ where
         if !is_removable || caught_up >= majority(others) || began.elapsed() >= timeout {
             return Ok(voters);
         }
+        if began.elapsed() >= terminal::waiting::SILENCE {
+            terminal::waiting::report(&format!("only {caught_up} of the {others} other voters have caught up"));
+        }
         sleep(RETRY_INTERVAL).await;
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Alter {
 #[group(required = true, multiple = true)]
 struct Changes {
     /// Set a key. This flag and the following ones may be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::setting)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     set: Vec<(String, String)>,
     /// Reset a key to its default.
     #[arg(long, value_name = "KEY")]
@@ -47,7 +47,8 @@ struct Changes {
 
 impl Changes {
     fn all(&self) -> Vec<ConfigChange> {
-        let mut all: Vec<ConfigChange> = self.set.iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
+        let set = |(key, typed): &(String, String)| ConfigChange::set(key, config::units::plain(key, typed));
+        let mut all: Vec<ConfigChange> = self.set.iter().map(set).collect();
         all.extend(self.delete.iter().map(ConfigChange::delete));
         all.extend(self.append.iter().map(|(key, value)| ConfigChange::append(key, value)));
         all.extend(self.subtract.iter().map(|(key, value)| ConfigChange::subtract(key, value)));
@@ -86,6 +87,8 @@ impl Alter {
             report.line("The dismissal is stored. Brokers can report the condition for about 5 more seconds.");
         }
         if !altered.is_empty() {
+            let doubts = self.changes.set.iter().filter_map(|(key, typed)| health::doubts::setting(key, typed));
+            doubts.for_each(|doubt| terminal::warn(&doubt));
             crate::topics::table_service::warn_if_missing(admin, &self.changes.set).await;
         }
         report.set("resources", Value::Array(altered));

@@ -28,7 +28,8 @@ enum Verb {
 impl Configs {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Configs { connect, verb } = self;
+        let Configs { mut connect, verb } = self;
+        connect.is_destructive = matches!(verb, Verb::Alter(_));
         connect.run(async |admin| match verb {
             Verb::Describe(verb) => verb.run(&admin).await,
             Verb::Alter(verb) => verb.run(&admin).await,

@@ -6,6 +6,8 @@ use config::text::{decode, excerpt};
 use config::units::{has_comment, without_separators};
 use types::{TopicPartition, validate_topic_name};
 
+use crate::csv::{self, Splitter};
+
 /// A spreadsheet evaluates a cell that starts with one of these characters.
 const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 /// The columns, in the order of a file without a header.
@@ -32,8 +34,8 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
     let text = decode(bytes).map_err(|error| error.to_string())?;
     let mut reader = Reader::new(&text);
     let (mut rows, mut header) = (Vec::new(), None);
-    while !reader.rest.is_empty() {
-        let (line, start) = (reader.line, reader.rest);
+    while !reader.fields.rest.is_empty() {
+        let (line, start) = (reader.line, reader.fields.rest);
         let text = start.split(['\n', '\r']).next().unwrap_or_default();
         let may_be_split = has_split_offset(text);
         let wrong = |reason: &str| {
@@ -112,8 +114,7 @@ fn has_split_offset(line: &str) -> bool {
 
 /// Splits a text into records of fields.
 struct Reader<'a> {
-    rest: &'a str,
-    delimiter: char,
+    fields: Splitter<'a>,
     line: usize,
 }
 
@@ -121,56 +122,27 @@ impl<'a> Reader<'a> {
     /// The delimiter is the one that a line `sep=` names, or else the one that the first row uses.
     fn new(text: &'a str) -> Reader<'a> {
         let first = text.split(['\n', '\r']).find(|line| !line.trim().is_empty()).unwrap_or_default();
-        if let Some(delimiter) = text.strip_prefix("sep=").and_then(|rest| rest.chars().next())
-            && first.len() == "sep=,".len()
-        {
-            return Reader { rest: &text[first.len()..], delimiter, line: 1 };
-        }
-        let splits = |delimiter: &char| first.split('"').step_by(2).flat_map(|it| it.matches(*delimiter)).count() >= 2;
-        Reader { rest: text, delimiter: [',', ';', '\t', '|'].into_iter().find(splits).unwrap_or(','), line: 1 }
+        let named = csv::named_delimiter(first).filter(|_| text.starts_with(first));
+        let used = [',', ';', '\t', '|'].into_iter().find(|it| csv::count_delimiters(first, *it) >= 2);
+        let rest = if named.is_some() { &text[first.len()..] } else { text };
+        Reader { fields: Splitter { rest, delimiter: named.or(used).unwrap_or(','), trims: true }, line: 1 }
     }
 
     fn record(&mut self) -> Result<Vec<String>, &'static str> {
         let mut fields = Vec::new();
         loop {
-            let field = self.field()?;
+            let field = self.fields.field()?;
+            self.line += field.matches('\n').count();
             // Empty cells after the last column are not kept, so a line of delimiters takes no memory.
             if fields.len() < COLUMNS.len() {
                 fields.push(field);
             } else if !field.is_empty() {
                 return Err("the row has more than four fields");
             }
-            let Some(rest) = self.rest.strip_prefix(self.delimiter) else { break };
-            self.rest = rest;
-        }
-        let next = self.rest.strip_prefix("\r\n").or_else(|| self.rest.strip_prefix(['\n', '\r']));
-        self.rest = next.or(self.rest.is_empty().then_some("")).ok_or("there is text after a closing quote")?;
-        self.line += 1;
-        Ok(fields)
-    }
-
-    /// White space around a field is not part of it, unless it is quoted. A quoted field may span lines.
-    fn field(&mut self) -> Result<String, &'static str> {
-        let delimiter = self.delimiter;
-        let ends = |character: char| character == delimiter || matches!(character, '\n' | '\r');
-        let is_blank = |character: char| character.is_whitespace() && !ends(character);
-        let start = self.rest.trim_start_matches(is_blank);
-        let Some(mut rest) = start.strip_prefix('"') else {
-            let (field, rest) = start.split_at(start.find(ends).unwrap_or(start.len()));
-            self.rest = rest;
-            return Ok(field.trim_end().to_owned());
-        };
-        let mut field = String::new();
-        loop {
-            let (part, after) = rest.split_once('"').ok_or("a quote is not closed")?;
-            field.push_str(part);
-            let Some(more) = after.strip_prefix('"') else {
-                self.rest = after.trim_start_matches(is_blank);
-                self.line += field.matches('\n').count();
-                return Ok(field);
-            };
-            field.push('"');
-            rest = more;
+            if !self.fields.has_more()? {
+                self.line += 1;
+                return Ok(fields);
+            }
         }
     }
 }

@@ -41,7 +41,8 @@ enum Verb {
 impl Groups {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Groups { connect, verb } = self;
+        let Groups { mut connect, verb } = self;
+        connect.is_destructive = matches!(verb, Verb::Delete(_) | Verb::ResetOffsets(_) | Verb::DeleteOffsets(_));
         match verb {
             Verb::List(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),
             Verb::Describe(verb) => connect.run(async |admin| verb.run(&admin).await),

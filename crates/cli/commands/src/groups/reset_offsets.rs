@@ -7,7 +7,7 @@ use clap::Args;
 use runtime::Clock;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, dash};
+use terminal::output::{Report, Table, counted, dash, time};
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};
 use vltava_client::{Admin, CommittedOffset, OffsetTarget, PlannedOffset};
@@ -119,6 +119,7 @@ struct Row {
 
 impl ResetOffsets {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let time_ms = self.checked_time()?;
         let (mut report, mut rows) = (Report::new(), Vec::new());
         let file = self.target.from_file.as_deref().map(OffsetsFile::read).transpose()?;
         let file = file.as_ref();
@@ -145,8 +146,30 @@ impl ResetOffsets {
                 }
             }
         }
+        let at_end = rows.iter().filter(|row| row.planned.no_record).count();
+        if let Some(time_ms) = time_ms.filter(|_| at_end > 0) {
+            terminal::warn(&format!(
+                "no record is as recent as {} in {}, so the new offset there is the end",
+                time::format(time_ms),
+                counted(at_end, "partition")
+            ));
+        }
         self.tell(&mut report, &rows);
         Ok(report)
+    }
+
+    /// The target, if it is a time. One in the future is usually a local time, and would skip all unread records.
+    fn checked_time(&self) -> Result<Option<i64>, Failure> {
+        let now_ms = Clock::system().now_ms();
+        let Some(OffsetTarget::Timestamp(time_ms)) = self.target.shared(now_ms) else { return Ok(None) };
+        if self.execute && health::doubts::is_in_future(time_ms, now_ms) {
+            return Err(Failure::usage(format!(
+                "nothing was changed: {} is in the future, so the group would skip all unread records; to do that, \
+                 use --to-latest",
+                time::format(time_ms)
+            )));
+        }
+        Ok(Some(time_ms))
     }
 
     async fn reset(

@@ -98,6 +98,9 @@ where
         if !is_transient(&error) || began.elapsed() >= timeout {
             return Err(Rejection { error, was_lagging });
         }
+        if began.elapsed() >= terminal::waiting::SILENCE {
+            terminal::waiting::report(&format!("the voters cannot be changed yet: {error}"));
+        }
         sleep(RETRY_INTERVAL).await;
     }
     Ok(())

@@ -11,6 +11,8 @@ use terminal::pairs;
 
 /// The registry of a node without a configuration file.
 pub(crate) const LOCAL_URL: &str = "http://localhost:8081";
+/// What a command says when its requests to the registry take long.
+pub(crate) const WAITING: &str = "waiting for the Schema Registry";
 /// How long a registry that the user has not named may delay a command.
 const UNNAMED_TIMEOUT: Duration = Duration::from_secs(2);
 

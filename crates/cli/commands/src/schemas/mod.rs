@@ -4,6 +4,7 @@ mod change;
 pub(crate) mod connection;
 mod diff;
 pub(crate) mod file;
+pub(crate) mod imports;
 mod read;
 mod transfer;
 
@@ -52,7 +53,7 @@ impl Schemas {
         let Schemas { registry, connect, verb } = self;
         let as_json = connect.json || matches!(verb, Verb::Export(_));
         let client = || connection::required(&registry.settings(&connect, &[])?);
-        let (report, has_passed) = block_on(async {
+        let work = async {
             let report = match verb {
                 Verb::Check(verb) => return verb.run(&client()?).await,
                 Verb::Diff(verb) => return verb.run(&client).await,
@@ -65,7 +66,8 @@ impl Schemas {
                 Verb::Import(verb) => verb.run(&client()?).await,
             };
             Ok((report?, true))
-        })?;
+        };
+        let (report, has_passed) = block_on(terminal::waiting::explained(connection::WAITING, work))?;
         let code = report.print(as_json)?;
         Ok(if has_passed { code } else { ExitCode::from(INCOMPATIBLE) })
     }

@@ -1,6 +1,8 @@
 //! `vltava consume TOPIC…`: records become lines.
 
+mod output;
 mod patterns;
+mod selector;
 mod share;
 
 use std::collections::BTreeMap;
@@ -10,25 +12,29 @@ use clap::Args;
 use terminal::connect::settings::Settings;
 use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers, warn_while_unreachable};
 use terminal::exit::Failure;
-use terminal::output::partition_range;
+use terminal::output::{partition_range, time};
 use terminal::pairs::{self, default, set};
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};
-use vltava_client::{
-    Admin, AdminError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec, ShareRecord,
-};
+use vltava_client::{Admin, AdminError, Consumer, ConsumerConfig, IsolationLevel, OffsetSpec, ShareRecord};
 
+use self::output::{Form, Printer};
+pub(super) use self::selector::Selector;
+use super::last;
 use super::produce::PROGRESS;
-use super::reading::{self, Ends};
-use super::registry::{Decoding, Registry};
+use super::reading::{self, Ends, Outcome};
+use super::registry::Registry;
 use super::sharing::Acknowledgement;
 use super::template::Template;
-use super::{json, last};
 
 /// Consume records from topics.
 #[derive(Debug, Args)]
 #[command(after_help = "Without --follow, the command stops at the current end of each partition. With a group, it
 commits only the offsets of records that it has printed.
+
+Fields are key and value, with a JSON path such as value.items[*].sku, and header.NAME, partition,
+offset and timestamp. A filter tests them with == != < <= > >=, contains, matches and exists, and
+combines tests with and, or, not and parentheses.
 
 Examples:
   vltava consume orders                                   all existing records
@@ -37,22 +43,32 @@ Examples:
   vltava consume '^orders-.*' --from 15m                  the last 15 minutes of all matching topics
   vltava consume orders --from 2026-01-31T12:00:00 --to 2026-01-31T13:00:00 --json
   vltava consume orders --partition 0 --from 4711 --count 1
+  vltava consume orders --long                            with times, positions, keys and headers
+  vltava consume orders --filter 'value.total > 100 and header.source == \"web\"'
+  vltava consume orders --key customer-7 --last 1         the newest record of a key
+  vltava consume orders --fields key,value.total          as JSON; --csv prints CSV
   vltava consume orders --format '%p:%o %k=%s\\n'
   vltava consume orders --registry http://localhost:8081   Avro, Protobuf and JSON Schema as JSON
   vltava consume orders --group billing --follow
   vltava consume jobs --share --group workers --count 1    take one record from a queue")]
 pub struct Consume {
     /// The topics. A name that starts with ^ is a regular expression for the topics that exist at the start.
-    #[arg(required = true, value_name = "TOPIC")]
+    #[arg(required_unless_present = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
+    /// A topic, as in Kafka's tools; may be repeated.
+    #[arg(long, value_name = "TOPIC")]
+    topic: Vec<String>,
     /// Only this partition; may be repeated.
     #[arg(short, long, conflicts_with = "group", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
-    /// Where to start: earliest, latest, an offset, a time, an age such as 15m, or -N for the last N records. A
-    /// group's committed offsets take precedence.
+    /// Where to start: earliest, latest, an offset, a time, today, an age such as 15m, or -N for the last N records.
+    /// A group's committed offsets take precedence.
     #[arg(long, value_name = "POINT", value_parser = start, allow_hyphen_values = true)]
     from: Option<Point>,
-    /// Start with the last N records of each partition.
+    /// The same as --from earliest.
+    #[arg(long, conflicts_with_all = ["from", "last"])]
+    from_beginning: bool,
+    /// Start with the last N records of each partition, or with its last N that match.
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "to", "group"])]
     last: Option<usize>,
     /// Where to stop: before this offset, time or age, or at latest.
@@ -61,6 +77,12 @@ pub struct Consume {
     /// Exit after this many records.
     #[arg(short = 'n', long, value_name = "RECORDS")]
     count: Option<u64>,
+    /// Print only the records that match this expression, as in the console; may be repeated.
+    #[arg(long, value_name = "EXPRESSION", conflicts_with_all = ["group", "share"])]
+    filter: Vec<String>,
+    /// Print only the records with this key.
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with_all = ["group", "share"])]
+    key: Option<String>,
     /// Consume as a member of this group, and commit the offsets of printed records.
     #[arg(short, long, value_name = "ID")]
     group: Option<String>,
@@ -77,10 +99,19 @@ pub struct Consume {
     /// Use the read_committed isolation level.
     #[arg(long)]
     committed: bool,
-    /// Output format of each record: %t topic, %p partition, %o offset, %T time in ms, %k key, %s value, %h headers, %K
-    /// and %S lengths of key and value; `\n`, `\t`, `\0`, `\xHH`.
+    /// Output format of each record: %t topic, %p partition, %o offset, %T time in ms, %d time as a date, %k key, %s
+    /// value, %h headers, %K and %S lengths of key and value; `\n`, `\t`, `\0`, `\xHH`.
     #[arg(long, value_name = "FORMAT", value_parser = Template::parse, conflicts_with = "json")]
     format: Option<Template>,
+    /// Print each record on one line with its time, partition, offset, key and headers.
+    #[arg(short, long, conflicts_with_all = ["format", "json", "fields", "csv"])]
+    long: bool,
+    /// Print these fields, separated by commas, as one JSON object for each record. A value that is JSON stays JSON.
+    #[arg(long, alias = "columns", value_name = "FIELDS", conflicts_with = "format")]
+    fields: Option<String>,
+    /// Print CSV with a header [default fields: partition,offset,timestamp,key,value].
+    #[arg(long, conflicts_with_all = ["format", "json"])]
+    csv: bool,
     #[command(flatten)]
     registry: Registry,
     /// Do not decode keys and values that are in the Schema Registry's wire format.
@@ -92,6 +123,15 @@ pub struct Consume {
     // It is last, because its heading in the help continues over the fields behind it.
     #[command(flatten)]
     connect: Connect,
+}
+
+/// What decoded keys and values are for.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Purpose {
+    /// Whole records. In a pipe they may be on their way to another topic, so only a named registry decodes them.
+    Records,
+    Fields,
+    Filter,
 }
 
 /// A place in a partition.
@@ -124,6 +164,45 @@ fn point(text: &str) -> Result<Point, String> {
 impl Consume {
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
+        self.normalize()?;
+        let filter = selector::filter(&self.filter, self.key.as_deref())?;
+        let form = self.form()?;
+        let settings = self.registry.settings(&self.connect, &self.set)?;
+        self.topics = patterns::expand(&settings, &self.topics)?;
+
+        let mut selector = Selector::new(filter, &settings, self.raw)?;
+        let mut printer = Printer::new(form, &settings, self.raw)?;
+        let read = block_on_workers(async {
+            if !self.share {
+                return self.read(&settings, &mut selector, &mut printer).await;
+            }
+            printer.print_header()?;
+            let mut count = 0;
+            let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
+                show_progress(&mut count);
+                printer
+                    .print(record, Some(record.delivery_count()), output)
+                    .await
+                    .map(|()| self.ack.unwrap_or_default())
+            };
+            self.read_shared(&settings, print).await
+        });
+        selector.end_progress();
+        if terminal::output_is_file() {
+            terminal::end_progress();
+        }
+        read?;
+        selector.note_if_none_matched();
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Replaces the flags that stand for others, and rejects a selection that cannot have records.
+    fn normalize(&mut self) -> Result<(), Failure> {
+        self.topics.append(&mut self.topic);
+        patterns::check_names(&self.topics)?;
+        if self.from_beginning {
+            self.from = Some(Point::Spec(OffsetSpec::Earliest));
+        }
         if let Some(Point::Last(count)) = self.from {
             if self.to.is_some() || self.group.is_some() || self.share {
                 return Err(Failure::usage("--from -N means --last N, which excludes --to, --group and --share"));
@@ -131,59 +210,74 @@ impl Consume {
             self.from = None;
             self.last = Some(count);
         }
-        patterns::check_names(&self.topics)?;
-        let template = match &self.format {
-            Some(template) => template.clone(),
-            None => Template::parse("%s\\n").map_err(Failure::new)?,
-        };
-        let as_json = self.connect.json;
-        let (into_file, mut count) = (terminal::output_is_file(), 0_u64);
-        let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
-        let settings = self.registry.settings(&self.connect, &self.set)?;
-        self.topics = patterns::expand(&settings, &self.topics)?;
-        let mut decoding = Decoding::new(&settings, template.prints().map(|it| !self.raw && (it || as_json)))?;
-        let mut print = async move |record: &ConsumerRecord, delivery_count: Option<i16>, output: &mut Vec<u8>| {
-            let parts @ [key, value] = decoding.decode(record).await?;
-            count += 1;
-            if into_file && count.is_multiple_of(PROGRESS) {
-                terminal::progress(&format!("{count} records read"));
+
+        match (self.from, self.to) {
+            (Some(Point::Offset(from)), Some(Point::Offset(to))) if to < from => {
+                return Err(Failure::usage(format!("--to {to} is before --from {from}")));
             }
-            match as_json {
-                true => output.extend_from_slice(terminal::json(json::line(record, delivery_count, parts)).as_bytes()),
-                false => template.render(
-                    record,
-                    [key.or(record.key.as_deref()), value.or(record.value.as_deref())],
-                    output,
-                    append,
-                ),
+            (Some(Point::Spec(OffsetSpec::Timestamp(from))), Some(Point::Spec(OffsetSpec::Timestamp(to))))
+                if to < from =>
+            {
+                let [from, to] = [from, to].map(time::format);
+                return Err(Failure::usage(format!("--to is {to}, which is before --from, {from}")));
             }
-            Ok::<(), Failure>(())
-        };
-        let read = block_on_workers(async {
-            if self.share {
-                let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
-                    print(record, Some(record.delivery_count()), output).await.map(|()| self.ack.unwrap_or_default())
-                };
-                return self.read_shared(&settings, print).await;
-            }
-            let config = self.config(&settings)?;
-            let consumer = Consumer::new(config.clone())?;
-            if settings.is_patient {
-                warn_while_unreachable(consumer.admin());
-            }
-            let commits = self.group_to_join(&config).is_some();
-            if !commits && config.group_id.is_some() {
-                terminal::warn(
-                    "with --partition, --last or --from, the group in `group.id` is not joined and gets no commits",
-                );
-            }
-            let (consumer, ends) = self.begin(consumer, config).await?;
-            reading::run(consumer, ends, commits, async |record, output| print(record, None, output).await).await
-        });
-        if into_file {
-            terminal::end_progress();
+            _ => {}
         }
-        read.map(|_| ExitCode::SUCCESS)
+        if self.count == Some(0) || (self.last == Some(0) && !self.follow) {
+            terminal::warn("a count of 0 prints nothing; omit the flag to print all records");
+        }
+        Ok(())
+    }
+
+    fn form(&self) -> Result<Form, Failure> {
+        Ok(match (&self.fields, &self.format) {
+            (fields, _) if self.csv => Form::Csv(output::columns(fields.as_deref().unwrap_or(output::USUAL_FIELDS))?),
+            (Some(fields), _) => Form::JsonFields(output::columns(fields)?),
+            _ if self.long => Form::Long,
+            _ if self.connect.json => Form::Json,
+            (None, Some(template)) => Form::Template(template.clone()),
+            (None, None) => Form::Template(Template::parse("%s\\n").map_err(Failure::new)?),
+        })
+    }
+
+    async fn read(
+        &self,
+        settings: &Settings,
+        selector: &mut Selector,
+        printer: &mut Printer,
+    ) -> Result<Outcome, Failure> {
+        let config = self.config(settings)?;
+        let consumer = Consumer::new(config.clone())?;
+        if settings.is_patient {
+            warn_while_unreachable(consumer.admin());
+        }
+        let commits = self.group_to_join(&config).is_some();
+        if !commits && config.group_id.is_some() {
+            terminal::warn(
+                "with --partition, --last, --from or a filter, the group in `group.id` is not joined and gets no commits",
+            );
+        }
+        if !commits && !self.follow && self.from == Some(Point::Spec(OffsetSpec::Latest)) {
+            terminal::warn("--from latest prints nothing without --follow");
+        }
+        let (consumer, ends) = self.begin(consumer, config, selector).await?;
+
+        printer.print_header()?;
+        let is_filtered = self.is_filtered();
+        let mut count = 0;
+        reading::run_selected(consumer, ends, commits, async |record, output| {
+            if !is_filtered {
+                show_progress(&mut count);
+            } else if !selector.accepts(record).await? {
+                return Ok(false);
+            }
+            printer.print(record, None, output).await.map(|()| true)
+        })
+        .await
+    }
+
+    fn is_filtered(&self) -> bool {
+        self.key.is_some() || !self.filter.is_empty()
     }
 
     fn config(&self, settings: &Settings) -> Result<ConsumerConfig, Failure> {
@@ -224,14 +318,19 @@ impl Consume {
         config.group_id.as_deref().filter(|_| self.group.is_some() || !self.selects_records())
     }
 
-    /// True if a flag chooses the partitions or the offsets, which a group would choose itself.
+    /// True if a flag chooses the partitions or the records, which a group would choose itself.
     fn selects_records(&self) -> bool {
         let is_an_end = matches!(self.from, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)));
-        !is_an_end || self.last.is_some() || !self.partition.is_empty()
+        !is_an_end || self.last.is_some() || !self.partition.is_empty() || self.is_filtered()
     }
 
     /// A consumer at its first record, and where it ends.
-    async fn begin(&self, mut consumer: Consumer, config: ConsumerConfig) -> Result<(Consumer, Ends), Failure> {
+    async fn begin(
+        &self,
+        mut consumer: Consumer,
+        config: ConsumerConfig,
+        selector: &mut Selector,
+    ) -> Result<(Consumer, Ends), Failure> {
         let partitions = self.partitions(consumer.admin()).await?;
         let mut ends = Ends { count: self.count, ..Ends::default() };
         if let Some(group) = self.group_to_join(&config) {
@@ -245,7 +344,7 @@ impl Consume {
         } else if let Some(count) = self.last {
             consumer.assign(partitions.clone())?;
             let present = consumer.end_offsets(partitions.clone()).await?;
-            for (partition, start) in last::start_offsets(config, &present, count).await? {
+            for (partition, start) in last::start_offsets(config, &present, count, selector).await? {
                 consumer.seek(&partition, start)?;
             }
             ends.offsets = if self.follow { BTreeMap::new() } else { present };
@@ -321,6 +420,9 @@ impl Consume {
             Some(Point::Offset(offset)) => all().map(|partition| (partition, offset)).collect(),
             Some(Point::Spec(OffsetSpec::Timestamp(ms))) => {
                 let found = consumer.offsets_for_times(all().map(|partition| (partition, ms))).await?;
+                if !self.follow && found.values().flatten().all(|listed| listed.offset.is_none()) {
+                    terminal::warn(&format!("no record is as recent as {}", time::format(ms)));
+                }
                 let mut ends = consumer.end_offsets(all()).await?;
                 let place = |(partition, listed): (TopicPartition, Option<vltava_client::ListedOffset>)| {
                     // Where no record is that young, the end is where the next one will be.
@@ -337,6 +439,14 @@ impl Consume {
                 listed?.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect()
             }
         })
+    }
+}
+
+/// Counts a record. Progress is shown only if the records go to a file.
+fn show_progress(count: &mut u64) {
+    *count += 1;
+    if count.is_multiple_of(PROGRESS) && terminal::output_is_file() {
+        terminal::progress(&format!("{count} records read"));
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use config::text::excerpt;
+use selection::content::as_json as of_bytes;
 use serde_json::value::RawValue;
 use serde_json::{Value, from_str, json};
 use vltava_client::{ConsumerRecord, Header};
@@ -54,14 +55,6 @@ pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: 
     line + "\n"
 }
 
-fn of_bytes(bytes: Option<&[u8]>) -> Value {
-    let Some(bytes) = bytes else { return Value::Null };
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Value::from(text),
-        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
-    }
-}
-
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
 /// A key or a value that has a schema stays JSON text.
 pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<Outgoing, String> {
@@ -90,7 +83,7 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<Outgoing, St
             },
             "headers" => record.headers = to_headers(value)?,
             // Where a record was says nothing of where it goes.
-            "topic" | "offset" | "timestamp_type" | "leader_epoch" | "delivery_count" | "transaction" => {}
+            "topic" | "offset" | "timestamp_type" | "leader_epoch" | "delivery_count" | "transaction" | "columns" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
                 let advice = match config::nearest_of(known.into_iter(), other) {

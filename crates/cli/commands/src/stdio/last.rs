@@ -2,6 +2,7 @@
 //!
 //! Subtracting N from the end offset is not enough: transaction markers, aborted transactions and compaction leave
 //! offsets without a record. So the search reads backwards in growing windows until it has found N records.
+//! With a filter, only the matching records count.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,6 +11,8 @@ use terminal::exit::Failure;
 use tokio::time::Instant;
 use types::{Offset, TopicPartition};
 use vltava_client::{Consumer, ConsumerConfig};
+
+use super::consume::Selector;
 
 /// How long a poll, and a fetch at the end of a partition, may wait.
 const WAIT: Duration = Duration::from_millis(10);
@@ -25,12 +28,14 @@ struct Search {
     missing: usize,
     /// The offsets of the last records in the window, at most `missing` of them.
     found: VecDeque<Offset>,
+    /// The first record of the later windows, or else the end of the log.
+    first_found: Offset,
 }
 
 impl Search {
     fn new(log_start: Offset, end: Offset, count: usize) -> Search {
         let start = end.saturating_sub(i64::try_from(count).unwrap_or(i64::MAX)).max(log_start).min(end);
-        Search { log_start, window: start..end, missing: count, found: VecDeque::new() }
+        Search { log_start, window: start..end, missing: count, found: VecDeque::new(), first_found: end }
     }
 
     /// True if the window holds the whole rest of the log and cannot hold too many records.
@@ -51,13 +56,13 @@ impl Search {
     /// Returns the result, or moves on to the preceding window.
     fn end_round(&mut self) -> Option<Offset> {
         self.missing -= self.found.len();
-        let first = std::mem::take(&mut self.found).front().copied();
+        self.first_found = std::mem::take(&mut self.found).front().copied().unwrap_or(self.first_found);
         if self.missing == 0 {
-            return first;
+            return Some(self.first_found);
         }
         let length = (self.window.end - self.window.start).saturating_mul(GROWTH);
         self.window = self.window.start.saturating_sub(length).max(self.log_start)..self.window.start;
-        self.window.is_empty().then_some(self.log_start)
+        self.window.is_empty().then_some(self.first_found)
     }
 }
 
@@ -66,6 +71,7 @@ pub(super) async fn start_offsets(
     config: ConsumerConfig,
     ends: &BTreeMap<TopicPartition, Offset>,
     count: usize,
+    selector: &mut Selector,
 ) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
     let timeout = config.api_timeout;
     let config = ConsumerConfig { fetch_max_wait: WAIT, ..config.offset_reset(vltava_client::OffsetReset::Earliest) };
@@ -80,7 +86,7 @@ pub(super) async fn start_offsets(
         }
     }
     while !searches.is_empty() {
-        read_windows(&mut consumer, &mut searches, timeout).await?;
+        read_windows(&mut consumer, &mut searches, selector, timeout).await?;
         searches
             .retain(|partition, search| search.end_round().map(|it| starts.insert(partition.clone(), it)).is_none());
     }
@@ -90,6 +96,7 @@ pub(super) async fn start_offsets(
 async fn read_windows(
     consumer: &mut Consumer,
     searches: &mut BTreeMap<TopicPartition, Search>,
+    selector: &mut Selector,
     timeout: Duration,
 ) -> Result<(), Failure> {
     let mut unread: Vec<TopicPartition> = searches.keys().cloned().collect();
@@ -102,7 +109,9 @@ async fn read_windows(
             return Err(Failure::new(format!("cannot read {waiting} within {timeout:?}; check that it has a leader")));
         }
         for record in &consumer.poll(WAIT).await? {
-            if let Some(search) = searches.get_mut(&record.partition) {
+            if let Some(search) = searches.get_mut(&record.partition).filter(|it| it.window.contains(&record.offset))
+                && selector.accepts(record).await?
+            {
                 search.note(record.offset);
             }
         }
@@ -138,7 +147,7 @@ mod tests {
     fn offsets_without_a_record_do_not_count() {
         let records = [10, 11, 12, 500, 998];
         let starts = [0, 1, 2, 3, 5, 6, 5_000].map(|count| start(&records, 7..1_000, count));
-        assert_eq!(starts, [1_000, 998, 500, 12, 10, 7, 7]);
+        assert_eq!(starts, [1_000, 998, 500, 12, 10, 10, 7]);
         assert_eq!(start(&[], 4..4, 3), 4);
     }
 }

@@ -4,6 +4,8 @@
 //! | question | file |
 //! |---|---|
 //! | How does a line become a record? | `line_format.rs` |
+//! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs` |
+//! | Which records are printed, and how? | `consume/selector.rs`, `consume/output.rs` |
 //! | How is a record written as JSON, and read from it? | `json.rs` |
 //! | How are Avro, Protobuf and JSON Schema read and written? | `registry/` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
@@ -13,10 +15,13 @@
 //! | What do the words of `--format` mean? | `template.rs` |
 
 pub mod consume;
+mod csv_rows;
 mod json;
+mod json_values;
 mod last;
 pub mod line_format;
 pub mod lines;
+mod pipe;
 pub mod produce;
 pub mod reading;
 #[cfg_attr(not(feature = "registry"), path = "registry/absent.rs")]

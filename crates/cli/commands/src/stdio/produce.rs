@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use clap::Args;
 use config::text::Content;
+use runtime::Clock;
 use terminal::connect::settings::{self, Settings};
 use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers};
 use terminal::exit::Failure;
-use terminal::output::Report;
+use terminal::output::{Report, time};
 use terminal::pairs::{self, default, set};
 use terminal::parse;
 use terminal::stop::Stop;
@@ -18,13 +19,16 @@ use vltava_client::ProducerConfig;
 
 use super::json;
 use super::line_format::{LineFormat, Outgoing};
-use super::lines::{self, Line, Source};
+use super::lines::{self, Framing, Line, Source};
 use super::registry::{Encoding, Registry, SchemaFlags};
 use super::sending::Sending;
 use super::template::unescaped;
 
 /// So often the progress is shown, in records.
 pub(super) const PROGRESS: u64 = 10_000;
+
+/// For a younger record, the topic's retention is not looked up.
+const RECENT_MS: i64 = 3_600_000;
 
 /// Names of codecs.
 pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -38,6 +42,8 @@ pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
   vltava consume orders --json | vltava produce copy --json-lines --ignore-partitions
   vltava produce orders --schema order.avsc orders.jsonl   JSON values become Avro
+  vltava produce orders --json-values orders.json         an array of values, or values on several lines
+  vltava produce orders --csv orders.csv                  each row becomes a JSON object
   vltava produce photos --whole-files *.jpg               each file is one record")]
 pub struct Produce {
     /// The topic.
@@ -51,6 +57,12 @@ pub struct Produce {
     /// consume --json` prints this format.
     #[arg(long, conflicts_with_all = ["key_separator", "header_separator", "null"])]
     json_lines: bool,
+    /// Read JSON values, which may span lines. Each is a record, and so is each item of an outermost array.
+    #[arg(long, conflicts_with_all = ["whole_files", "key_separator", "header_separator"])]
+    json_values: bool,
+    /// Read CSV with a header. Each row is a JSON object whose values are text, or have the types of the schema.
+    #[arg(long, conflicts_with_all = ["whole_files", "json_lines", "json_values", "key_separator", "header_separator", "null"])]
+    csv: bool,
     /// Ignore the partitions in JSON lines, as when the topic has fewer partitions than their source.
     #[arg(long, requires = "json_lines")]
     ignore_partitions: bool,
@@ -162,17 +174,17 @@ impl Produce {
             null_marker: self.null.clone(),
             ..LineFormat::default()
         };
+        let is_typed = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let source = match (self.files.is_empty(), self.whole_files) {
-            (true, _) => Source::Input { prompt: std::io::stdin().is_terminal() && std::io::stdout().is_terminal() },
+            (true, _) => Source::Input { prompt: is_typed && !self.csv && !self.json_values },
             (false, true) => Source::Whole(self.files.clone()),
             (false, false) => Source::Files(self.files.clone()),
         };
-        let is_json = self.json_lines || encoding.encodes("value");
-        let content = if is_json { Content::Text } else { Content::Bytes };
         // `consume` prints a tombstone as a blank line.
         let blank_warning = (!self.json_lines)
             .then_some("blank lines are skipped; to copy tombstones, use `consume --json` and `produce --json-lines`");
-        let mut lines = lines::read(source, content, blank_warning, max_request_size)?;
+        let mut lines = lines::read_framed(source, self.framing(encoding), blank_warning, max_request_size)?;
+        let mut expiry = Expiry::new();
         let mut number = 0_u64;
         loop {
             let line = tokio::select! {
@@ -183,6 +195,9 @@ impl Produce {
             };
             let Some(line) = line else { return Ok(()) };
             let line = line.map_err(Failure::new)?;
+            if line.number == 1 {
+                self.warn_of_other_form(&line);
+            }
             let is_blank = line.bytes.trim_ascii().is_empty();
             let record = match self.record(&format, encoding, line) {
                 // A blank line has no separator, so it is no record.
@@ -193,9 +208,49 @@ impl Produce {
             let creation = if number == 1 { stop.finish(sending.creation_warning()).await.flatten() } else { None };
             sending.send(&record, stop).await?;
             creation.iter().for_each(|warning| terminal::warn(warning));
+            if let Some(timestamp_ms) = record.timestamp_ms.filter(|time| (0..expiry.checked_from_ms).contains(time)) {
+                stop.finish(expiry.check(sending, timestamp_ms)).await;
+            }
             if number.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{number} records sent"));
             }
+        }
+    }
+
+    fn framing(&self, encoding: &Encoding) -> Framing {
+        let content = if self.json_lines || encoding.encodes("value") { Content::Text } else { Content::Bytes };
+        if self.csv {
+            Framing::Csv(encoding.cell_kinds())
+        } else if self.json_values {
+            Framing::JsonValues
+        } else if self.key_separator.is_some() || self.header_separator.is_some() {
+            Framing::SeparatedLines(content)
+        } else {
+            Framing::Lines(content)
+        }
+    }
+
+    /// Warns if the first line of an input shows that its lines are not records.
+    fn warn_of_other_form(&self, first: &Line) {
+        if self.whole_files || self.csv || self.json_values {
+            return;
+        }
+        let file = self.files.get(first.file);
+        let name = file.map_or_else(|| "standard input".to_owned(), |file| file.display().to_string());
+        let has_separator = self.key_separator.is_some() || self.header_separator.is_some();
+        let is_csv = |extension: &std::ffi::OsStr| ["csv", "tsv"].iter().any(|it| extension.eq_ignore_ascii_case(it));
+        let start = first.bytes.trim_ascii();
+        let is_open = matches!(
+            start,
+            [b'{' | b'['] | [b'{', b'"', .., b',' | b'{' | b'['] | [b'[', b'{'] | [b'[', b'{', b'"', .., b',']
+        );
+        if is_open {
+            terminal::warn(&format!(
+                "{name} looks like JSON that spans lines, but each line is a record; --json-values sends each value, \
+                 and --whole-files each file"
+            ));
+        } else if !has_separator && file.and_then(|file| file.extension()).is_some_and(is_csv) {
+            terminal::warn(&format!("each line of {name} is a record, also a header; --csv sends the rows as JSON"));
         }
     }
 
@@ -221,5 +276,31 @@ impl Produce {
         record.partition = record.partition.filter(|_| !self.ignore_partitions).or(self.partition);
         record.timestamp_ms = record.timestamp_ms.or(self.timestamp);
         record
+    }
+}
+
+/// Warns once of records that are older than the topic's retention, because the broker soon deletes them.
+struct Expiry {
+    now_ms: i64,
+    /// A record of this time or a later one needs no warning.
+    checked_from_ms: i64,
+}
+
+impl Expiry {
+    fn new() -> Expiry {
+        let now_ms = Clock::system().now_ms();
+        Expiry { now_ms, checked_from_ms: now_ms - RECENT_MS }
+    }
+
+    async fn check(&mut self, sending: &Sending, timestamp_ms: i64) {
+        self.checked_from_ms = sending.retention_ms().await.map_or(0, |retention_ms| self.now_ms - retention_ms);
+        if timestamp_ms < self.checked_from_ms {
+            self.checked_from_ms = 0;
+            terminal::warn(&format!(
+                "a record has the time {}, which is older than the topic's `retention.ms`, so it may be deleted within \
+                 minutes",
+                time::format(timestamp_ms)
+            ));
+        }
     }
 }

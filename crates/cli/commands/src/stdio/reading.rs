@@ -15,9 +15,12 @@ use std::time::Duration;
 
 use terminal::exit::Failure;
 use terminal::stop::Stop;
+use terminal::waiting;
 use tokio::time::Instant;
 use types::TopicPartition;
 use vltava_client::{CommitError, CommittedOffset, Consumer, ConsumerRecord};
+
+use super::pipe::Pipe;
 
 /// How long one poll waits.
 pub(super) const POLL: Duration = Duration::from_millis(200);
@@ -52,11 +55,25 @@ pub struct Outcome {
 
 /// Reads and prints until one of the ends or Ctrl-C.
 pub async fn run(
-    mut consumer: Consumer,
-    mut ends: Ends,
+    consumer: Consumer,
+    ends: Ends,
     commits: bool,
     mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<(), Failure>,
 ) -> Result<Outcome, Failure> {
+    run_selected(consumer, ends, commits, async |record, output| print(record, output).await.map(|()| true)).await
+}
+
+/// Like [`run`]. `print` returns false for a record that it leaves out, which does not count.
+pub(super) async fn run_selected(
+    mut consumer: Consumer,
+    mut ends: Ends,
+    commits: bool,
+    mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<bool, Failure>,
+) -> Result<Outcome, Failure> {
+    // With a count, the user has said how many records the reader takes.
+    let mut pipe = Pipe::of_output().filter(|_| commits && ends.count.is_none());
+    let mut silence = Silence::default();
+    let mut is_unassigned = false;
     let mut outcome = Outcome { printed: 0, idle: false, unread: false };
     let mut last = Instant::now();
     let mut touched = BTreeSet::new();
@@ -80,6 +97,7 @@ pub async fn run(
             Ok(records) => records,
             Err(failure) => break Err(failure),
         };
+        silence.after_poll(&consumer, records.is_empty());
         touched.extend(records.partitions());
         for record in &records {
             ends.note(record);
@@ -92,15 +110,19 @@ pub async fn run(
                 break;
             }
             // Printing waits only to fetch a schema.
-            result = tokio::select! {
+            let is_printed = tokio::select! {
                 biased;
                 result = print(record, &mut buffer) => result,
                 () = stop.asked() => break,
             };
-            if result.is_err() {
-                break;
+            match is_printed {
+                Ok(true) => outcome.printed += 1,
+                Ok(false) => continue,
+                Err(failure) => {
+                    result = Err(failure);
+                    break;
+                }
             }
-            outcome.printed += 1;
             // The epoch lets the next consumer detect a truncated log or a deposed leader.
             let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
             printed.insert(record.partition.clone(), next);
@@ -109,6 +131,15 @@ pub async fn run(
             Some(Ok(is_read)) => outcome.unread = !is_read,
             Some(Err(error)) => break Err(error.into()),
             None => outcome.unread = true,
+        }
+        if let Some(pipe) = pipe.as_mut().filter(|_| !printed.is_empty())
+            && pipe.is_closed_after_write().await
+        {
+            terminal::warn(
+                "the reader has closed the pipe, so the last records were not committed; to commit an exact number of \
+                 records, use --count",
+            );
+            outcome.unread = true;
         }
         if outcome.unread {
             break Ok(());
@@ -153,8 +184,11 @@ pub async fn run(
         if !assigned.is_empty() || !is_member(&consumer) {
             has_partitions = Instant::now();
         }
-        if ends.at_present_end && has_partitions.elapsed() >= WITHOUT_PARTITIONS {
+        let was_unassigned = std::mem::replace(&mut is_unassigned, has_partitions.elapsed() >= WITHOUT_PARTITIONS);
+        if is_unassigned && !was_unassigned {
             terminal::warn("no partitions are assigned to this consumer: other members of the group have them");
+        }
+        if is_unassigned && ends.at_present_end {
             break Ok(());
         }
     };
@@ -166,6 +200,30 @@ pub async fn run(
     };
     let ended = stop.finish(ended).await.unwrap_or(Ok(()));
     result.and(ended).map(|()| outcome)
+}
+
+/// Notices that the cluster has stopped responding. Even an idle partition answers its fetches.
+#[derive(Default)]
+struct Silence {
+    responses: u64,
+    /// The time of the empty polls since the last response.
+    waited: Duration,
+}
+
+impl Silence {
+    fn after_poll(&mut self, consumer: &Consumer, is_empty: bool) {
+        let responses = consumer.admin().traffic().responses.value();
+        let is_silent = std::mem::replace(&mut self.responses, responses) == responses && is_empty;
+        self.waited = if is_silent { self.waited + POLL } else { Duration::ZERO };
+        if self.waited < waiting::SILENCE {
+            return;
+        }
+        if !consumer.assignment().is_empty() {
+            waiting::report_silence("the brokers do not respond to fetches");
+        } else if !consumer.subscription().is_empty() {
+            waiting::report_silence("the group has not assigned partitions yet; a rebalance waits for all its members");
+        }
+    }
 }
 
 /// Has the group taken this consumer in?

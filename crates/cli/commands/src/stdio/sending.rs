@@ -4,13 +4,17 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use terminal::connect::warn_while_unreachable;
 use terminal::exit::Failure;
 use terminal::output::partition_range;
 use terminal::stop::Stop;
+use terminal::waiting;
 use tokio::time::timeout;
 use types::ErrorCode;
-use vltava_client::{ConfigResource, Delivery, DescribeConfigs, Producer, ProducerConfig, ProducerRecord};
+use vltava_client::{
+    ConfigResource, Delivery, DescribeConfigs, Producer, ProducerConfig, ProducerRecord, RecordMetadata, SendError,
+};
 
 use super::line_format::Outgoing;
 
@@ -20,6 +24,8 @@ const UNANSWERED: usize = 10_000;
 const APPEARS_WITHIN: Duration = Duration::from_millis(500);
 /// How long the lookup of the topic may delay the first record, unless `max.block.ms` is shorter.
 const MAX_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+const UNACKNOWLEDGED: &str = "the brokers have not acknowledged the last records";
 
 /// A producer and what it has under way.
 pub struct Sending {
@@ -64,6 +70,16 @@ impl Sending {
         Some(format!("the topic {topic} did not exist and was created{guess}"))
     }
 
+    /// The topic's `retention.ms`, if it deletes records by their age and the caller may see that.
+    pub(super) async fn retention_ms(&self) -> Option<i64> {
+        let admin = self.producer.admin().within(self.lookup_timeout);
+        let described = admin.describe_configs([ConfigResource::topic(&self.topic)], DescribeConfigs::default()).await;
+        let entries = described.into_values().next()?.ok()?;
+        let value = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
+        let deletes = value("cleanup.policy")?.contains("delete") && value("message.timestamp.type")? == "CreateTime";
+        value("retention.ms")?.parse().ok().filter(|retention_ms| deletes && *retention_ms >= 0)
+    }
+
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
         let is_missing = |count: usize| record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count));
         if self.partitions == 0 || is_missing(self.partitions).is_some() {
@@ -104,7 +120,8 @@ impl Sending {
 
     /// Waits for the topic's metadata, and reports early if the topic does not exist.
     async fn count_partitions(&self) -> Result<usize, Failure> {
-        let mut count = pin!(self.producer.partitions_for(&self.topic));
+        let count = self.producer.partitions_for(&self.topic);
+        let mut count = pin!(waiting::explained("the topic's metadata has not arrived", count));
         let missing = async {
             tokio::time::sleep(APPEARS_WITHIN).await;
             self.is_never_created().await
@@ -119,7 +136,7 @@ impl Sending {
         if !self.is_patient {
             return Err(Failure::new(format!("{cause}; create it with `vltava topics create {topic}`")));
         }
-        terminal::warn(&format!("{cause} (still trying)"));
+        waiting::report(&cause);
         Ok(count.await?)
     }
 
@@ -143,7 +160,7 @@ impl Sending {
     /// cancelled at any time.
     pub async fn failure(&mut self) -> Failure {
         while let Some(oldest) = self.pending.front_mut() {
-            let outcome = oldest.await;
+            let outcome = acknowledgement(oldest).await;
             self.pending.pop_front();
             match outcome {
                 Ok(_) => self.written += 1,
@@ -167,8 +184,8 @@ impl Sending {
     }
 
     async fn settle_oldest(&mut self) -> Result<(), Failure> {
-        if let Some(delivery) = self.pending.pop_front() {
-            delivery.await?;
+        if let Some(mut delivery) = self.pending.pop_front() {
+            acknowledgement(&mut delivery).await?;
             self.written += 1;
         }
         Ok(())
@@ -184,6 +201,14 @@ impl Sending {
             }
             None => (self.written, Err(interrupted())),
         }
+    }
+}
+
+/// Most records are acknowledged by the time that they are awaited, and need no timer.
+async fn acknowledgement(delivery: &mut Delivery) -> Result<RecordMetadata, SendError> {
+    match (&mut *delivery).now_or_never() {
+        Some(outcome) => outcome,
+        None => waiting::explained(UNACKNOWLEDGED, delivery).await,
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! %t topic   %p partition   %o offset   %T timestamp in ms   %k key   %s value   %h headers   %K, %S length of key, value
-//! %% a percent sign   \n \t \r \0 \\ \xHH
+//! %d timestamp as a date   %% a percent sign   \n \t \r \0 \\ \xHH
 //! ```
 
 use vltava_client::ConsumerRecord;
@@ -18,6 +18,7 @@ enum Part {
     Partition,
     Offset,
     Timestamp,
+    Date,
     Key,
     Value,
     Headers,
@@ -39,6 +40,7 @@ impl Template {
                         Some('p') => Part::Partition,
                         Some('o') => Part::Offset,
                         Some('T') => Part::Timestamp,
+                        Some('d') => Part::Date,
                         Some('k') => Part::Key,
                         Some('s') => Part::Value,
                         Some('h') => Part::Headers,
@@ -51,7 +53,7 @@ impl Template {
                         other => {
                             let other = other.map(String::from).unwrap_or_default();
                             return Err(format!(
-                                "unknown placeholder '%{other}': use one of %t %p %o %T %k %s %h %K %S %%"
+                                "unknown placeholder '%{other}': use one of %t %p %o %T %d %k %s %h %K %S %%"
                             ));
                         }
                     };
@@ -91,6 +93,7 @@ impl Template {
                 Part::Partition => output.extend_from_slice(record.partition.partition.to_string().as_bytes()),
                 Part::Offset => output.extend_from_slice(record.offset.to_string().as_bytes()),
                 Part::Timestamp => output.extend_from_slice(record.timestamp_ms.to_string().as_bytes()),
+                Part::Date => output.extend_from_slice(selection::time::format(record.timestamp_ms).as_bytes()),
                 Part::Key => append(output, key.unwrap_or_default()),
                 Part::Value => append(output, value.unwrap_or_default()),
                 Part::KeyLength => output.extend_from_slice(length(&record.key).to_string().as_bytes()),
@@ -160,10 +163,13 @@ mod tests {
 
     #[test]
     fn every_word_is_printed() {
-        let template = Template::parse(r"%t-%p@%o %T [%k] %s %h %K %S%%\x41\n").expect("valid");
+        let template = Template::parse(r"%t-%p@%o %T %d [%k] %s %h %K %S%%\x41\n").expect("valid");
         let mut output = Vec::new();
         template.render(&record(), [None, Some(b"tea")], &mut output, Vec::extend_from_slice);
-        assert_eq!(String::from_utf8_lossy(&output), "orders-3@7 1 [] tea a=1,b=NULL -1 3%A\n");
+        assert_eq!(
+            String::from_utf8_lossy(&output),
+            "orders-3@7 1 1970-01-01T00:00:00.001Z [] tea a=1,b=NULL -1 3%A\n"
+        );
         assert!(Template::parse("%x").is_err() && Template::parse("\\q").is_err() && Template::parse("%").is_err());
         assert_eq!(unescaped(r"\t|"), Ok("\t|".to_owned()));
     }

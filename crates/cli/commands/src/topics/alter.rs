@@ -41,6 +41,7 @@ impl Alter {
         for (name, outcome) in admin.create_partitions(BTreeMap::from([(self.topic, new)]), execution).await {
             match outcome {
                 Ok(()) => {
+                    health::doubts::partitions(self.partitions).iter().for_each(|doubt| terminal::warn(doubt));
                     let said = if self.validate_only { "would have" } else { "has" };
                     report.line(format!("{name}: {said} {}", terminal::output::counted(self.partitions, "partition")));
                     let altered = !self.validate_only;

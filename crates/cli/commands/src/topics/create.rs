@@ -11,6 +11,8 @@ use terminal::parse;
 use types::ErrorCode;
 use vltava_client::{Admin, Execution, NewTopic};
 
+use super::layout::Layout;
+
 /// Create topics.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -18,6 +20,7 @@ use vltava_client::{Admin, Execution, NewTopic};
   vltava topics create orders payments --partitions 6 --config retention.bytes=10GiB --config retention.ms=7d
   vltava topics create events --config remote.storage.enable=true --config local.retention.ms=3600000
   vltava topics create logs --config diskless.enable=true
+  vltava topics create orders-test --like orders
   vltava topics create audit --replica-assignment 1:2,2:3       two partitions on the given brokers")]
 pub(crate) struct Create {
     /// Names of the topics.
@@ -33,8 +36,11 @@ pub(crate) struct Create {
     #[arg(long, value_name = "NODE:NODE,…", value_parser = parse::assignment, conflicts_with_all = ["partitions", "replication_factor"])]
     replica_assignment: Option<BTreeMap<i32, Vec<i32>>>,
     /// A topic configuration override; may be repeated.
-    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::setting)]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     config: Vec<(String, String)>,
+    /// Take the partitions, the replication factor and the configuration of this topic, unless other flags give them.
+    #[arg(long, value_name = "TOPIC", conflicts_with = "replica_assignment")]
+    like: Option<String>,
     /// Do not fail if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
@@ -47,17 +53,17 @@ impl Create {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         self.config.iter().for_each(|(key, _)| warn_of_unknown(key));
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
-        let topics = self.topics.iter().map(|name| NewTopic {
-            name: name.clone(),
-            partitions: self.partitions,
-            replication_factor: self.replication_factor,
-            assignments: self.replica_assignment.clone().unwrap_or_default(),
-            configs: self.config.iter().cloned().collect(),
-        });
+        let model = match &self.like {
+            Some(topic) => Some(Layout::of(admin, topic).await?),
+            None => None,
+        };
+        let topics: Vec<NewTopic> = self.topics.iter().map(|name| self.new_topic(name, model.as_ref())).collect();
+        let mut doubts = Vec::new();
         let (mut report, mut created) = (Report::new(), Vec::new());
         for (name, outcome) in admin.create_topics(topics, execution).await {
             match outcome {
                 Ok(topic) => {
+                    doubts = health::doubts::new_topic(&topic, &self.config);
                     let said = if self.validate_only { "would be created" } else { "created" };
                     let partitions = topic.partitions.map(|count| match count {
                         1 => ", 1 partition".to_owned(),
@@ -81,11 +87,23 @@ impl Create {
                 Err(error) => report.fail("topic", name, &error),
             }
         }
+        doubts.iter().for_each(|doubt| terminal::warn(doubt));
         if !created.is_empty() {
             super::table_service::warn_if_missing(admin, &self.config).await;
         }
         report.set("topics", Value::Array(created));
         Ok(report)
+    }
+
+    fn new_topic(&self, name: &str, model: Option<&Layout>) -> NewTopic {
+        let mut topic = model.map_or_else(|| NewTopic::with_defaults(name), |model| model.new_topic(name));
+        topic.partitions = self.partitions.or(topic.partitions);
+        topic.replication_factor = self.replication_factor.or(topic.replication_factor);
+        topic.assignments = self.replica_assignment.clone().unwrap_or_default();
+        for (key, typed) in &self.config {
+            topic.configs.insert(key.clone(), config::units::plain(key, typed));
+        }
+        topic
     }
 }
 

@@ -7,24 +7,38 @@ use terminal::output::Report;
 use types::ErrorCode;
 use vltava_client::Admin;
 
+use super::patterns::{is_pattern, matching, no_match};
+
 /// Delete topics and all their records.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics delete orders
-  vltava topics delete orders payments --if-exists")]
+  vltava topics delete orders payments --if-exists
+  vltava topics delete '^test-'                 lists the matching topics
+  vltava topics delete '^test-' --execute")]
 pub(crate) struct Delete {
-    /// Names of the topics.
+    /// Names of the topics. A name that starts with ^ is a regular expression, and needs --execute.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Do not fail if the topic does not exist.
     #[arg(long)]
     if_exists: bool,
+    /// Delete the topics that a pattern matches. Without it, a command with a pattern only lists them.
+    #[arg(long)]
+    execute: bool,
 }
 
 impl Delete {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let (mut report, mut topics) = (Report::new(), Vec::new());
-        for (name, outcome) in admin.delete_topics(self.topics).await {
+        let names = self.names(admin).await?;
+        if !self.execute && !names.is_empty() && self.topics.iter().any(|it| is_pattern(it)) {
+            names.iter().for_each(|name| report.line(format!("{name}: would be deleted")));
+            report.line("nothing was deleted: add --execute to delete these topics");
+            report.set("topics", names.iter().map(|name| json!({ "name": name, "deleted": false })).collect::<Value>());
+            return Ok(report);
+        }
+        for (name, outcome) in admin.delete_topics(names).await {
             match outcome {
                 Ok(()) => {
                     report.line(format!("{name}: deleted"));
@@ -39,5 +53,27 @@ impl Delete {
         }
         report.set("topics", Value::Array(topics));
         Ok(report)
+    }
+
+    /// The arguments, with each pattern replaced by its topics.
+    async fn names(&self, admin: &Admin) -> Result<Vec<String>, Failure> {
+        let (patterns, mut names): (Vec<String>, Vec<String>) =
+            self.topics.iter().cloned().partition(|it| is_pattern(it));
+        if patterns.is_empty() {
+            return Ok(names);
+        }
+        let existing = admin.list_topics().await?;
+        for pattern in &patterns {
+            // Services keep their state in topics such as `_schemas`, which the brokers do not mark as internal.
+            let mut matches = matching(pattern, &existing)?;
+            matches.retain(|name| !name.starts_with('_') || pattern.starts_with("^_"));
+            if matches.is_empty() && !self.if_exists {
+                return Err(no_match(pattern));
+            }
+            names.extend(matches);
+        }
+        names.sort();
+        names.dedup();
+        Ok(names)
     }
 }

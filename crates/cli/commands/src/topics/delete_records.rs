@@ -14,22 +14,30 @@ use vltava_client::Admin;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics delete-records orders:0=1000 orders:1=1200
-  vltava topics delete-records orders:0=-1                    all records
+  vltava topics delete-records orders:0=-1                    all records of a partition
+  vltava topics delete-records --all orders                   all records of a topic
   vltava topics delete-records --file offsets.json            same format as kafka-delete-records")]
 pub(crate) struct DeleteRecords {
     /// Partitions, each with the first offset to keep (-1 deletes all records).
-    #[arg(value_name = "TOPIC:PARTITION=OFFSET", value_parser = parse::partition_and_offset, required_unless_present = "file")]
+    #[arg(value_name = "TOPIC:PARTITION=OFFSET", value_parser = parse::partition_and_offset, required_unless_present_any = ["file", "all"])]
     partitions: Vec<(TopicPartition, i64)>,
     /// Partitions and offsets as JSON: {"partitions": [{"topic": "orders", "partition": 0, "offset": 1000}], "version": 1}.
     #[arg(long, conflicts_with = "partitions")]
     file: Option<PathBuf>,
+    /// Delete all records of this topic, in each of its partitions.
+    #[arg(long, value_name = "TOPIC", conflicts_with_all = ["partitions", "file"])]
+    all: Option<String>,
 }
 
 impl DeleteRecords {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let before = match &self.file {
-            Some(file) => input::parsed(file, from_json)?,
-            None => self.partitions,
+        let before = match (&self.file, &self.all) {
+            (Some(file), _) => input::parsed(file, from_json)?,
+            (None, Some(topic)) => {
+                let partitions = super::layout::describe(admin, topic).await?.partitions;
+                partitions.iter().map(|it| (TopicPartition::new(topic.as_str(), it.partition), -1)).collect()
+            }
+            (None, None) => self.partitions,
         };
         let mut seen = std::collections::BTreeSet::new();
         if let Some((key, _)) = before.iter().find(|(key, _)| !seen.insert(key.clone())) {

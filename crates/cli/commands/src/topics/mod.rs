@@ -1,13 +1,16 @@
 //! `vltava topics …`: one file per verb.
 
 pub(crate) mod alter;
+mod copy;
 pub(crate) mod create;
 pub(crate) mod delete;
 pub mod delete_records;
 pub mod describe;
 mod extent;
+mod layout;
 pub(crate) mod list;
 pub(crate) mod offsets;
+pub(crate) mod patterns;
 pub(crate) mod table_service;
 
 use std::process::ExitCode;
@@ -17,7 +20,7 @@ use terminal::connect::Connect;
 use terminal::exit::Failure;
 use vltava_client::Admin;
 
-/// Create, list, describe, alter and delete topics; show offsets and delete records.
+/// Create, list, describe, alter, copy and delete topics; show offsets and delete records.
 #[derive(Debug, Args)]
 pub struct Topics {
     #[command(flatten)]
@@ -32,6 +35,7 @@ enum Verb {
     List(list::List),
     Describe(describe::Describe),
     Alter(alter::Alter),
+    Copy(copy::CopyTopic),
     Delete(delete::Delete),
     Offsets(offsets::Offsets),
     DeleteRecords(delete_records::DeleteRecords),
@@ -40,16 +44,18 @@ enum Verb {
 impl Topics {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Topics { connect, verb } = self;
-        connect.run(async |admin| match verb {
-            Verb::Create(verb) => verb.run(&admin).await,
-            Verb::List(verb) => verb.run(&admin, connect.json).await,
-            Verb::Describe(verb) => verb.run(&admin, connect.json).await,
-            Verb::Alter(verb) => verb.run(&admin).await,
-            Verb::Delete(verb) => verb.run(&admin).await,
-            Verb::Offsets(verb) => verb.run(&admin).await,
-            Verb::DeleteRecords(verb) => verb.run(&admin).await,
-        })
+        let Topics { mut connect, verb } = self;
+        connect.is_destructive = matches!(verb, Verb::Alter(_) | Verb::Delete(_) | Verb::DeleteRecords(_));
+        match verb {
+            Verb::Create(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::List(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),
+            Verb::Describe(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),
+            Verb::Alter(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::Copy(verb) => verb.run(&connect),
+            Verb::Delete(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::Offsets(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::DeleteRecords(verb) => connect.run(async |admin| verb.run(&admin).await),
+        }
     }
 }
 

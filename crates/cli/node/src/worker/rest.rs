@@ -153,7 +153,8 @@ impl Rest {
         let deadline = Instant::now() + self.timeout;
         let mut is_waiting = false;
         loop {
-            let (status, response) = self.send(base, &method, &url, body, deadline).await?;
+            let sent = self.send(base, &method, &url, body, deadline);
+            let (status, response) = terminal::waiting::explained("the Connect worker has not responded", sent).await?;
             let message = response["message"].as_str().unwrap_or_default();
             let is_transient = status == StatusCode::SERVICE_UNAVAILABLE
                 || (status == StatusCode::CONFLICT && message.contains("rebalance") && !message.contains("exists"));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use terminal::connect::block_on_workers;
 use terminal::exit::Failure;
 use terminal::output::Report;
-use vltava_connect::{Mode, TrialStep, try_connector};
+use vltava_connect::{Mode, TrialStep, assess_connectors, try_connector};
 
 use super::connector_file::ConnectorFile;
 use super::show::cell;
@@ -44,7 +44,13 @@ impl Try {
         let worker = super::serve::load(Mode::Distributed, self.worker, servers.as_slice())?;
         let wait = Duration::from_millis(self.timeout_ms.into());
         let trying = try_connector(&worker, super::plugins(), &properties, self.records.into(), wait);
-        let samples = block_on_workers(async { Ok(trying.await?) })?;
+        let samples = block_on_workers(async {
+            let assessments = assess_connectors(&worker, super::plugins(), std::slice::from_ref(&properties)).await?;
+            for (key, message) in assessments.iter().flat_map(|assessment| &assessment.warnings) {
+                terminal::warn(&format!("`{key}`: {message}"));
+            }
+            Ok(trying.await?)
+        })?;
         let mut report = Report::new();
         if samples.is_empty() {
             report.line(format_args!("The configuration is valid. No record arrived within {} ms.", self.timeout_ms));

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::runtime::Builder;
-use vltava_client::{Admin, AdminConfig, ClientConfig, ConfigError};
+use vltava_client::{Admin, AdminConfig, ClientConfig, ConfigError, LongWait};
 
 use crate::connect::settings::Settings;
 use crate::exit::Failure;
 use crate::output::Report;
 use crate::pairs::{Pairs, default, value};
-use crate::{login_file, parse, profiles, screen};
+use crate::{login_file, parse, profiles, waiting};
 
 /// A command that keeps waiting for an unreachable cluster reports the cause after this time.
 const REPORT_AFTER: Duration = Duration::from_millis(500);
@@ -42,7 +42,7 @@ pub struct Connect {
     #[arg(long, global = true, value_name = "NAME", value_parser = profiles::name)]
     pub profile: Option<String>,
     /// Timeout for requests to the cluster, in milliseconds or with a unit [default: 15s].
-    #[arg(long, global = true, value_name = "MS", value_parser = parse::millis::<u64>)]
+    #[arg(long, global = true, value_name = "MS", value_parser = parse::millis_from::<100>)]
     pub timeout_ms: Option<u64>,
     /// Print the result as one JSON document.
     #[arg(long, global = true)]
@@ -50,6 +50,9 @@ pub struct Connect {
     /// Kafka's tools use neither profiles nor `VLTAVA_*` variables.
     #[arg(skip)]
     pub is_kafka_tool: bool,
+    /// True if the command deletes or overwrites something. It then names a cluster that the current profile chose.
+    #[arg(skip)]
+    pub is_destructive: bool,
 }
 
 impl Connect {
@@ -85,6 +88,7 @@ impl Connect {
     pub fn settings(&self, more: &[(String, String)]) -> Result<Settings, Failure> {
         let mut settings = Settings::of(self, more)?;
         login_file::add_to_client(&mut settings.pairs)?;
+        LongWait::report_to(waiting::report);
         Ok(settings)
     }
 
@@ -120,7 +124,7 @@ pub fn warn_while_unreachable(admin: &Admin) {
     tokio::spawn(async move {
         tokio::time::sleep(REPORT_AFTER).await;
         if let Some(cause) = failure.await {
-            screen::warn(&format!("{cause} (still trying)"));
+            waiting::report(&cause.to_string());
         }
     });
 }

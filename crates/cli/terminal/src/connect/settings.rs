@@ -66,7 +66,7 @@ impl Environment {
             match name.to_ascii_lowercase().replace('_', ".").as_str() {
                 "profile" => environment.profile = Some(profiles::name(&value).map_err(wrong)?),
                 "command.config" => environment.command_config = Some(value.into()),
-                "timeout.ms" => environment.timeout_ms = Some(parse::millis(&value).map_err(wrong)?),
+                "timeout.ms" => environment.timeout_ms = Some(parse::millis_from::<100>(&value).map_err(wrong)?),
                 "brokers" | "bootstrap.server" => environment.pairs.push((SERVERS.to_owned(), value)),
                 "bootstrap.controller" => environment.pairs.push((CONTROLLERS.to_owned(), value)),
                 key if is_registry_key(key) => environment.pairs.push((key.to_owned(), value)),
@@ -147,12 +147,13 @@ impl Settings {
         ]
         .map(with_java_names);
         let names_cluster = sources.iter().flatten().any(|(key, _)| key == SERVERS || key == CONTROLLERS);
+        let is_named = flags.profile.is_some() || environment.profile.is_some();
         let profile = match flags.profile.clone().or(environment.profile) {
             None if flags.is_kafka_tool || names_cluster || file.is_some() => None,
             None => Store::find().map_or(Ok(None), |store| store.current())?,
             named => named,
         };
-        let saved = profile.map(|name| resolved(Store::find()?.read(&name)?)).transpose()?;
+        let saved = profile.as_ref().map(|name| resolved(Store::find()?.read(name)?)).transpose()?;
         let mut pairs = with_java_names(saved.unwrap_or_default());
         // The profile's credentials must not go to another registry.
         if sources.iter().filter_map(|source| value(source, URL_KEY)).any(|url| value(&pairs, URL_KEY) != Some(url)) {
@@ -166,6 +167,10 @@ impl Settings {
         let (registry, pairs) = pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_registry_key(key));
         let mut settings = Settings { pairs, registry, timeout_ms, is_patient, shared_keys };
         settings.add_defaults(flags.is_kafka_tool);
+        if let Some(name) = profile.filter(|_| flags.is_destructive && !is_named) {
+            let address = value(&settings.pairs, SERVERS).or(value(&settings.pairs, CONTROLLERS)).unwrap_or_default();
+            screen::note(&screen::visible(&format!("using the current profile {name}: {address}")));
+        }
         Ok(settings)
     }
 

@@ -2,9 +2,29 @@
 
 pub use config::units::{date_ms as parse, duration_ms as parse_duration};
 use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
+use jiff::civil::{DateTime, Time};
+use jiff::tz::{Offset, TimeZone};
 use vltava_client::TimestampType;
+
+/// The Unix milliseconds of `today`, `yesterday`, or a time of today such as `13:00`, in this machine's time zone.
+pub fn parse_local(text: &str, now_ms: i64) -> Option<i64> {
+    parse_in(TimeZone::system(), text, now_ms)
+}
+
+fn parse_in(zone: TimeZone, text: &str, now_ms: i64) -> Option<i64> {
+    let today = zone.to_datetime(Timestamp::from_millisecond(now_ms).ok()?).date();
+    let local = match text.trim() {
+        "today" => today.to_datetime(Time::midnight()),
+        "yesterday" => today.yesterday().ok()?.to_datetime(Time::midnight()),
+        // The parser would ignore an offset, and it needs two digits for the hour.
+        clock if clock.bytes().all(|byte| byte.is_ascii_digit() || b":.".contains(&byte)) => {
+            let (hour, rest) = clock.split_once(':').filter(|(hour, _)| !hour.is_empty())?;
+            today.to_datetime(format!("{hour:0>2}:{rest}").parse().ok()?)
+        }
+        _ => return None,
+    };
+    zone.to_timestamp(local).ok().map(Timestamp::as_millisecond)
+}
 
 /// The date and time in UTC. A time beyond the years -9999 to 9999 becomes the nearest one within them.
 pub fn in_utc(timestamp_ms: i64) -> DateTime {
@@ -45,6 +65,16 @@ mod tests {
             assert_eq!(parse(wrong), None, "{wrong}");
         }
         assert_eq!(parse("2000-01-01T00:00[No/Where]"), None);
+    }
+
+    #[test]
+    fn days_and_times_of_day_are_local() {
+        let now_ms = parse("2026-01-31T23:30Z").unwrap();
+        let local = |text| parse_in(TimeZone::fixed(Offset::constant(1)), text, now_ms).map(format);
+        assert_eq!(local("today").unwrap(), "2026-01-31T23:00:00.000Z");
+        assert_eq!(local("yesterday").unwrap(), "2026-01-30T23:00:00.000Z");
+        assert_eq!(local("9:05").unwrap(), "2026-02-01T08:05:00.000Z");
+        assert_eq!(["25:00", "13:00+02:00", "1300", ":30", "noon"].map(local), [None, None, None, None, None]);
     }
 
     #[test]

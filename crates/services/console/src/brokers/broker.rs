@@ -116,7 +116,10 @@ pub(super) async fn change(context: Context) -> Outcome {
     }
     if form.is_valid() {
         match only(context.admin().alter_configs([(resource, vec![change])], Execution::Apply).await) {
-            Ok(()) => return context.redirect(format!("brokers/{id}"), &done),
+            Ok(()) => {
+                let doubt = health::doubts::setting(&key, form.get("value")).filter(|_| !form.is_checked("reset"));
+                return context.redirect_with(format!("brokers/{id}"), &done, doubt.as_slice());
+            }
             Err(error) => reject(&mut form, "value", error)?,
         }
     }

@@ -219,6 +219,12 @@ impl Context {
         Ok(response)
     }
 
+    /// Like [`Self::redirect`], with warnings about what the user has typed.
+    pub(crate) fn redirect_with(&self, link: impl Display, message: &str, doubts: &[String]) -> Outcome {
+        let warnings: String = doubts.iter().map(|doubt| format!("{}{doubt}.", layout::WARNING)).collect();
+        self.redirect(link, &format!("{message}{warnings}"))
+    }
+
     /// Server-sent events. The stream is dropped when the browser leaves or the session ends.
     pub(crate) fn events(&self, events: BoxStream<'static, Event>) -> Response {
         let events = events.map(Ok::<_, Infallible>).take_until(self.ended().cancelled_owned());

@@ -15,6 +15,8 @@ use crate::sections::{SECTIONS, Section};
 
 /// Browsers drop cookies of more than 4 KiB.
 const MAX_FLASH_CHARS: usize = 600;
+/// A message with this text is shown as a warning.
+pub(super) const WARNING: &str = " Warning: ";
 
 /// The content of `<head>`.
 #[derive(Template)]

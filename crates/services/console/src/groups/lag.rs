@@ -27,6 +27,9 @@ pub(crate) struct Position {
     pub(super) lag_ms: Option<i64>,
     #[serde(skip)]
     measured: Option<health::lag::Lag>,
+    /// The end of the markers and other gaps that follow the committed offset.
+    #[serde(skip)]
+    pub(super) after_gaps: i64,
     #[serde(skip)]
     is_assigned: bool,
     /// Records after the start offset may be finished, so the lag is the one that the broker reports.
@@ -48,6 +51,12 @@ impl Position {
     /// The same if they are no lag, because the partition has no owner either.
     pub(super) fn uncounted(&self) -> Option<i64> {
         self.uncommitted().filter(|offsets| *offsets > 0 && self.lag_records.is_none())
+    }
+
+    /// The offset of the record that a consumer group reads next, if it is behind.
+    pub(super) fn next_record(&self) -> Option<i64> {
+        let next = self.committed?.max(self.start?).max(self.after_gaps);
+        (!self.is_share && self.lag_records? > 0 && next < self.end?).then_some(next)
     }
 
     /// Nothing before this offset can be read any more.

@@ -92,6 +92,8 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
         let (Some(search), Some(committed)) = (searches.get(partition), position.committed) else { continue };
         let empty: i64 =
             search.gaps.iter().map(|gap| (gap.end.min(search.end) - gap.start.max(committed)).max(0)).sum();
+        position.after_gaps =
+            search.gaps.iter().fold(committed, |next, gap| if gap.contains(&next) { gap.end } else { next });
         // The gaps may or may not be among the offsets that a share group has finished.
         let is_ambiguous = empty > 0 && position.lag < Some(search.end - committed);
         match search.end - committed - empty {

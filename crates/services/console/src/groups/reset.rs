@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use serde::Serialize;
 use vltava_client::{
-    AdminError, CommittedOffset, ErrorCode, GroupDescription, GroupKind, PlannedOffset, TopicPartition,
+    AdminError, CommittedOffset, ErrorCode, GroupDescription, GroupKind, OffsetTarget, PlannedOffset, TopicPartition,
 };
 
 use super::selection::{Selection, TARGETS};
@@ -31,6 +31,8 @@ struct Page {
     changes: Vec<Change>,
     /// The selected partitions that have no new offset, each with the cause.
     skipped: Vec<String>,
+    /// Why the time is probably not what the user meant.
+    doubt: Option<String>,
     /// `changes` as the value of a hidden field.
     plan: String,
 }
@@ -98,6 +100,7 @@ impl Page {
             topics: committed.keys().map(|partition| partition.topic.to_string()).collect(),
             changes: Vec::new(),
             skipped: Vec::new(),
+            doubt: None,
             plan: String::new(),
         };
         Ok((page, committed))
@@ -119,6 +122,9 @@ impl Page {
     /// Fills in the preview, or adds errors to the form.
     async fn plan(&mut self, context: &Context, committed: &Committed) -> Result<(), Error> {
         let Some(selection) = Selection::read(&mut self.form) else { return Ok(()) };
+        if let OffsetTarget::Timestamp(time_ms) = selection.target {
+            self.doubt = health::doubts::time(self.form.get("value"), time_ms, runtime::Clock::system().now_ms());
+        }
         let partitions = match selected_partitions(context, &selection, committed).await {
             Ok(partitions) => partitions,
             Err((field, message)) => {

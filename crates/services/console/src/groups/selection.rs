@@ -56,7 +56,7 @@ fn target(kind: &str, value: &str) -> Result<OffsetTarget, (&'static str, &'stat
                 .or_else(|| units::time_ms(value, Clock::system().now_ms()))
                 .filter(|ms| *ms >= 0)
                 .map(OffsetTarget::Timestamp),
-            "Enter a time such as 2026-01-31 12:00 (UTC), an age such as 15m, or milliseconds since 1970.",
+            "Enter a time such as 2026-01-31 12:00, an age such as 15m, or milliseconds since 1970.",
         ),
         "offset" => (number.filter(|offset| *offset >= 0).map(OffsetTarget::Offset), "Enter an offset of 0 or more."),
         "shift" => (number.map(OffsetTarget::ShiftBy), "Enter a number of records. A negative one moves back."),

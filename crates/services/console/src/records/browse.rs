@@ -49,6 +49,12 @@ impl Browse {
         });
         chips.collect()
     }
+
+    /// Each column with the link to its counts.
+    fn counts(&self) -> Vec<(&str, Link)> {
+        let names = self.query.view.columns.iter().map(|column| column.name());
+        names.map(|name| (name, self.query.link_to("counts").with("by", name))).collect()
+    }
 }
 
 pub(super) async fn show(context: Context) -> Outcome {

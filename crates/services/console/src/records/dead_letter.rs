@@ -1,10 +1,10 @@
 //! What the headers of a dead letter say, whether a share group or Connect has written it.
 
+use selection::Filter;
 use serde::Serialize;
 use types::TopicPartition;
 use vltava_client::{ConsumerRecord, IsolationLevel};
 
-use super::filter::Filter;
 use super::original::{self, Identity};
 use super::scan::{Direction, Matcher, Scan};
 use super::slots::{self, Kind};

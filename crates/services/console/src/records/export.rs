@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use super::export_format::Format;
 use super::query::Query;
 use super::reader::Event;
-use super::scan::{Direction, Matcher};
+use super::scan::Matcher;
 use super::slots::{self, Job, Kind, Output};
 use super::source::{Extent, Source};
 use super::transactions::Transactions;
@@ -54,23 +54,17 @@ async fn write(
     format: Format,
     output: &Output<String>,
 ) -> Result<(), Error> {
-    let mut reader = source.reader();
-    for (partition, offsets) in extent.ranges {
-        let origin = query.origin(&offsets);
-        reader.add(
-            partition,
-            &[if query.order == Direction::Older { offsets.start..origin } else { origin..offsets.end }],
-        );
-    }
+    let mut reader = query.reader_of_all(&source, &extent);
+    let columns = &source.view.columns;
     let mut matcher = Matcher::new(&source, query.filter, query.scope);
     let mut transactions = Transactions::default();
-    let mut chunk = format.first_line().to_owned();
+    let mut chunk = format.first_line(columns);
     while let Some(event) = reader.next().await {
         let is_due = match event {
             Event::Record(record) => {
                 if matcher.accepts(&record).await {
                     let mark = transactions.mark(&source, &record).await;
-                    chunk += &format.line(&record, mark, matcher.decoding.decode(&record, [true; 2]).await);
+                    chunk += &format.line(&record, mark, matcher.decoding.decode(&record, [true; 2]).await, columns);
                 }
                 chunk.len() >= CHUNK_BYTES
             }

@@ -2,17 +2,18 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | What does a URL select? | `query.rs`, `filter/`, `time.rs`, `cursor.rs` |
+//! | What does a URL select? | `query.rs`, `cursor.rs`; the crate `selection` has filters and columns |
 //! | How are records read? | `source.rs` finds the offsets, `reader.rs` fetches them |
 //! | How is a page of records found? | `scan.rs`, then `results.rs` |
 //! | How many scans run, and where? | `slots.rs` |
 //! | How is a record shown? | `view.rs`, `row.rs`, `transactions.rs`, `dead_letter.rs`, `original.rs` |
 //! | How is it decoded? | `decode.rs`; by choice with `decoders.rs`, `binary_json.rs`, `protobuf.rs` |
 //! | What is hidden? | `masking.rs`; in dead letters, `mask_scope.rs` |
-//! | Handlers | `topics.rs`, `browse.rs`, `search.rs`, `tail.rs`, `export.rs`, `record.rs`, `produce.rs`, `edit.rs` |
+//! | Handlers | `topics.rs`, `browse.rs`, `search.rs`, `tail.rs`, `export.rs`, `counts.rs`, `record.rs`, `produce.rs`, `edit.rs` |
 
 mod binary_json;
 mod browse;
+mod counts;
 mod cursor;
 mod dead_letter;
 mod decode;
@@ -20,7 +21,6 @@ mod decoders;
 mod edit;
 mod export;
 mod export_format;
-mod filter;
 mod mask_scope;
 mod masking;
 mod original;
@@ -36,7 +36,6 @@ mod search;
 mod slots;
 mod source;
 mod tail;
-mod time;
 mod topics;
 mod transactions;
 mod view;
@@ -54,6 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/records/{topic}/search", search::events),
         Route::get("/records/{topic}/tail", tail::events),
         Route::get("/records/{topic}/export", export::download),
+        Route::get("/records/{topic}/counts", counts::show),
         Route::get("/records/{topic}/{partition}/{offset}", record::show),
         Route::get("/records/{topic}/{partition}/{offset}/bytes", record::download),
         Route::change("/records/{topic}/{partition}/{offset}/resend", record::resend),

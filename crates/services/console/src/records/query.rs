@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use selection::{Filter, time};
 use types::Offset;
 use vltava_client::IsolationLevel;
 
 use super::cursor::{self, Cursor};
-use super::filter::Filter;
+use super::reader::Reader;
 use super::scan::Direction;
 use super::source::{self, Extent, Scope, Source};
-use super::time;
 use super::view::View;
 use crate::frame::{Context, Error, Form, Link};
 
@@ -43,6 +43,8 @@ pub(super) struct Query {
     /// Where a later page starts, and in which direction.
     pub(super) paging: Option<(Direction, Cursor)>,
     pub(super) isolation: IsolationLevel,
+    /// Sentences about times that are probably not what the user meant.
+    pub(super) doubts: Vec<String>,
     /// The link to the first page.
     pub(super) link: Link,
 }
@@ -73,6 +75,10 @@ impl Query {
                 true => IsolationLevel::ReadCommitted,
                 false => IsolationLevel::ReadUncommitted,
             },
+            doubts: [("since", scope.since_ms), ("until", scope.until_ms)]
+                .into_iter()
+                .filter_map(|(field, time_ms)| doubt(field, form.get(field), time_ms?))
+                .collect(),
             link: FIELDS
                 .iter()
                 .fold(Link::to(super::path(context.name("topic"))), |link, field| link.with(field, form.raw(field))),
@@ -99,6 +105,17 @@ impl Query {
         self.link.parameters().iter().fold(link, |link, (name, value)| link.with(name, value))
     }
 
+    /// A reader of all selected offsets. The records of each partition come in the order of their offsets.
+    pub(super) fn reader_of_all(&self, source: &Source, extent: &Extent) -> Reader {
+        let mut reader = source.reader();
+        for (partition, offsets) in &extent.ranges {
+            let origin = self.origin(offsets);
+            let range = if self.order == Direction::Older { offsets.start..origin } else { origin..offsets.end };
+            reader.add(*partition, &[range]);
+        }
+        reader
+    }
+
     /// Where the first page starts in a partition with these offsets.
     pub(super) fn origin(&self, offsets: &std::ops::Range<Offset>) -> Offset {
         let origin = match self.order {
@@ -107,6 +124,13 @@ impl Query {
         };
         origin.clamp(offsets.start, offsets.end)
     }
+}
+
+/// A range may well end in the future.
+fn doubt(field: &str, typed: &str, time_ms: i64) -> Option<String> {
+    let now_ms = runtime::Clock::system().now_ms();
+    let doubt = health::doubts::time(typed, time_ms, now_ms)?;
+    (field == "since" || time_ms < now_ms).then(|| format!("{doubt}."))
 }
 
 fn read_time(form: &mut Form, field: &str) -> Option<i64> {

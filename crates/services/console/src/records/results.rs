@@ -90,6 +90,7 @@ impl Pager {
         let mut end = self.start.clone();
         end.extend(self.scan.cursor());
         let mut warnings = self.scan.warnings();
+        warnings.extend_from_slice(&self.query.doubts);
         let [lower, upper] = if self.direction == Direction::Older { [&end, &self.start] } else { [&self.start, &end] };
         let older = self.link(Direction::Older, lower, &mut warnings);
         let newer = self.link(Direction::Newer, upper, &mut warnings);

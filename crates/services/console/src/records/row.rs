@@ -4,13 +4,14 @@ use std::fmt::Write;
 
 use formats::schema::SchemaType;
 use formats::wire::SchemaId;
+use selection::content::{integer, printable};
+use selection::{Fields, time};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use vltava_client::ConsumerRecord;
 
 use super::dead_letter::DeadLetter;
 use super::decode::{Decoded, Origin};
-use super::time;
 use super::transactions::Mark;
 use super::view::View;
 
@@ -67,7 +68,8 @@ impl Row {
         let parts = [parts[0].or(record.key.as_deref()), parts[1].or(record.value.as_deref())];
         row.key.unfold(parts[0].unwrap_or_default());
         row.value.unfold(parts[1].unwrap_or_default());
-        let cells = view.columns.iter().map(|(_, column)| column.select(record, parts, Detail::CELL.max_text_bytes));
+        let fields = Fields::new(record, parts);
+        let cells = view.columns.iter().map(|column| fields.text(column, Detail::CELL.max_text_bytes));
         row.columns = cells
             .map(|cell| Shown {
                 number: None,
@@ -262,15 +264,6 @@ impl Shown {
     }
 }
 
-/// The integer that Kafka's `ShortSerializer`, `IntegerSerializer` or `LongSerializer` writes as these bytes.
-pub(super) fn integer(bytes: &[u8]) -> Option<i64> {
-    match *bytes {
-        [a, b] => Some(i16::from_be_bytes([a, b]).into()),
-        [a, b, c, d] => Some(i32::from_be_bytes([a, b, c, d]).into()),
-        _ => bytes.try_into().ok().map(i64::from_be_bytes),
-    }
-}
-
 /// The bytes as an integer, and also as a float if that has a usual magnitude.
 fn number(bytes: &[u8]) -> Option<String> {
     let bits = bytes.len() * 8;
@@ -283,16 +276,7 @@ fn number(bytes: &[u8]) -> Option<String> {
     Some(format!("{integer} or float{bits} {float}"))
 }
 
-/// The bytes as text, or why they are binary.
-pub(super) fn printable(bytes: &[u8]) -> Result<&str, String> {
-    let text = str::from_utf8(bytes).map_err(|error| format!("byte {} is not valid UTF-8", error.valid_up_to()))?;
-    match bytes.iter().position(|byte| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')) {
-        Some(at) => Err(format!("byte {at} is a control character")),
-        None => Ok(text),
-    }
-}
-
-/// The same, but a terminal's color codes count as text.
+/// The bytes as text, or why they are binary. A terminal's color codes count as text.
 fn readable(bytes: &[u8]) -> Result<&str, String> {
     printable(bytes).or_else(|reason| {
         let is_colored = |text: &&str| text.split("\u{1b}[").all(|piece| printable(piece.as_bytes()).is_ok());

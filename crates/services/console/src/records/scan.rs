@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use selection::Filter;
 use tokio::time::Instant;
 use types::Offset;
 use vltava_client::ConsumerRecord;
 
 use super::cursor::Cursor;
 use super::decode::{Decoding, Undecoded};
-use super::filter::Filter;
 use super::reader::{self, Event, Reader};
 use super::row::Row;
 use super::source::{Failures, Scope, Source};
@@ -72,6 +72,12 @@ impl Matcher {
             }
         }
         self.filter.accepts(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())])
+    }
+
+    /// A sentence about the keys and values that the filter saw undecoded.
+    pub(super) fn warning(&self) -> Option<String> {
+        let (count, reason) = self.undecoded.as_ref()?;
+        Some(format!("The filter saw undecoded keys or values ({count}). The first was not decoded: {reason}."))
     }
 }
 
@@ -216,9 +222,7 @@ impl Scan {
 
     /// Sentences about what the scan could not read or decode.
     pub(super) fn warnings(&self) -> Vec<String> {
-        let undecoded = self.matcher.undecoded.iter().map(|(count, reason)| {
-            format!("The filter saw undecoded keys or values ({count}). The first was not decoded: {reason}.")
-        });
+        let undecoded = self.matcher.warning();
         self.failures.sentences().into_iter().chain(self.skipped.iter().cloned()).chain(undecoded).collect()
     }
 

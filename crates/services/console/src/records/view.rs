@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use selection::Column;
+
 use super::decoders::{Choice, DECODERS};
-use super::filter::Column;
 use super::mask_scope::Scope;
 use super::masking::Mask;
 use super::protobuf::Uploads;
@@ -17,7 +18,7 @@ pub(super) struct View {
     pub(super) topic: String,
     decoders: [String; 2],
     pub(super) choices: [Choice; 2],
-    pub(super) columns: Vec<(String, Column)>,
+    pub(super) columns: Vec<Column>,
     pub(super) is_expanded: bool,
     /// What the topic's own rules hide.
     pub(super) mask: Option<Mask>,
@@ -75,9 +76,8 @@ fn read_choice(context: &Context, form: &mut Form, field: &str) -> Choice {
     })
 }
 
-fn read_columns(form: &mut Form) -> Vec<(String, Column)> {
-    let names = form.get("columns").split(',').map(str::trim).filter(|name| !name.is_empty()).take(MAX_COLUMNS + 1);
-    let columns: Option<Vec<_>> = names.map(|name| Some((name.to_owned(), Column::parse(name)?))).collect();
+fn read_columns(form: &mut Form) -> Vec<Column> {
+    let columns = Column::list(form.get("columns")).ok();
     columns.filter(|columns| columns.len() <= MAX_COLUMNS).unwrap_or_else(|| {
         form.reject("columns", format!("Enter up to {MAX_COLUMNS} fields, such as value.total, header.source."));
         Vec::new()

@@ -168,7 +168,10 @@ impl Page {
     async fn store(mut self, context: &Context, entity: QuotaEntity) -> Outcome {
         let changes = read_limits(&mut self.form, &entity);
         match self.form.is_valid() && alter(context, entity, changes, &mut self.form).await? {
-            true => context.redirect("security/quotas", "Saved the quota."),
+            true => {
+                let doubts = LIMITS.iter().filter_map(|it| health::doubts::setting(it.key, self.form.get(it.key)));
+                context.redirect_with("security/quotas", "Saved the quota.", &doubts.collect::<Vec<_>>())
+            }
             false => self.respond(context),
         }
     }

@@ -86,7 +86,8 @@ pub(super) async fn submit(context: Context) -> Outcome {
     };
     let changes = [(ConfigResource::topic(name), vec![change])];
     let Err(error) = only(context.admin().alter_configs(changes, Execution::Apply).await) else {
-        return context.redirect(format!("{}/config", link(name)), &done);
+        let doubt = health::doubts::setting(&key, form.get("value")).filter(|_| !form.is_checked("reset"));
+        return context.redirect_with(format!("{}/config", link(name)), &done, doubt.as_slice());
     };
     reject(&mut form, "value", error)?;
     let page = load(&context, &key, form).await?;

@@ -47,16 +47,21 @@ pub(super) async fn show(context: Context) -> Outcome {
 pub(super) async fn submit(context: Context) -> Outcome {
     let mut form = context.form();
     let name = form.required("name");
+    let typed = configs(&mut form);
     let topic = NewTopic {
         partitions: form.number("partitions"),
         replication_factor: form.number("replication_factor"),
-        configs: configs(&mut form),
+        configs: config::units::all_plain(&typed).into_iter().collect(),
         ..NewTopic::with_defaults(&name)
     };
     if form.is_valid() {
-        let Err(error) = only(context.admin().create_topics([topic], Execution::Apply).await) else {
-            until_visible(&context, &name, |partitions| partitions > 0).await;
-            return context.redirect(link(&name), &format!("Created the topic {name}."));
+        let error = match only(context.admin().create_topics([topic], Execution::Apply).await) {
+            Ok(created) => {
+                until_visible(&context, &name, |partitions| partitions > 0).await;
+                let doubts = health::doubts::new_topic(&created, &Vec::from_iter(typed));
+                return context.redirect_with(link(&name), &format!("Created the topic {name}."), &doubts);
+            }
+            Err(error) => error,
         };
         let field = field_of(&error, &form);
         reject(&mut form, field, error)?;
@@ -76,7 +81,7 @@ fn configs(form: &mut Form) -> BTreeMap<String, String> {
             None => form.reject("configs", format!("Line {} is not in the form key=value.", index + 1)),
         }
     }
-    config::units::all_plain(configs).into_iter().collect()
+    configs
 }
 
 fn field_of(error: &AdminError, form: &Form) -> &'static str {

@@ -47,7 +47,8 @@ pub(super) async fn grow(context: Context) -> Outcome {
         let topics = BTreeMap::from([(name.to_owned(), NewPartitions { total, assignments: None })]);
         let Err(error) = only(context.admin().create_partitions(topics, Execution::Apply).await) else {
             until_visible(&context, name, move |partitions| partitions >= total).await;
-            return context.redirect(link(name), &format!("The topic now has {}.", fmt::plural(total, "partition")));
+            let done = format!("The topic now has {}.", fmt::plural(total, "partition"));
+            return context.redirect_with(link(name), &done, health::doubts::partitions(total).as_slice());
         };
         reject(&mut form, "partitions", error)?;
     }

@@ -5,6 +5,7 @@ mod support;
 mod brokers;
 mod client_metrics;
 mod cluster;
+mod columns;
 mod connect;
 mod dead_letters;
 mod every_route;

@@ -1,15 +1,12 @@
 //! The topic arguments of `vltava consume`. As in kcat, one that starts with `^` is a regular expression.
 
-use regex::Regex;
 use terminal::connect::settings::Settings;
 use terminal::connect::{DEFAULT_TIMEOUT_MS, block_on};
 use terminal::exit::Failure;
 use terminal::pairs::default;
 use vltava_client::AdminConfig;
 
-fn is_pattern(argument: &str) -> bool {
-    argument.starts_with('^')
-}
+use crate::topics::patterns::{is_pattern, matching, no_match};
 
 /// Rejects an argument that cannot name a topic, and says what it was probably meant to be.
 pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
@@ -27,7 +24,7 @@ pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces each pattern by the topics that it matches. Only a pattern that starts with `^_` matches internal topics.
+/// Replaces each pattern by the topics that it matches.
 pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<String>, Failure> {
     if !arguments.iter().any(|it| is_pattern(it)) {
         return Ok(arguments.to_vec());
@@ -43,13 +40,11 @@ pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<St
             topics.push(argument.clone());
             continue;
         }
-        let pattern = Regex::new(argument).map_err(Failure::usage)?;
-        let candidates = existing.iter().filter(|it| !it.is_internal || argument.starts_with("^_"));
-        let before = topics.len();
-        topics.extend(candidates.filter(|it| pattern.is_match(&it.name)).map(|it| it.name.clone()));
-        if topics.len() == before {
-            return Err(Failure::new(format!("no topic matches '{argument}'; `vltava topics list` shows the topics")));
+        let matches = matching(argument, &existing)?;
+        if matches.is_empty() {
+            return Err(no_match(argument));
         }
+        topics.extend(matches);
     }
     topics.sort();
     topics.dedup();

@@ -10,6 +10,8 @@ use terminal::exit::Failure;
 use terminal::pairs;
 use vltava_client::ConsumerRecord;
 
+use crate::stdio::consume::Purpose;
+use crate::stdio::csv_rows::Kinds;
 use crate::stdio::json::{Fields, to_bytes};
 use crate::stdio::line_format::Outgoing;
 
@@ -53,6 +55,10 @@ impl Encoding {
         false
     }
 
+    pub(super) fn cell_kinds(&self) -> Kinds {
+        Kinds::new()
+    }
+
     pub(super) fn to_part(&self, _: &Fields<'_>, _part: &str, value: &RawValue) -> Result<Option<Vec<u8>>, String> {
         to_bytes(value)
     }
@@ -66,7 +72,7 @@ pub(super) struct Decoding;
 
 impl Decoding {
     /// `wanted` says whether the key and the value are to be decoded.
-    pub(super) fn new(settings: &Settings, wanted: [bool; 2]) -> Result<Decoding, Failure> {
+    pub(super) fn new(settings: &Settings, wanted: [bool; 2], _: Purpose) -> Result<Decoding, Failure> {
         if wanted.contains(&true) && pairs::value(&settings.registry, URL_KEY).is_some() {
             let missing = Failure::missing_feature(format!("decoding records with {URL_KEY}"), FEATURE);
             return Err(Failure::new(format!("{missing}, or print them undecoded with --raw")));

@@ -1,13 +1,14 @@
 //! Decodes keys and values in the Schema Registry's wire format to JSON, for `vltava consume`.
 
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
-use formats::{Codec, Decoder, Error, Payload};
+use formats::{Codec, Decoder, Error, Lookup, Payload};
 use serde_json::{Value, json};
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
 use crate::schemas::connection::{self, LOCAL_URL};
+use crate::stdio::consume::Purpose;
 
 /// The names of the two parts of a record, in the order of every pair in this module.
 pub(super) const PARTS: [&str; 2] = ["key", "value"];
@@ -54,26 +55,29 @@ pub(crate) struct Decoding {
     decoder: Option<Decoder>,
     /// Whether the user has named the registry. One that was only guessed may be absent or belong to other data.
     is_named: bool,
-    /// Whether the key and the value are printed.
+    purpose: Purpose,
+    /// Whether the key and the value are decoded.
     wanted: [bool; 2],
     /// Whether keys are encoded again, to warn once if a copy would have other bytes.
     checks_keys: bool,
-    /// Whether to warn of the next record that a terminal would get decoded, and a pipe does not.
+    /// Whether to warn of the next record that seems to have a schema and stays undecoded.
     warns_of_binary: bool,
     parts: [Decoded; 2],
 }
 
 impl Decoding {
-    pub(crate) fn new(settings: &Settings, wanted: [bool; 2]) -> Result<Decoding, Failure> {
+    pub(crate) fn new(settings: &Settings, wanted: [bool; 2], purpose: Purpose) -> Result<Decoding, Failure> {
         let named = if wanted.contains(&true) { connection::named(settings)? } else { None };
         let is_named = named.is_some();
-        let client = named.or_else(|| terminal::is_displayed().then(|| connection::unnamed(settings))?);
+        let may_be_copied = purpose == Purpose::Records && !terminal::is_displayed();
+        let client = named.or_else(|| (!may_be_copied).then(|| connection::unnamed(settings))?);
         Ok(Decoding {
-            warns_of_binary: client.is_none() && connection::is_local(settings),
+            warns_of_binary: purpose != Purpose::Records || (client.is_none() && connection::is_local(settings)),
             decoder: client.map(Decoder::new),
             is_named,
+            purpose,
             wanted,
-            checks_keys: !terminal::is_displayed(),
+            checks_keys: may_be_copied,
             parts: Default::default(),
         })
     }
@@ -84,12 +88,9 @@ impl Decoding {
             let part = &mut self.parts[index];
             part.outcome = None;
             let (Some(bytes), true) = (bytes, self.wanted[index]) else { continue };
-            if self.warns_of_binary && seems_framed(bytes, None) {
+            if self.warns_of_binary && self.decoder.is_none() && seems_framed(bytes, None) {
                 self.warns_of_binary = false;
-                terminal::warn(&format!(
-                    "the records seem to have a schema, and a pipe gets their bytes; add `--registry {LOCAL_URL}` to \
-                     print JSON, or --raw to keep the bytes"
-                ));
+                warn_of_binary(self.purpose);
             }
             let Some(decoder) = &self.decoder else { continue };
             let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
@@ -98,7 +99,10 @@ impl Decoding {
                 continue;
             }
             part.json.clear();
-            let opened = decoder.open(bytes, header).await;
+            let opened = match decoder.open_cached(bytes, header) {
+                Ok(Lookup::Ready(payload)) => Ok(payload),
+                _ => terminal::waiting::explained(connection::WAITING, decoder.open(bytes, header)).await,
+            };
             let place = || {
                 let (topic, partition) = (&record.partition.topic, record.partition.partition);
                 format!("the {} at offset {} of {topic}-{partition}", PARTS[index], record.offset)
@@ -111,19 +115,42 @@ impl Decoding {
                     }
                     (part.outcome, part.codec) = (Some(Ok(payload.id)), Some(payload.codec));
                 }
-                Err(Error::UnknownSchema(_)) if !self.is_named => {}
+                Err(Error::UnknownSchema(_)) if !self.is_named => {
+                    if std::mem::take(&mut self.warns_of_binary) {
+                        warn_of_binary(self.purpose);
+                    }
+                }
                 Err(error) if is_failure_of_registry(&error) && self.is_named => {
                     return Err(Failure::new(format!("{error}; --raw prints records undecoded")).about(place()));
                 }
-                Err(error) if is_failure_of_registry(&error) => self.decoder = None,
+                Err(error) if is_failure_of_registry(&error) => {
+                    self.decoder = None;
+                    if std::mem::take(&mut self.warns_of_binary) {
+                        warn_of_binary(self.purpose);
+                    }
+                }
                 Err(error) => {
-                    terminal::warn(&terminal::visible(&format!("{} is printed undecoded: {error}", place())));
+                    let used = if self.purpose == Purpose::Filter { "filtered" } else { "printed" };
+                    terminal::warn(&terminal::visible(&format!("{} is {used} undecoded: {error}", place())));
                     part.outcome = Some(Err(error));
                 }
             }
         }
         Ok(&self.parts)
     }
+}
+
+fn warn_of_binary(purpose: Purpose) {
+    terminal::warn(&match purpose {
+        Purpose::Records => format!(
+            "the records seem to have a schema, and a pipe gets their bytes; add `--registry {LOCAL_URL}` to print JSON, \
+             or --raw to keep the bytes"
+        ),
+        Purpose::Fields => "the records seem to have a schema, and are printed undecoded; add --registry".to_owned(),
+        Purpose::Filter => {
+            "the records seem to have a schema, and the filter sees their bytes; add --registry".to_owned()
+        }
+    });
 }
 
 /// Whether the same value would be encoded differently, as is JSON with white space.

@@ -1,13 +1,14 @@
 //! Encodes JSON keys and values in the Schema Registry's wire format, for `vltava produce`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, Once, PoisonError};
 
 use clap::Args;
 use config::text::excerpt;
-use formats::client::ResolvedSchema;
-use formats::data::Losses;
-use formats::schema::SchemaType;
+use formats::client::{Client, ResolvedSchema};
+use formats::data::{Logical, Losses, Type};
+use formats::schema::{Schema, SchemaType};
+use formats::values;
 use formats::wire::SchemaId;
 use formats::{Codec, Encoder, EncoderOptions, Selection, SubjectStrategy, Writer};
 use serde_json::value::RawValue;
@@ -15,7 +16,9 @@ use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 
 use super::decoding::{ID_HEADERS, PARTS};
+use crate::schemas::imports::Imports;
 use crate::schemas::{connection, file};
+use crate::stdio::csv_rows::{CellKind, CellType, Kinds};
 use crate::stdio::json::{Fields, text_of, to_bytes};
 use crate::stdio::line_format::Outgoing;
 
@@ -27,6 +30,7 @@ pub(crate) struct SchemaFlags {
     #[arg(long)]
     subject: Option<String>,
     /// Values are JSON; register the schema in this file under TOPIC-value or --subject, and encode them with it.
+    /// The imports of a Protobuf file are found beside it, and registered under their paths.
     #[arg(long, value_name = "FILE")]
     schema: Option<PathBuf>,
     /// The Protobuf message of the values [default: the first of the schema].
@@ -53,33 +57,53 @@ pub(crate) struct Encoding([Option<Writer>; 2], Mutex<Losses>);
 impl SchemaFlags {
     /// Registers or fetches the schemas.
     pub(crate) async fn encoding(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
+        terminal::waiting::explained(connection::WAITING, self.fetch(settings, topic)).await
+    }
+
+    async fn fetch(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
         let parts =
             [(&self.key_subject, &self.key_schema, &self.key_message), (&self.subject, &self.schema, &self.message)];
         let mut writers = [None, None];
         for (index, (subject, file, message)) in parts.into_iter().enumerate() {
-            let schema = match (file, subject, message) {
-                (Some(file), ..) => Some(self.read(file, message.as_deref()).map_err(|it| it.about(file.display()))?),
-                (None, Some(_), _) => None,
+            match (file, subject, message) {
                 (None, None, Some(_)) => return Err(Failure::usage("a message name needs a subject or a schema file")),
                 (None, None, None) => continue,
+                _ => {}
+            }
+            let client = connection::required(settings)?;
+            let schema = match file {
+                Some(file) => {
+                    let loaded = self.load(&client, file, subject.as_deref(), message.as_deref()).await;
+                    Some(loaded.map_err(|failure| failure.about(file.display()))?)
+                }
+                None => None,
             };
             let mut options = EncoderOptions::default();
             options.is_key = index == 0;
             options.subject = subject.clone().map_or(SubjectStrategy::Topic, SubjectStrategy::Fixed);
             options.selection = if schema.is_some() { Selection::AutoRegister } else { Selection::Latest };
             options.message.clone_from(message);
-            let encoder = Encoder::new(connection::required(settings)?, options);
+            let encoder = Encoder::new(client, options);
             writers[index] = Some(encoder.fetch(topic, schema.as_ref()).await?);
         }
         Ok(Encoding(writers, Mutex::default()))
     }
 
-    /// Checks the schema and the message before anything is registered.
-    fn read(&self, path: &std::path::Path, message: Option<&str>) -> Result<ResolvedSchema, Failure> {
-        let definition = file::read(path, self.schema_type)?;
-        let schema = ResolvedSchema::parse(definition.schema_type, &definition.schema)?;
-        Codec::new(schema.schema(), message)?;
-        Ok(schema)
+    /// Reads a schema and registers its imports. It checks them and the message before anything is registered.
+    async fn load(
+        &self,
+        client: &Client,
+        path: &Path,
+        subject: Option<&str>,
+        message: Option<&str>,
+    ) -> Result<ResolvedSchema, Failure> {
+        let mut definition = file::read(path, self.schema_type)?;
+        let imports = Imports::of(path, &definition)?;
+        let schema = Schema::parse_stored(definition.schema_type, &definition.schema, &imports.texts())?;
+        Codec::new(&schema, message)?;
+
+        definition.references = imports.register(client, subject).await?;
+        Ok(client.resolve(definition, subject).await?)
     }
 }
 
@@ -87,6 +111,23 @@ impl Encoding {
     /// Whether the part, `key` or `value`, has a schema.
     pub(crate) fn encodes(&self, part: &str) -> bool {
         self.writer(part).is_some()
+    }
+
+    /// How the cells of a CSV file become the fields of the values' schema.
+    pub(crate) fn cell_kinds(&self) -> Kinds {
+        let schema = self.writer("value").and_then(|it| values::schema_of(it.codec(), values::Options::default()));
+        let mut kinds = Kinds::new();
+        for field in schema.iter().flat_map(|schema| schema.fields()) {
+            let cell_type = match (field.schema.logical(), &field.schema.kind) {
+                // A number such as 20260304 would be taken as days since 1970.
+                (Some(Logical::Date | Logical::Time), _) | (None, Type::String | Type::Bytes) => CellType::Text,
+                (_, Type::Boolean) => CellType::Boolean,
+                (_, Type::Array(_) | Type::Map(..) | Type::Struct(_)) => CellType::Nested,
+                _ => CellType::Number,
+            };
+            kinds.insert(field.name.to_string(), CellKind { cell_type, is_optional: field.schema.optional });
+        }
+        kinds
     }
 
     fn writer(&self, part: &str) -> Option<&Writer> {

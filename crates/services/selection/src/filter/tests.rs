@@ -67,6 +67,17 @@ fn truncated_json_matches_only_what_is_complete() {
 }
 
 #[test]
+fn key_is_found_as_text_as_a_decoded_string_and_as_a_binary_number() {
+    assert!(is_key(b"7", Some(b"7"), Some(b"7")));
+    assert!(is_key(b"7", Some(&7_i64.to_be_bytes()), Some(&7_i64.to_be_bytes())));
+    assert!(is_key("é".as_bytes(), Some(b"\0\0\0\0\x01\x04\xc3\xa9"), Some("\"é\"".as_bytes())));
+    for other in [&b"77"[..], b"07", b"7.0", b"\"7\"", b""] {
+        assert!(!is_key(b"7", Some(other), Some(other)), "{other:?}");
+    }
+    assert!(!is_key(b"", None, None));
+}
+
+#[test]
 fn errors_have_a_position() {
     let cases = [
         ("vlaue == 1", "At character 1 (vlaue): expected key, value,"),

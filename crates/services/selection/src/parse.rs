@@ -12,9 +12,9 @@
 
 use regex::bytes::RegexBuilder;
 
-use super::json::Step;
-use super::{Condition, Field, Literal, Number, Operator, Test};
-use crate::records::time;
+use crate::filter::{Condition, Field, Literal, Number, Operator, Test};
+use crate::json::Step;
+use crate::time;
 
 const MAX_EXPRESSION_BYTES: usize = 2000;
 /// The limit on nested parentheses and `not`, and on the steps of a path.
@@ -46,10 +46,22 @@ pub(super) fn expression(text: &str, reads: &mut [bool; 2]) -> Parsed<Condition>
     if parser.rest.is_empty() { Ok(condition) } else { parser.fail("expected and, or, or the end of the filter") }
 }
 
-/// Parses a field alone.
-pub(super) fn column(text: &str) -> Option<Field> {
-    let mut parser = Parser { text, rest: text, reads: &mut [false; 2], patterns: 0 };
-    parser.field().ok().filter(|_| parser.rest.is_empty())
+/// Parses fields with commas between them. Each comes with its text, and `None` stands for `topic`.
+pub(super) fn columns(text: &str) -> Parsed<Vec<(String, Option<Field>)>> {
+    let mut parser = Parser { text, rest: text.trim_start(), reads: &mut [false; 2], patterns: 0 };
+    let mut columns = Vec::new();
+    loop {
+        while parser.symbol(",") {}
+        let start = parser.rest;
+        if start.is_empty() {
+            return Ok(columns);
+        }
+        let field = if parser.keyword("topic") { None } else { Some(parser.field()?) };
+        columns.push((start[..start.len() - parser.rest.len()].trim_end().to_owned(), field));
+        if !parser.rest.is_empty() && !parser.rest.starts_with(',') {
+            return parser.fail("expected a comma");
+        }
+    }
 }
 
 struct Parser<'a> {

@@ -13,19 +13,19 @@ pub(super) enum Step {
     Every,
 }
 
-/// Gets the content of a string, the text of any other value, or `None` for null.
-type Predicate<'a> = &'a dyn Fn(Option<Cow<'_, [u8]>>) -> bool;
+/// Gets the JSON text of a value.
+type Predicate<'a, 'j> = &'a mut dyn FnMut(&'j [u8]) -> bool;
 
 /// Whether a value that `path` selects in `json` satisfies `predicate`.
-pub(super) fn any(json: &[u8], path: &[Step], predicate: Predicate<'_>) -> bool {
+pub(super) fn any<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j>) -> bool {
     search(json.trim_ascii_start(), path, predicate).is_some()
 }
 
 /// `json` starts with a value, and may continue after it. Returns `Some` when it finds a match.
-fn search(json: &[u8], path: &[Step], predicate: Predicate<'_>) -> Option<()> {
+fn search<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j>) -> Option<()> {
     let Some((step, path)) = path.split_first() else {
         let (value, _) = split_value(json)?;
-        return predicate((value != b"null").then(|| unquote(value))).then_some(());
+        return predicate(value).then_some(());
     };
     let is_object = match (json.first()?, step) {
         (b'{', Step::Member(_) | Step::Members(_) | Step::Every) => true,
@@ -88,6 +88,16 @@ fn container_length(json: &[u8]) -> Option<usize> {
         }
         at += 1;
     }
+}
+
+/// The content of a string, the text of any other value, or `None` for null.
+pub(super) fn content(value: &[u8]) -> Option<Cow<'_, [u8]>> {
+    (value != b"null").then(|| unquote(value))
+}
+
+/// Whether the bytes are one JSON value in UTF-8.
+pub(super) fn is_valid(json: &[u8]) -> bool {
+    str::from_utf8(json).is_ok_and(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok())
 }
 
 /// The content of a string. Any other value is returned unchanged.

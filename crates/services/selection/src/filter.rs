@@ -2,40 +2,38 @@
 //!
 //! `parse.rs` has the grammar. Matching works on the record's bytes, and allocates only for JSON escapes and binary numbers.
 
-mod json;
-mod parse;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
-use std::cell::RefCell;
 use std::cmp::Ordering;
 
 use memchr::memmem::Finder;
 use regex::bytes::Regex;
 use vltava_client::ConsumerRecord;
 
-use self::json::Step;
-use super::row;
+use crate::json::{self, Step};
+use crate::{content, parse};
 
 /// The conditions that a record must all meet. The default filter accepts every record.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Filter {
+pub struct Filter {
     conditions: Vec<Condition>,
     /// Whether a condition reads the key, and the value.
     reads: [bool; 2],
 }
 
 #[derive(Clone, Debug)]
-enum Condition {
+pub(crate) enum Condition {
     All(Vec<Condition>),
     Any(Vec<Condition>),
     Not(Box<Condition>),
     Test(Field, Test),
+    /// The key is this text, before or after decoding.
+    Key(String),
 }
 
 #[derive(Clone, Debug)]
-enum Field {
+pub(crate) enum Field {
     /// The key (0) or the value (1), or what a path selects in its JSON.
     Part(usize, Vec<Step>),
     Header(String),
@@ -45,7 +43,7 @@ enum Field {
 }
 
 #[derive(Clone, Debug)]
-enum Test {
+pub(crate) enum Test {
     Exists,
     Contains(Box<Finder<'static>>),
     Matches(Regex),
@@ -53,7 +51,7 @@ enum Test {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Operator {
+pub(crate) enum Operator {
     Equal,
     NotEqual,
     Less,
@@ -63,7 +61,7 @@ enum Operator {
 }
 
 #[derive(Clone, Debug)]
-enum Literal {
+pub(crate) enum Literal {
     Null,
     Text(String),
     Number(Number),
@@ -71,20 +69,26 @@ enum Literal {
 
 /// Integers are kept apart because 64-bit ids do not fit a double.
 #[derive(Clone, Copy, Debug)]
-enum Number {
+pub(crate) enum Number {
     Integer(i128),
     Float(f64),
 }
 
 impl Filter {
     /// Adds the condition that the key (0) or the value (1) contains a text.
-    pub(super) fn require_text(&mut self, part: usize, text: &str) {
+    pub fn require_text(&mut self, part: usize, text: &str) {
         self.reads[part] = true;
         self.conditions.push(Condition::Test(Field::Part(part, Vec::new()), Test::contains(text)));
     }
 
+    /// Adds the condition that the key is this text or number.
+    pub fn require_key(&mut self, key: &str) {
+        self.reads[0] = true;
+        self.conditions.push(Condition::Key(key.to_owned()));
+    }
+
     /// Adds the condition that a header exists (`name`), or that its value contains a text (`name=text`).
-    pub(super) fn require_header(&mut self, header: &str) {
+    pub fn require_header(&mut self, header: &str) {
         let (name, test) = match header.split_once('=') {
             Some((name, text)) => (name, Test::contains(text)),
             None => (header, Test::Exists),
@@ -93,70 +97,30 @@ impl Filter {
     }
 
     /// Adds the condition that a header has this value.
-    pub(super) fn require_exact_header(&mut self, name: &str, value: &str) {
+    pub fn require_exact_header(&mut self, name: &str, value: &str) {
         let test = Test::Compare(Operator::Equal, Literal::Text(value.to_owned()));
         self.conditions.push(Condition::Test(Field::Header(name.to_owned()), test));
     }
 
     /// Adds an expression. The error message has the position of the mistake.
-    pub(super) fn require_expression(&mut self, text: &str) -> Result<(), String> {
+    pub fn require_expression(&mut self, text: &str) -> Result<(), String> {
         self.conditions.push(parse::expression(text, &mut self.reads)?);
         Ok(())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether it accepts every record.
+    pub fn is_empty(&self) -> bool {
         self.conditions.is_empty()
     }
 
     /// Whether the key and the value must be decoded for [`Self::accepts`].
-    pub(super) fn reads(&self) -> [bool; 2] {
+    pub fn reads(&self) -> [bool; 2] {
         self.reads
     }
 
     /// `parts` are the key and the value after decoding.
-    pub(super) fn accepts(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
+    pub fn accepts(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
         self.conditions.iter().all(|condition| condition.holds(record, parts))
-    }
-}
-
-/// A field of the filter's grammar, as a column of the list.
-pub(super) struct Column(Field);
-
-impl Column {
-    pub(super) fn parse(text: &str) -> Option<Column> {
-        let with_repeats = |step| if let Step::Member(name) = step { Step::Members(name) } else { step };
-        match parse::column(text)? {
-            Field::Part(part, path) => Some(Column(Field::Part(part, path.into_iter().map(with_repeats).collect()))),
-            header @ Field::Header(_) => Some(Column(header)),
-            _ => None,
-        }
-    }
-
-    /// The selected values with commas between them, until they exceed `max_bytes`. `None` if there are none.
-    pub(super) fn select(
-        &self,
-        record: &ConsumerRecord,
-        parts: [Option<&[u8]>; 2],
-        max_bytes: usize,
-    ) -> Option<Vec<u8>> {
-        let all = RefCell::new(Vec::new());
-        let add = |found: Option<&[u8]>| {
-            all.borrow_mut().extend(b", ".iter().chain(found.unwrap_or(b"null")));
-            all.borrow().len() > max_bytes + 2
-        };
-        match &self.0 {
-            Field::Part(part, path) if path.is_empty() => add(parts[*part]),
-            Field::Part(part, path) => json::any(
-                parts[*part].filter(|it| serde_json::from_slice::<serde::de::IgnoredAny>(it).is_ok())?,
-                path,
-                &|found: Option<Cow<'_, [u8]>>| add(found.as_deref()),
-            ),
-            Field::Header(name) => {
-                record.headers.iter().any(|it| it.key == name.as_bytes() && add(it.value.as_deref()))
-            }
-            _ => false,
-        };
-        all.into_inner().get(2..).map(<[u8]>::to_vec)
     }
 }
 
@@ -166,12 +130,11 @@ impl Condition {
             Condition::All(all) => all.iter().all(|it| it.holds(record, parts)),
             Condition::Any(any) => any.iter().any(|it| it.holds(record, parts)),
             Condition::Not(inner) => !inner.holds(record, parts),
+            Condition::Key(wanted) => is_key(wanted.as_bytes(), record.key.as_deref(), parts[0]),
             Condition::Test(Field::Part(part, path), test) => match (parts[*part], path.is_empty()) {
                 (None, is_whole) => is_whole && !matches!(test, Test::Exists) && test.passes(None),
                 (bytes, true) => test.passes(bytes),
-                (Some(bytes), false) => {
-                    json::any(bytes, path, &|found: Option<Cow<'_, [u8]>>| test.passes(found.as_deref()))
-                }
+                (Some(bytes), false) => json::any(bytes, path, &mut |it| test.passes(json::content(it).as_deref())),
             },
             Condition::Test(Field::Header(name), test) => {
                 record.headers.iter().any(|it| it.key == name.as_bytes() && test.passes(it.value.as_deref()))
@@ -183,8 +146,20 @@ impl Condition {
     }
 }
 
+/// A decoded string counts without its quotes, and a binary integer as its digits.
+fn is_key(wanted: &[u8], raw: Option<&[u8]>, decoded: Option<&[u8]>) -> bool {
+    let (Some(raw), Some(decoded)) = (raw, decoded) else { return false };
+    if raw == wanted || decoded == wanted {
+        return true;
+    }
+    if raw != decoded {
+        return json::content(decoded).is_some_and(|content| *content == *wanted);
+    }
+    content::binary_integer(raw).is_some_and(|integer| integer.to_string().as_bytes() == wanted)
+}
+
 impl Test {
-    fn contains(text: &str) -> Test {
+    pub(crate) fn contains(text: &str) -> Test {
         Test::Contains(Box::new(Finder::new(text).into_owned()))
     }
 
@@ -195,7 +170,7 @@ impl Test {
         if self.passes_as_is(text) == decisive {
             return decisive;
         }
-        let other = text.and_then(|text| match row::integer(text).filter(|_| row::printable(text).is_err()) {
+        let other = text.and_then(|text| match content::binary_integer(text) {
             Some(integer) => Some(integer.to_string().into_bytes()),
             None => json::without_escapes(text),
         });
@@ -239,7 +214,7 @@ impl Operator {
 }
 
 impl Number {
-    fn parse(text: &[u8]) -> Option<Number> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Number> {
         // Rust would also accept `inf` and `nan`.
         text.last().filter(|last| last.is_ascii_digit())?;
         let text = str::from_utf8(text).ok()?;

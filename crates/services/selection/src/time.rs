@@ -4,12 +4,12 @@ use jiff::Timestamp;
 
 /// Milliseconds since 1970 for such a number, for `YYYY-MM-DD[THH:MM[:SS[.sss]]]` with an optional offset (the default
 /// is UTC), or for an age such as `15m` or `2 days ago`.
-pub(super) fn parse(text: &str) -> Option<i64> {
+pub fn parse(text: &str) -> Option<i64> {
     config::units::time_ms(text, runtime::Clock::system().now_ms()).filter(|milliseconds| *milliseconds >= 0)
 }
 
 /// `2026-01-31T12:00:00.000Z`. A record without a timestamp gives an empty text, and one beyond the calendar its number.
-pub(super) fn format(timestamp_ms: i64) -> String {
+pub fn format(timestamp_ms: i64) -> String {
     match Timestamp::from_millisecond(timestamp_ms) {
         _ if timestamp_ms < 0 => String::new(),
         Ok(time) => format!("{time:.3}"),

@@ -1,0 +1,87 @@
+//! Records from the shell: filters, chosen fields, and JSON and CSV files as input.
+
+use crate::terminal::user::{Outcome, User};
+
+const ORDERS: &str = r#"[
+  {"key": "ann", "value": {"total": 120.50, "note": "=1+1"}, "headers": {"source": "web"}},
+  {"key": "bob", "value": {"total": 7}},
+  {"key": "ann", "value": "not JSON"},
+  {"key": "bob", "value": {"total": 300}},
+  {"key": "ann", "value": null}
+]"#;
+
+async fn user_with_orders() -> User {
+    let user = User::with_orders(&[]).await;
+    user.write("orders.json", ORDERS);
+    user.run("produce orders orders.json --json-values --json-lines -p 0 --timestamp 2026-01-31T12:00").succeeded();
+    user
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_matching_records_are_printed_and_counted() {
+    let user = user_with_orders().await;
+    let offsets = |flags: &str| user.run(&format!("consume --topic orders --format %o, {flags}")).succeeded().out;
+    assert_eq!(offsets("--from-beginning --follow -n 2"), "0,1,");
+    assert_eq!(offsets("--filter value.total>100"), "0,3,");
+    assert_eq!(offsets("--filter value.total>100 --filter key=='bob'"), "3,");
+    assert_eq!(offsets("--key ann"), "0,2,4,");
+    assert_eq!(offsets("--key bob --count 1"), "1,");
+    assert_eq!(offsets("--key bob --last 1"), "3,");
+    assert_eq!(offsets("--key ann --last 2"), "2,4,");
+
+    assert_eq!(user.run("consume orders --key an").succeeded().err, "no match in 5 records\n");
+    let mistake = user.run("consume orders --filter total>1");
+    assert!(mistake.code == 2 && mistake.err.contains("At character 1"), "{mistake:?}");
+    // The group would commit the records that the filter has left out.
+    assert_eq!(user.run("consume orders --key ann --group billing").code, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fields_are_printed_as_json_as_csv_and_in_the_long_form() {
+    let user = user_with_orders().await;
+    assert_eq!(
+        user.run("consume orders --fields value,header.source -n 1").succeeded().out,
+        "{\"value\":{\"total\":120.50,\"note\":\"=1+1\"},\"header.source\":\"web\"}\n"
+    );
+
+    let csv = user.run("consume orders --csv --fields offset,value.total,value.note -n 3").succeeded();
+    assert_eq!(csv.out, "\"offset\",\"value.total\",\"value.note\"\n0,\"120.50\",\"'=1+1\"\n1,\"7\",\n2,,\n");
+    assert!(csv.err.contains("apostrophe"), "{csv:?}");
+
+    let long = user.run("consume orders --long --key ann").succeeded().out;
+    let lines: Vec<_> = long.lines().map(|line| line.strip_prefix("2026-01-31T12:00:00.000Z  orders-0@")).collect();
+    let first = r#"0  ann  {"total":120.50,"note":"=1+1"}  [source=web]"#;
+    assert_eq!(lines, [first, "2  ann  not JSON", "4  ann  (tombstone)"].map(Some));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn csv_and_indented_json_become_records_and_are_warned_of_as_lines() {
+    let user = User::with_orders(&[]).await;
+    let utf_16: Vec<u8> = "\u{feff}id\tcity\r\n007\tPlzeň\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    user.write("unicode.csv", utf_16);
+    user.write("excel.csv", b"id;city\r\n8;\"K\xf6ln; Deutz\"\r\n;\r\n");
+    user.write("order.json", "{\n  \"id\": 9\n}\n");
+    user.write("keyed", "a:1\rb:2\r");
+    user.run("produce orders -p 0 --csv unicode.csv excel.csv").succeeded();
+    user.run("produce orders -p 0 --json-values order.json").succeeded();
+    user.run("produce orders -p 0 --key-separator : keyed").succeeded();
+    let expected = [r#"{"id":"007","city":"Plzeň"}"#, r#"{"id":"8","city":"Köln; Deutz"}"#, r#"{"id":9}"#, "1", "2"];
+    assert_eq!(user.run("consume orders").succeeded().out.lines().collect::<Vec<_>>(), expected);
+
+    assert!(user.run("produce orders order.json").succeeded().err.contains("--json-values"));
+    assert!(user.run("produce orders excel.csv").succeeded().err.contains("--csv"));
+    for flag in ["--csv", "--json-values"] {
+        user.run(&format!("produce orders /dev/zero {flag}")).failed_with("line 1: ");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_commits_nothing_for_a_reader_that_has_left() {
+    let user = user_with_orders().await;
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut command = user.command("consume orders --group billing");
+    command.stdout(writer);
+    assert!(Outcome::of(command).succeeded().err.contains("use --count"));
+    assert_eq!(user.run("consume orders --group billing").succeeded().out.lines().count(), 5);
+}

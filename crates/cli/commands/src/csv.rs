@@ -1,0 +1,58 @@
+//! Splits CSV text into fields, for files of offsets and for `vltava produce --csv`.
+
+/// The error for a text that ends inside a quoted field.
+pub(crate) const UNCLOSED_QUOTE: &str = "a quote is not closed";
+
+/// A position in a text.
+pub(crate) struct Splitter<'a> {
+    pub(crate) rest: &'a str,
+    pub(crate) delimiter: char,
+    /// Whether the white space around an unquoted field is dropped. That around a quoted one always is.
+    pub(crate) trims: bool,
+}
+
+impl Splitter<'_> {
+    /// The next field. A quoted one may span lines.
+    pub(crate) fn field(&mut self) -> Result<String, &'static str> {
+        let delimiter = self.delimiter;
+        let ends = |character: char| character == delimiter || matches!(character, '\n' | '\r');
+        let is_blank = |character: char| character.is_whitespace() && !ends(character);
+        let Some(mut rest) = self.rest.trim_start_matches(is_blank).strip_prefix('"') else {
+            let (field, rest) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
+            self.rest = rest;
+            return Ok(if self.trims { field.trim() } else { field }.to_owned());
+        };
+        let mut field = String::new();
+        loop {
+            let (part, after) = rest.split_once('"').ok_or(UNCLOSED_QUOTE)?;
+            field.push_str(part);
+            let Some(more) = after.strip_prefix('"') else {
+                self.rest = after.trim_start_matches(is_blank);
+                return Ok(field);
+            };
+            field.push('"');
+            rest = more;
+        }
+    }
+
+    /// Moves past what follows a field. Returns whether the row has another field.
+    pub(crate) fn has_more(&mut self) -> Result<bool, &'static str> {
+        if let Some(rest) = self.rest.strip_prefix(self.delimiter) {
+            self.rest = rest;
+            return Ok(true);
+        }
+        let next = self.rest.strip_prefix("\r\n").or_else(|| self.rest.strip_prefix(['\n', '\r']));
+        self.rest = next.or(self.rest.is_empty().then_some("")).ok_or("there is text after a closing quote")?;
+        Ok(false)
+    }
+}
+
+/// The delimiter that a first line such as `sep=;` names. Excel reads and some programs write it.
+pub(crate) fn named_delimiter(line: &str) -> Option<char> {
+    line.strip_prefix("sep=").filter(|rest| rest.len() == 1)?.chars().next()
+}
+
+/// How often a line has this delimiter outside of quotes.
+pub(crate) fn count_delimiters(line: &str, delimiter: char) -> usize {
+    line.split('"').step_by(2).flat_map(|unquoted| unquoted.matches(delimiter)).count()
+}

@@ -1,0 +1,243 @@
+//! Splits an input into JSON values, for `vltava produce --json-values`.
+//!
+//! Values follow each other with any white space, and the items of an outermost array count as values. One value is in
+//! memory at a time. It loses only the white space between its tokens, so numbers keep their digits and members their order.
+
+use std::io::{self, BufRead};
+
+use config::text::excerpt;
+use serde_json::value::RawValue;
+
+use super::lines::{Warn, invalid, text_of};
+
+/// What may come next.
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    Outside,
+    /// In an array, at its start or after a comma.
+    BeforeItem,
+    AfterItem,
+}
+
+pub(super) struct JsonValues<'a> {
+    input: Box<dyn BufRead + 'a>,
+    /// The most bytes of a value.
+    limit: usize,
+    warn: Warn<'a>,
+    place: Place,
+    line: u64,
+    /// A terminal reports its end only once.
+    has_ended: bool,
+    is_latin_1: bool,
+}
+
+impl<'a> JsonValues<'a> {
+    pub(super) fn new(input: Box<dyn BufRead + 'a>, limit: usize, warn: Warn<'a>) -> JsonValues<'a> {
+        JsonValues { input, limit, warn, place: Place::Outside, line: 1, has_ended: false, is_latin_1: false }
+    }
+
+    /// The next value, with the number of its first line.
+    pub(super) fn next_value(&mut self) -> io::Result<Option<(u64, String)>> {
+        loop {
+            let Some(&byte) = self.buffer()?.first() else {
+                return if self.place == Place::Outside { Ok(None) } else { Err(self.unclosed_array()) };
+            };
+            self.place = match (self.place, byte) {
+                // RFC 7464 puts RS before each value, and DOS ends a file with SUB.
+                (place, b' ' | b'\t' | b'\r' | b'\n') | (place @ Place::Outside, 0x1e | 0x1a) => place,
+                (Place::Outside, b'[') | (Place::AfterItem, b',') => Place::BeforeItem,
+                (Place::BeforeItem | Place::AfterItem, b']') => Place::Outside,
+                (Place::AfterItem, _) => {
+                    return Err(invalid(self.line, "expected a comma or ] after the array's item"));
+                }
+                (_, b',' | b']' | b'}') => {
+                    let reason = format!("expected a JSON value, found `{}`", char::from(byte));
+                    return Err(invalid(self.line, reason));
+                }
+                _ => return self.value().map(Some),
+            };
+            self.line += u64::from(byte == b'\n');
+            self.input.consume(1);
+        }
+    }
+
+    fn value(&mut self) -> io::Result<(u64, String)> {
+        let first_line = self.line;
+        let mut scanner = Scanner::default();
+        let mut bytes = Vec::new();
+        let mut is_complete = false;
+        while !is_complete && !self.buffer()?.is_empty() {
+            let buffer = self.input.fill_buf()?;
+            let end = scanner.end_in(buffer);
+            let length = end.unwrap_or(buffer.len());
+            bytes.extend_from_slice(&buffer[..length]);
+            self.input.consume(length);
+            is_complete = end.is_some();
+            if bytes.len() > self.limit {
+                let reason =
+                    format!("the value is longer than {} bytes, a limit that follows `max.request.size`", self.limit);
+                return Err(invalid(first_line, reason));
+            }
+        }
+        self.line += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
+
+        let text = text_of(bytes, first_line, &mut self.is_latin_1, self.warn)?;
+        if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
+            let message = error.to_string();
+            let reason = message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason);
+            let index = error.line().saturating_sub(1);
+            let shown = excerpt(text.lines().nth(index).unwrap_or_default().trim());
+            return Err(invalid(first_line + index as u64, format!("invalid JSON: {reason}, in '{shown}'")));
+        }
+        if self.place == Place::BeforeItem {
+            // A number at the end of a truncated file may lack digits.
+            if !is_complete {
+                return Err(self.unclosed_array());
+            }
+            self.place = Place::AfterItem;
+        }
+        Ok((first_line, compact(&text)))
+    }
+
+    fn buffer(&mut self) -> io::Result<&[u8]> {
+        self.has_ended = self.has_ended || self.input.fill_buf()?.is_empty();
+        if self.has_ended { Ok(&[]) } else { self.input.fill_buf() }
+    }
+
+    fn unclosed_array(&self) -> io::Error {
+        invalid(self.line, "the input ends inside an array")
+    }
+}
+
+/// Finds the end of a value. It does not validate the value.
+#[derive(Default)]
+struct Scanner {
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+    /// In an outermost number or word, which ends before the next delimiter.
+    is_in_word: bool,
+}
+
+impl Scanner {
+    /// The number of these next bytes that belong to the value, if it ends in them.
+    fn end_in(&mut self, bytes: &[u8]) -> Option<usize> {
+        for (at, &byte) in bytes.iter().enumerate() {
+            match byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                // A missing quote would otherwise take in the following lines.
+                b'\n' if self.is_in_string => return Some(at + 1),
+                b'\\' if self.is_in_string => self.is_escaped = true,
+                b'"' if self.is_in_string => self.is_in_string = false,
+                _ if self.is_in_string => {}
+                ..=b' ' | b',' | b'"' | b'[' | b']' | b'{' | b'}' if self.is_in_word => return Some(at),
+                b'"' => self.is_in_string = true,
+                b'{' | b'[' => self.depth += 1,
+                b'}' | b']' => self.depth = self.depth.saturating_sub(1),
+                _ => self.is_in_word = self.depth == 0,
+            }
+            if self.depth == 0 && !self.is_in_string && !self.is_in_word {
+                return Some(at + 1);
+            }
+        }
+        None
+    }
+}
+
+/// Valid JSON without the white space between its tokens.
+pub(super) fn compact(json: &str) -> String {
+    let mut compact = String::with_capacity(json.len());
+    let mut kept_from = 0;
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    for (at, &byte) in json.as_bytes().iter().enumerate() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            ..=b' ' if !is_in_string => {
+                compact.push_str(&json[kept_from..at]);
+                kept_from = at + 1;
+            }
+            _ => {}
+        }
+    }
+    compact + &json[kept_from..]
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::Random;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The values, and the error that ended them. The input arrives in pieces of `capacity` bytes.
+    fn read(text: &[u8], capacity: usize) -> (Vec<String>, Option<String>) {
+        let input = Box::new(io::BufReader::with_capacity(capacity, text));
+        let mut values = JsonValues::new(input, 10_000, &|_, _| {});
+        let mut all = Vec::new();
+        loop {
+            match values.next_value() {
+                Ok(Some((_, value))) => all.push(value),
+                ended => return (all, ended.err().map(|error| error.to_string())),
+            }
+        }
+    }
+
+    fn generated(random: &Random, depth: u64) -> Value {
+        const TEXTS: [&str; 7] = ["", "a b", "\"}", "\\", "[,\n", "é😀", " \\\" "];
+        let text = || TEXTS[random.next_u64() as usize % TEXTS.len()];
+        let items = || (0..random.next_u64() % 3).map(|_| generated(random, depth - 1));
+        match random.next_u64() % if depth == 0 { 4 } else { 6 } {
+            0 => json!(text()),
+            1 => json!(random.next_u64()),
+            2 => json!(null),
+            3 => json!(-0.5),
+            4 => items().collect(),
+            _ => Value::Object(items().map(|item| (text().to_owned(), item)).collect()),
+        }
+    }
+
+    #[test]
+    fn generated_values_are_read_from_any_layout_and_a_truncated_array_invents_none() {
+        for seed in 0..200 {
+            let random = Random::seeded(seed);
+            let mut values: Vec<Value> = (0..random.next_u64() % 5).map(|_| generated(&random, 3)).collect();
+            let capacity = 1 + random.next_u64() as usize % 9;
+            let expected = |values: &[Value]| values.iter().map(Value::to_string).collect::<Vec<_>>();
+
+            let array = format!("{:#}", json!(values)).replace('\n', ["\n", "\r\n", "\r"][seed as usize % 3]);
+            assert_eq!(read(array.as_bytes(), capacity), (expected(&values), None), "seed {seed}");
+            let (start, error) =
+                read(&array.as_bytes()[..1 + random.next_u64() as usize % (array.len() - 1)], capacity);
+            assert!(expected(&values).starts_with(&start) && error.is_some(), "seed {seed}");
+
+            values.retain(|value| !value.is_array());
+            let stream: String =
+                values.iter().map(|value| format!("{value:#}{}", ["\n", " \t"][seed as usize % 2])).collect();
+            assert_eq!(read(stream.as_bytes(), capacity), (expected(&values), None), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn numbers_keep_their_digits_and_members_their_order() {
+        let (values, _) = read(br#"{"z": 1.10, "a": 123456789012345678901234567890}{"b":1e2} [7,]"#, 64);
+        assert_eq!(values, [r#"{"z":1.10,"a":123456789012345678901234567890}"#, r#"{"b":1e2}"#, "7"]);
+    }
+
+    #[test]
+    fn a_mistake_is_reported_with_its_line() {
+        for (text, expected) in [
+            ("{}\n{\n\"a\": [1 2]}", "line 3: invalid JSON: expected `,` or `]`"),
+            ("[{}\n{}]", "line 2: expected a comma"),
+            ("1,5", "line 1: expected a JSON value, found `,`"),
+            ("\nid;name", "line 2: invalid JSON"),
+            ("[1,\n23", "line 2: the input ends inside an array"),
+            (&"[".repeat(20_000), "line 1: the value is longer than 10000 bytes"),
+        ] {
+            let error = read(text.as_bytes(), 7).1.unwrap_or_default();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+}

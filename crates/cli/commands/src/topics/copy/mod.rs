@@ -1,0 +1,116 @@
+//! `vltava topics copy SOURCE TARGET`: a new topic with the same configuration and records.
+//!
+//! A copy uses no transaction, because the records of an aborted one would be duplicates for most consumers. Instead it
+//! stores which records it is about to write, so the next run can tell from the target's end offsets which of them arrived.
+//!
+//! | question | file |
+//! |---|---|
+//! | How is the target created, and how does it keep the records' times? | `target.rs` |
+//! | What is stored, and where does a run continue? | `progress.rs` |
+//! | How are records read and written? | `reader.rs`, `transfer.rs` |
+
+mod progress;
+mod reader;
+mod target;
+mod transfer;
+
+use std::process::ExitCode;
+
+use clap::Args;
+use terminal::connect::{Connect, block_on_workers};
+use terminal::exit::Failure;
+use terminal::output::{Report, counted};
+use terminal::pairs::default;
+use terminal::stop::Stop;
+use vltava_client::{Acks, ProducerConfig};
+
+use self::progress::Progress;
+use self::target::Target;
+use self::transfer::Transfer;
+use super::layout::Layout;
+
+/// Brokers accept requests of 100 MiB by default. The target's `max.message.bytes` limits a record.
+const MAX_REQUEST_BYTES: usize = 64 << 20;
+const BATCH_BYTES: usize = 64 << 10;
+
+/// Copy a topic's configuration and records to a new topic.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Each record keeps its partition, key, value, headers and timestamp. The command copies the committed
+records that exist at its start. After an interruption, run it again: it continues without
+duplicates. Nothing else may write to the target until the copy is complete.
+
+Examples:
+  vltava topics copy orders orders-test
+  vltava topics copy events events-v2 -X compression.type=zstd"
+)]
+pub(super) struct CopyTopic {
+    /// The topic to read.
+    source: String,
+    /// The topic to create. An existing one must be empty, and keeps its own configuration.
+    target: String,
+}
+
+impl CopyTopic {
+    pub(super) fn run(self, connect: &Connect) -> Result<ExitCode, Failure> {
+        if self.source == self.target {
+            return Err(Failure::usage("the source and the target are the same topic"));
+        }
+        let report = block_on_workers(async {
+            let mut stop = Stop::new()?;
+            tokio::select! {
+                biased;
+                () = stop.asked() => Err(Failure::new("interrupted; run the same command again to continue the copy")),
+                report = self.copy(connect) => report,
+            }
+        });
+        terminal::end_progress();
+        Ok(report?.print(connect.json)?)
+    }
+
+    async fn copy(&self, connect: &Connect) -> Result<Report, Failure> {
+        let settings = connect.settings(&[])?;
+        let mut pairs = settings.pairs.clone();
+        // The source may hold records that fit its limit only when they are compressed.
+        default(&mut pairs, "compression.type", "lz4");
+        let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
+        settings.warn(&warnings);
+        let admin = settings.admin(config.client.clone())?;
+
+        let source = Layout::of(&admin, &self.source).await?;
+        let target = Target::open(&admin, &self.target, &source).await?;
+        let progress = Progress::new(&admin, &self.target, source.id, target.id);
+        let resumed = progress.load(source.partitions).await?;
+        target.accept_any_time(&admin).await?;
+
+        let is_resumed = resumed.iter().any(|partition| partition.next_offset > 0);
+        let transfer =
+            Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config) };
+        let copied = transfer.run(resumed).await?;
+
+        target.restore_time_keys(&admin, &source).await?;
+        progress.delete().await;
+
+        let mut report = Report::new();
+        let earlier = if is_resumed { ", after those of an earlier run" } else { "" };
+        report.line(format!("{}: {} copied from {}{earlier}", self.target, counted(copied, "record"), self.source));
+        report.set("source", self.source.as_str());
+        report.set("target", self.target.as_str());
+        report.set("copied", copied);
+        report.set("resumed", is_resumed);
+        Ok(report)
+    }
+}
+
+/// A producer that writes each record once and in order, whatever a profile sets for other commands.
+fn in_order(given: ProducerConfig) -> ProducerConfig {
+    ProducerConfig {
+        acks: Acks::All,
+        idempotence: true,
+        compression: given.compression,
+        batch_size: BATCH_BYTES,
+        max_request_size: MAX_REQUEST_BYTES,
+        buffer_memory: 2 * MAX_REQUEST_BYTES,
+        ..ProducerConfig::new(given.client)
+    }
+}

@@ -1,0 +1,113 @@
+//! Reads the committed records of a topic from given offsets up to the end offsets at its start.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use terminal::exit::Failure;
+use terminal::output::counted;
+use terminal::waiting;
+use tokio::time::Instant;
+use types::{Offset, TopicPartition};
+use vltava_client::{ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec};
+
+const POLL: Duration = Duration::from_millis(50);
+/// The most records of a round. Each round costs a commit.
+const MAX_POLL_RECORDS: usize = 10_000;
+const STALL_TIMEOUT: Duration = Duration::from_mins(2);
+
+pub(super) struct Reader {
+    consumer: Consumer,
+    /// The position and the end of each partition that has unread offsets.
+    unread: BTreeMap<TopicPartition, (Offset, Offset)>,
+    /// The time that polls have taken since a position last moved.
+    stalled: Duration,
+}
+
+impl Reader {
+    pub(super) async fn new(client: ClientConfig, starts: BTreeMap<TopicPartition, Offset>) -> Result<Reader, Failure> {
+        let mut consumer = Consumer::new(ConsumerConfig {
+            isolation_level: IsolationLevel::ReadCommitted,
+            offset_reset: OffsetReset::Earliest,
+            auto_commit: false,
+            allow_auto_create_topics: false,
+            max_poll_records: MAX_POLL_RECORDS,
+            fetch_max_wait: POLL,
+            ..ConsumerConfig::new(client)
+        })?;
+        let log_starts = consumer.beginning_offsets(starts.keys().cloned()).await?;
+        let mut unread = BTreeMap::new();
+        for (partition, end) in consumer.end_offsets(starts.keys().cloned()).await? {
+            let start = starts[&partition].max(log_starts[&partition]);
+            if start < end {
+                unread.insert(partition, (start, end));
+            }
+        }
+
+        consumer.assign(unread.keys().cloned())?;
+        unread.iter().try_for_each(|(partition, (start, _))| consumer.seek(partition, *start))?;
+        Ok(Reader { consumer, unread, stalled: Duration::ZERO })
+    }
+
+    /// Warns if a transaction that is still open hides records of these partitions.
+    pub(super) async fn warn_of_open_transactions(&self, partitions: &[TopicPartition]) {
+        let latest = async |isolation| {
+            let specs = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest));
+            self.consumer.admin().list_offsets(specs, isolation).await.into_values().map(|it| it.ok()?.offset)
+        };
+        // In this order, a record that is written between the two requests does not look hidden.
+        let high_watermarks = latest(IsolationLevel::ReadUncommitted).await;
+        let hidden =
+            high_watermarks.zip(latest(IsolationLevel::ReadCommitted).await).filter(|(all, stable)| stable < all);
+        match hidden.count() {
+            0 => {}
+            count => terminal::warn(&format!(
+                "a transaction is open in {}; its records and later ones are not copied",
+                counted(count, "partition")
+            )),
+        }
+    }
+
+    /// The number of offsets that are still to be read.
+    pub(super) fn remaining(&self) -> i64 {
+        self.unread.values().map(|(position, end)| end - position).sum()
+    }
+
+    /// The next records, which may be none. `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
+        if self.unread.is_empty() {
+            return Ok(None);
+        }
+        let began = Instant::now();
+        let polled = self.consumer.poll(POLL).await?;
+        let is_wanted =
+            |record: &&ConsumerRecord| self.unread.get(&record.partition).is_some_and(|it| record.offset < it.1);
+        let records: Vec<ConsumerRecord> = polled.iter().filter(is_wanted).cloned().collect();
+        for (partition, offset, count) in self.consumer.take_skipped() {
+            terminal::warn(&format!(
+                "{} of {partition} from {offset} were deleted during the copy",
+                counted(count, "offset")
+            ));
+        }
+
+        let before = self.remaining();
+        for (partition, position) in self.consumer.positions() {
+            self.unread.entry(partition).and_modify(|(at, _)| *at = position.offset);
+        }
+        let finished = self.unread.extract_if(.., |_, (position, end)| position >= end);
+        let finished: Vec<TopicPartition> = finished.map(|(partition, _)| partition).collect();
+        self.consumer.pause(&finished)?;
+        self.stalled = if self.remaining() < before { Duration::ZERO } else { self.stalled + began.elapsed() };
+        self.check_stall().map(|()| Some(records))
+    }
+
+    fn check_stall(&self) -> Result<(), Failure> {
+        let Some(partition) = self.unread.keys().next() else { return Ok(()) };
+        if self.stalled > STALL_TIMEOUT {
+            return Err(Failure::new(format!("cannot read {partition}; check that it has a leader, and copy again")));
+        }
+        if self.stalled > waiting::SILENCE {
+            waiting::report_silence(&format!("no records arrive from {partition}"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! The target of a copy. It is created like the source, but takes the records' own times until the copy is complete.
+
+use std::time::Duration;
+
+use terminal::exit::Failure;
+use types::{ErrorCode, Uuid};
+use vltava_client::{Admin, ConfigChange, ConfigResource, Execution};
+
+use crate::topics::layout::Layout;
+
+/// The keys that would replace or reject an old timestamp, with the values that keep it.
+const TIME_KEYS: [(&str, &str); 2] =
+    [("message.timestamp.type", "CreateTime"), ("message.timestamp.before.max.ms", "9223372036854775807")];
+/// A change reaches the brokers a moment after the controller has acknowledged it.
+const PROPAGATION: Duration = Duration::from_millis(500);
+const MAX_LOOKUPS: u32 = 6;
+
+pub(super) struct Target {
+    pub(super) name: String,
+    pub(super) id: Uuid,
+    pub(super) max_message_bytes: usize,
+    pub(super) is_compacted: bool,
+    /// The time keys that differ from the source's during the copy.
+    relaxed: Vec<(&'static str, &'static str)>,
+    /// Whether one of them still has to be changed.
+    needs_change: bool,
+}
+
+impl Target {
+    /// Creates the topic, or checks that an existing one can take the records.
+    pub(super) async fn open(admin: &Admin, name: &str, source: &Layout) -> Result<Target, Failure> {
+        let strict_keys = |layout: &Layout| -> Vec<_> {
+            TIME_KEYS.into_iter().filter(|(key, keeping)| ![*keeping, ""].contains(&layout.value(key))).collect()
+        };
+        let relaxed = strict_keys(source);
+        let request = relaxed.iter().fold(source.new_topic(name), |topic, (key, value)| topic.config(*key, *value));
+        for outcome in admin.create_topics([request], Execution::Apply).await.into_values() {
+            if let Err(error) = outcome
+                && error.code() != Some(ErrorCode::TopicAlreadyExists)
+            {
+                return Err(Failure::from(error).about(name));
+            }
+        }
+
+        let own = await_layout(admin, name).await?;
+        if own.partitions != source.partitions {
+            return Err(Failure::new(format!(
+                "{name} exists with {} partitions, and the source has {}; choose another name, or delete {name}",
+                own.partitions, source.partitions
+            )));
+        }
+        let own_strict = strict_keys(&own);
+        if let Some((key, keeping)) = own_strict.iter().find(|it| !relaxed.contains(it)) {
+            return Err(Failure::new(format!(
+                "{name} would not keep the records' times; run `vltava configs alter --topic {name} --set {key}={keeping}`"
+            )));
+        }
+        warn_of_differences(name, &own, source);
+
+        Ok(Target {
+            name: name.to_owned(),
+            id: own.id,
+            max_message_bytes: own.value("max.message.bytes").parse().unwrap_or(0),
+            is_compacted: own.value("cleanup.policy").contains("compact"),
+            needs_change: !own_strict.is_empty(),
+            relaxed,
+        })
+    }
+
+    pub(super) async fn accept_any_time(&self, admin: &Admin) -> Result<(), Failure> {
+        if self.needs_change {
+            self.alter(admin, self.relaxed.iter().map(|(key, value)| ConfigChange::set(*key, *value)).collect())
+                .await?;
+            tokio::time::sleep(2 * PROPAGATION).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore_time_keys(&self, admin: &Admin, source: &Layout) -> Result<(), Failure> {
+        let restore = |(key, _): &(&str, &str)| match source.overrides.get(*key) {
+            Some(value) => ConfigChange::set(*key, value),
+            None => ConfigChange::delete(*key),
+        };
+        if self.relaxed.is_empty() {
+            Ok(())
+        } else {
+            self.alter(admin, self.relaxed.iter().map(restore).collect()).await
+        }
+    }
+
+    async fn alter(&self, admin: &Admin, changes: Vec<ConfigChange>) -> Result<(), Failure> {
+        let outcomes = admin.alter_configs([(ConfigResource::topic(&self.name), changes)], Execution::Apply).await;
+        outcomes.into_values().try_for_each(|outcome| outcome.map_err(|error| Failure::from(error).about(&self.name)))
+    }
+}
+
+/// The broker that is asked may not know a new topic yet.
+async fn await_layout(admin: &Admin, name: &str) -> Result<Layout, Failure> {
+    for _ in 1..MAX_LOOKUPS {
+        if let Ok(layout) = Layout::of(admin, name).await {
+            return Ok(layout);
+        }
+        tokio::time::sleep(PROPAGATION).await;
+    }
+    Layout::of(admin, name).await
+}
+
+fn warn_of_differences(name: &str, own: &Layout, source: &Layout) {
+    let is_time_key = |key: &str| TIME_KEYS.iter().any(|(time_key, _)| *time_key == key);
+    let mut keys: Vec<&str> = source.overrides.keys().chain(own.overrides.keys()).map(String::as_str).collect();
+    keys.retain(|key| !is_time_key(key) && own.value(key) != source.value(key));
+    keys.sort_unstable();
+    keys.dedup();
+    if !keys.is_empty() {
+        terminal::warn(&format!("{name} exists, and keeps its own values of {}", keys.join(", ")));
+    }
+}

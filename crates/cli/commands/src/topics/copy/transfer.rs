@@ -1,0 +1,195 @@
+//! Copies records in rounds: read, announce the round, write it, and wait until all of it is acknowledged.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use terminal::exit::Failure;
+use terminal::waiting;
+use types::{Offset, TopicPartition};
+use vltava_client::{ConsumerRecord, Delivery, Producer, ProducerConfig, ProducerRecord};
+
+use super::progress::{Progress, Resumed, Round, diverged};
+use super::reader::Reader;
+use super::target::Target;
+
+/// An upper bound on what a batch adds to the bytes of one record, apart from its headers.
+const BATCH_OVERHEAD: usize = 1_024;
+const HEADER_OVERHEAD: usize = 10;
+
+pub(super) struct Transfer<'a> {
+    pub(super) source: &'a str,
+    pub(super) target: &'a Target,
+    pub(super) progress: &'a Progress<'a>,
+    pub(super) config: ProducerConfig,
+}
+
+/// The copy of one partition.
+struct Lane {
+    /// The source offset of the last record that an earlier run has written.
+    written_through: Option<Offset>,
+    /// The hashes of that run's last records, as the target has them, by their source offsets.
+    expected: BTreeMap<Offset, u64>,
+    /// The target offset of the next record.
+    next_offset: Offset,
+    queue: VecDeque<ConsumerRecord>,
+}
+
+impl Transfer<'_> {
+    /// Returns the number of records that this run has written.
+    pub(super) async fn run(&self, resumed: Vec<Resumed>) -> Result<u64, Failure> {
+        let mut lanes = self.lanes(&resumed).await?;
+        let partitions: Vec<_> = (0..resumed.len() as i32).map(|it| TopicPartition::new(self.source, it)).collect();
+        let starts = partitions.iter().cloned().zip(resumed.iter().map(|partition| partition.read_from));
+        let mut reader = Reader::new(self.config.client.clone(), starts.collect()).await?;
+        reader.warn_of_open_transactions(&partitions).await;
+        let producer = Producer::new(self.config.clone())?;
+
+        let total = reader.remaining().max(1) as f64;
+        let mut copied = 0;
+        while let Some(records) = reader.next().await? {
+            for record in records {
+                self.enqueue(&mut lanes, record)?;
+            }
+            while lanes.iter().any(|lane| !lane.queue.is_empty()) {
+                copied += self.round(&producer, &mut lanes).await?;
+            }
+            let percent = 100.0 - 100.0 * reader.remaining() as f64 / total;
+            terminal::progress(&format!("{copied} records copied, {percent:.0} %"));
+        }
+        Ok(copied)
+    }
+
+    /// Reads the records that the last round of an earlier run has left in the target.
+    async fn lanes(&self, resumed: &[Resumed]) -> Result<Vec<Lane>, Failure> {
+        let first_arrived = |partition: &Resumed| partition.next_offset - partition.arrived.len() as i64;
+        let mut lanes = Vec::new();
+        let mut starts = BTreeMap::new();
+        for (number, partition) in (0..).zip(resumed) {
+            lanes.push(Lane {
+                written_through: partition.arrived.last().copied(),
+                expected: BTreeMap::new(),
+                next_offset: partition.next_offset,
+                queue: VecDeque::new(),
+            });
+            if !partition.arrived.is_empty() {
+                starts.insert(TopicPartition::new(self.target.name.as_str(), number), first_arrived(partition));
+            }
+        }
+        if starts.is_empty() {
+            return Ok(lanes);
+        }
+
+        let mut reader = Reader::new(self.config.client.clone(), starts).await?;
+        while let Some(records) = reader.next().await? {
+            for record in records {
+                let number = record.partition.partition as usize;
+                let index = (record.offset - first_arrived(&resumed[number])) as usize;
+                let source_offset = resumed[number].arrived.get(index).ok_or_else(|| diverged(&self.target.name))?;
+                lanes[number].expected.insert(*source_offset, hash(&record));
+            }
+        }
+        Ok(lanes)
+    }
+
+    /// Queues a record, or compares it with the target's if an earlier run has written it.
+    fn enqueue(&self, lanes: &mut [Lane], record: ConsumerRecord) -> Result<(), Failure> {
+        let lane = &mut lanes[record.partition.partition as usize];
+        if Some(record.offset) > lane.written_through {
+            self.check(&record)?;
+            lane.queue.push_back(record);
+        } else if lane.expected.remove(&record.offset).is_some_and(|expected| expected != hash(&record)) {
+            return Err(diverged(&self.target.name));
+        }
+        Ok(())
+    }
+
+    /// A record that the broker rejected could be overtaken by later ones, so the known causes are found before.
+    fn check(&self, record: &ConsumerRecord) -> Result<(), Failure> {
+        let cause = if record.key.is_none() && self.target.is_compacted {
+            let target = &self.target.name;
+            format!("it has no key, and {target} is compacted; set its `cleanup.policy` to delete, and copy again")
+        } else if record.headers.iter().any(|header| str::from_utf8(&header.key).is_err()) {
+            "the name of a header is not UTF-8, which Kafka's producers cannot write".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(format!("cannot copy offset {} of {}: {cause}", record.offset, record.partition)))
+    }
+
+    /// Writes the first queued records of each partition, and returns their number.
+    async fn round(&self, producer: &Producer, lanes: &mut [Lane]) -> Result<u64, Failure> {
+        let mut rounds = Vec::new();
+        let mut records = Vec::new();
+        for (number, lane) in (0..).zip(lanes).filter(|(_, lane)| !lane.queue.is_empty()) {
+            let mut round = Round::default();
+            let count = lane.queue.iter().take_while(|record| round.add(record.offset)).count();
+            rounds.push((number, lane.next_offset, round));
+            records.extend(lane.queue.drain(..count).zip(lane.next_offset..));
+            lane.next_offset += count as i64;
+        }
+        self.progress.announce(&rounds).await?;
+
+        let mut pending = Vec::new();
+        for (record, target_offset) in &records {
+            // The broker may reject a large record. Nothing is sent behind it until that is known.
+            let may_be_too_large = size(record) > self.target.max_message_bytes;
+            if may_be_too_large {
+                self.settle(&mut pending).await?;
+            }
+            pending.push((self.send(producer, record).await?, *target_offset));
+            if may_be_too_large {
+                let place = format!("offset {} of {}", record.offset, record.partition);
+                self.settle(&mut pending).await.map_err(|failure| failure.about(place))?;
+            }
+        }
+        self.settle(&mut pending).await?;
+        Ok(records.len() as u64)
+    }
+
+    async fn send(&self, producer: &Producer, record: &ConsumerRecord) -> Result<Delivery, Failure> {
+        let headers = record.headers.iter();
+        let headers: Vec<_> =
+            headers.map(|it| (str::from_utf8(&it.key).unwrap_or_default(), it.value.as_deref())).collect();
+        let copy = ProducerRecord {
+            topic: &self.target.name,
+            partition: Some(record.partition.partition),
+            timestamp_ms: Some(record.timestamp_ms),
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &headers,
+        };
+        Ok(producer.send(copy).await?)
+    }
+
+    /// Waits for the acknowledgements, and checks that each record has the offset that its round has announced.
+    async fn settle(&self, pending: &mut Vec<(Delivery, Offset)>) -> Result<(), Failure> {
+        let all = async {
+            for (delivery, announced) in pending.drain(..) {
+                let written = delivery.await.map_err(|error| {
+                    Failure::new(format!("{error}; when that is fixed, the same command continues the copy"))
+                })?;
+                if written.offset.is_some_and(|offset| offset != announced) {
+                    return Err(diverged(&self.target.name));
+                }
+            }
+            Ok(())
+        };
+        waiting::explained("the brokers have not acknowledged the last records", all).await
+    }
+}
+
+/// An upper bound on the size of a batch with only this record.
+fn size(record: &ConsumerRecord) -> usize {
+    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len());
+    let headers = record.headers.iter().map(|header| header.key.len() + length(&header.value) + HEADER_OVERHEAD);
+    let bytes = length(&record.key) + length(&record.value) + headers.sum::<usize>();
+    // Compression makes random data slightly larger.
+    bytes + bytes / 100 + BATCH_OVERHEAD
+}
+
+fn hash(record: &ConsumerRecord) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (record.timestamp_ms, &record.key, &record.value).hash(&mut hasher);
+    record.headers.iter().for_each(|header| (&header.key, &header.value).hash(&mut hasher));
+    hasher.finish()
+}

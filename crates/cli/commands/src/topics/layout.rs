@@ -1,0 +1,75 @@
+//! What a topic passes on to one that is made like it: its partitions, its replication factor and its configuration.
+
+use std::collections::BTreeMap;
+
+use terminal::exit::Failure;
+use types::Uuid;
+use vltava_client::{Admin, AdminError, ConfigResource, ConfigSource, DescribeConfigs, NewTopic, TopicDescription};
+
+const TABLE_NAME: &str = "vltava.table.name";
+
+pub(super) struct Layout {
+    pub(super) id: Uuid,
+    pub(super) partitions: i32,
+    replication_factor: i16,
+    /// The keys that are set on the topic and also make sense on another one.
+    pub(super) overrides: BTreeMap<String, String>,
+    /// All keys, with the brokers' defaults.
+    pub(super) effective: BTreeMap<String, String>,
+}
+
+impl Layout {
+    pub(super) async fn of(admin: &Admin, topic: &str) -> Result<Layout, Failure> {
+        let described = describe(admin, topic).await?;
+        // A partition that is being reassigned has additional replicas.
+        let replicas = described.partitions.iter().map(|it| it.replicas.len()).min().unwrap_or(1);
+        let mut layout = Layout {
+            id: described.id,
+            partitions: described.partitions.len() as i32,
+            replication_factor: replicas as i16,
+            overrides: BTreeMap::new(),
+            effective: BTreeMap::new(),
+        };
+
+        let configs = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+        for entries in configs.into_values() {
+            for entry in entries.map_err(|error| Failure::from(error).about(topic))? {
+                let Some(value) = entry.value else { continue };
+                if entry.source == ConfigSource::DynamicTopic && is_passed_on(&entry.name, &value) {
+                    layout.overrides.insert(entry.name.clone(), value.clone());
+                }
+                layout.effective.insert(entry.name, value);
+            }
+        }
+        Ok(layout)
+    }
+
+    /// The request for a topic like this one.
+    pub(super) fn new_topic(&self, name: &str) -> NewTopic {
+        let has_own_name = self.effective.get(TABLE_NAME).is_some_and(|name| !name.is_empty());
+        if has_own_name
+            && !self.overrides.contains_key(TABLE_NAME)
+            && self.overrides.contains_key("vltava.table.enable")
+        {
+            terminal::warn(&format!("{name} does not get `{TABLE_NAME}`, because two topics cannot share a table"));
+        }
+        NewTopic { configs: self.overrides.clone(), ..NewTopic::new(name, self.partitions, self.replication_factor) }
+    }
+
+    pub(super) fn value(&self, key: &str) -> &str {
+        self.effective.get(key).map_or("", String::as_str)
+    }
+}
+
+/// Throttles name the topic's own replicas, and a dismissal is about its own records.
+fn is_passed_on(key: &str, value: &str) -> bool {
+    let is_own_table = key == TABLE_NAME && !value.contains("{topic}");
+    !is_own_table && !key.ends_with(".throttled.replicas") && !key.ends_with(".dismissed.ms")
+}
+
+pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<TopicDescription, Failure> {
+    let described = admin.describe_topics([topic]).await.into_values().next();
+    described
+        .unwrap_or(Err(AdminError::Unanswered("describe_topics")))
+        .map_err(|error| Failure::from(error).about(topic))
+}

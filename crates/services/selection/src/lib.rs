@@ -1,0 +1,19 @@
+//! Selects records and their fields, for the console and for `vltava consume`.
+//!
+//! | question | file |
+//! |---|---|
+//! | Which records match? | `filter.rs`, with the grammar in `parse.rs` |
+//! | What does a path select in JSON? | `json.rs` |
+//! | How are chosen fields written? | `column.rs`, `csv.rs` |
+//! | Are these bytes text or a number? | `content.rs` |
+
+mod column;
+pub mod content;
+pub mod csv;
+mod filter;
+mod json;
+mod parse;
+pub mod time;
+
+pub use column::{Column, Fields};
+pub use filter::Filter;
