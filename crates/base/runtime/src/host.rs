@@ -5,6 +5,10 @@ use std::time::Duration;
 
 /// Memory of this process that is in RAM, in bytes; `None` where the system does not tell.
 pub fn resident_bytes() -> Option<u64> {
+    #[cfg(target_os = "macos")]
+    if let Some(usage) = crate::macos::resource_usage() {
+        return Some(usage.ri_resident_size);
+    }
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = statm.split_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
@@ -13,6 +17,10 @@ pub fn resident_bytes() -> Option<u64> {
 /// The memory that this process may have, in bytes: the machine's, or less where a control group, such as a container's, says so. `None`
 /// where the system does not tell.
 pub fn machine_memory_bytes() -> Option<u64> {
+    #[cfg(target_os = "macos")]
+    if let Some(bytes) = crate::macos::memory_bytes() {
+        return Some(bytes);
+    }
     memory_told_by(|path| std::fs::read_to_string(path).ok())
 }
 
@@ -51,6 +59,16 @@ pub struct Usage {
 impl Usage {
     /// What was taken until now.
     pub fn now() -> Usage {
+        #[cfg(target_os = "macos")]
+        if let Some(usage) = crate::macos::resource_usage() {
+            return Usage {
+                processor_time: crate::macos::processor_time(),
+                open_files: std::fs::read_dir("/dev/fd").ok().map(|entries| entries.count() as u64),
+                read_bytes: Some(usage.ri_diskio_bytesread),
+                written_bytes: Some(usage.ri_diskio_byteswritten),
+            };
+        }
+
         let disk = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
         let bytes = |name: &str| disk.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok();
         Usage {
@@ -81,18 +99,41 @@ fn open_files() -> Option<u64> {
 
 /// How many files and sockets this process may have open.
 pub fn open_file_limit() -> u64 {
-    rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
+    let soft = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    lower_limit(soft, kernel_file_limit()).unwrap_or(u64::MAX)
 }
 
 /// Raises the soft limit of open files to the hard one: a broker with many partitions needs it, and shells set it low.
 pub fn raise_open_file_limit() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let now = getrlimit(Resource::Nofile);
-    if now.current != now.maximum {
+    // On macOS the hard limit is "unlimited", which setrlimit(2) rejects as a soft limit.
+    let highest = lower_limit(now.maximum, kernel_file_limit());
+    if lower_limit(now.current, highest) != highest {
         // A refusal leaves the old limit in force, which the caller is told.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: now.maximum, maximum: now.maximum });
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: highest, maximum: now.maximum });
     }
     open_file_limit()
+}
+
+/// The lower of two limits. `None` is unlimited.
+fn lower_limit(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.into_iter().chain(other).min()
+}
+
+#[cfg(target_os = "macos")]
+fn kernel_file_limit() -> Option<u64> {
+    /// `OPEN_MAX`, which the manual of setrlimit(2) recommends.
+    const FALLBACK: u64 = 10_240;
+
+    static LIMIT: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
+    Some(*LIMIT.get_or_init(|| crate::macos::max_files_per_process().unwrap_or(FALLBACK)))
+}
+
+/// Linux accepts no hard limit above its own.
+#[cfg(not(target_os = "macos"))]
+fn kernel_file_limit() -> Option<u64> {
+    None
 }
 
 /// The machine's name, where it has one.
@@ -121,9 +162,17 @@ mod tests {
     }
 
     #[test]
+    fn unlimited_hard_limit_gives_way_to_the_kernels() {
+        assert_eq!(lower_limit(None, Some(61_440)), Some(61_440));
+        assert_eq!(lower_limit(Some(4_096), Some(61_440)), Some(4_096));
+        assert_eq!(lower_limit(None, None), None);
+    }
+
+    #[test]
     fn the_process_knows_itself() {
         assert!(raise_open_file_limit() > 0);
-        if cfg!(target_os = "linux") {
+        if cfg!(any(target_os = "linux", target_os = "macos")) {
+            assert!(machine_memory_bytes().is_some() && crate::Disk::os().boot_id().is_some());
             assert!(resident_bytes().expect("/proc is there") > 0);
             let usage = Usage::now();
             assert!(usage.open_files.expect("/proc is there") > 2 && usage.processor_time.is_some(), "{usage:?}");

@@ -13,6 +13,8 @@ pub mod gss;
 pub mod heap;
 mod host;
 mod interruptible;
+#[cfg(target_os = "macos")]
+mod macos;
 mod names;
 pub mod per_thread;
 mod port;

@@ -4,6 +4,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
 
 use super::{Disk, Kind};
@@ -13,6 +14,9 @@ impl Disk {
     /// the operating system has none.
     pub fn boot_id(&self) -> Option<String> {
         match &self.0 {
+            #[cfg(target_os = "macos")]
+            Kind::Os => crate::macos::boot_id(),
+            #[cfg(not(target_os = "macos"))]
             Kind::Os => {
                 let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
                 text.split_whitespace().next().map(str::to_owned)
@@ -23,12 +27,17 @@ impl Disk {
     }
 
     /// A number that changes when the file system of this path is mounted again, which drops its unflushed writes. Unlike
-    /// a mount's id, it is the same in each container. `None` for file systems other than ext4, XFS and F2FS on Linux.
+    /// a mount's id, it is the same in each container. `None` for file systems other than ext4, XFS and F2FS on Linux,
+    /// and for macOS's startup disk.
     pub fn mount_generation(&self, path: &Path) -> Option<u64> {
         if self.is_memory() {
             return None;
         }
         let device = std::fs::metadata(path).ok()?.dev();
+        if cfg!(target_os = "macos") {
+            return mount_generation_on_macos(device);
+        }
+
         let major = (device >> 8) & 0xfff;
         let minor = (device & 0xff) | ((device >> 12) & 0xfff00);
         let link = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
@@ -59,4 +68,14 @@ impl Disk {
         let metadata = std::fs::metadata(path)?;
         Ok(metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec()))
     }
+}
+
+/// macOS does not number its mounts. The startup disk stays mounted until the machine restarts. Any other disk may have
+/// been unplugged since the last process ended, so each process gets a number of its own.
+fn mount_generation_on_macos(device: u64) -> Option<u64> {
+    static OF_THIS_PROCESS: OnceLock<u64> = OnceLock::new();
+
+    let is_on_device = |path: &&str| std::fs::metadata(path).is_ok_and(|it| it.dev() == device);
+    let is_startup_disk = ["/", "/System/Volumes/Data"].iter().any(is_on_device);
+    (!is_startup_disk).then(|| *OF_THIS_PROCESS.get_or_init(|| u64::from_le_bytes(crate::random_bytes())))
 }
