@@ -305,17 +305,14 @@ fn write_bootstrap(
     records.extend(bootstrap.features.iter().map(|(name, level)| feature_record(name, *level)));
     records.extend(bootstrap.records.iter().cloned());
     let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms: now_ms };
+    let failed = |operation, path: &Path, error| {
+        FormatError::from(DirectoryError::Io { operation, path: path.to_owned(), source: Arc::new(error) })
+    };
     let write = |path: &Path, checkpoint: &Checkpoint| {
-        let written = checkpoint.write(disk, path, SnapshotId::BOOTSTRAP, level, now_ms);
-        written.map_err(|reason| FormatError::Write(format!("{reason}; check that the directory belongs to this user")))
+        let content = checkpoint.encode(SnapshotId::BOOTSTRAP.epoch, level, now_ms).map_err(FormatError::Write)?;
+        disk.write_durably(path, &content).map_err(|error| failed("write", path, error))
     };
-    let create = |path: &Path| {
-        disk.create_dir_all_durably(path).map_err(|error| DirectoryError::Io {
-            operation: "create",
-            path: path.to_owned(),
-            source: Arc::new(error),
-        })
-    };
+    let create = |path: &Path| disk.create_dir_all_durably(path).map_err(|error| failed("create", path, error));
     create(directory)?;
     write(&directory.join(BOOTSTRAP), &checkpoint)?;
     if let Some(voters) = voters {
@@ -345,6 +342,19 @@ mod tests {
     fn who_joins_voters_that_can_change_may_name_their_kraft_version() {
         let features = vec!["kraft.version=1".to_owned()];
         assert!(Format { no_initial_controllers: true, features, ..Format::default() }.bootstrap().is_ok());
+    }
+
+    #[test]
+    fn full_disk_is_not_blamed_on_permissions() {
+        let simulated = SimulatedDisk::new(1);
+        simulated.fail_next_on(BOOTSTRAP, Fault::Full);
+        let format = Format { cluster_id: "c".to_owned(), standalone: true, ..Format::default() };
+        let mut pairs = Settings::zero_configuration_properties();
+        pairs.push(("log.dirs".to_owned(), "/d".to_owned()));
+        let (settings, _) = Settings::from_properties(&pairs).unwrap();
+
+        let error = format.run(&simulated.disk(), &settings, &Clock::manual(0)).err().unwrap().to_string();
+        assert!(error.contains(BOOTSTRAP) && error.contains("free some space"), "{error}");
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod incomplete;
 pub mod leaderless;
 mod removals;
 mod replaced;
+mod spellings;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -22,6 +23,7 @@ pub use self::incomplete::{IncompleteEnd, Remains};
 use self::leaderless::LogReports;
 use self::removals::Removals;
 use self::replaced::ReplacedLogs;
+use self::spellings::Spellings;
 use crate::partition::Partition;
 
 /// The node's log directories.
@@ -46,6 +48,8 @@ pub struct Directories {
     removals: Arc<Mutex<Removals>>,
     /// The metadata has said which of the loaded logs are in use.
     are_claimed: AtomicBool,
+    /// Present if a directory ignores case.
+    spellings: Option<Spellings>,
     pub log_reports: LogReports,
     pub replaced: ReplacedLogs,
 }
@@ -131,8 +135,16 @@ impl Directories {
         all: LogDirectories,
         metadata: (Arc<LogDirectory>, Arc<Log>),
         damaged: HashMap<TopicPartition, usize>,
-        loaded: HashMap<TopicPartition, (Arc<Log>, usize)>,
+        mut loaded: HashMap<TopicPartition, (Arc<Log>, usize)>,
     ) -> Directories {
+        let ignores_case = all.all().iter().any(|directory| directory.ignores_case());
+        let spellings = ignores_case.then(|| {
+            // A clean stop also lists logs that have no directory yet. These must not take that of another.
+            let written = loaded.iter().filter(|(_, (log, _))| log.log_end_offset() > 0).map(|(name, _)| name);
+            let spellings = Spellings::of(damaged.keys().chain(written));
+            loaded.retain(|name, (log, _)| log.log_end_offset() > 0 || spellings.claim(name).is_ok());
+            spellings
+        });
         let (damaged, loaded, removals) = (Mutex::new(damaged), Mutex::new(loaded), Arc::default());
         let deleted_topics = Mutex::default();
         let incomplete = all
@@ -154,8 +166,14 @@ impl Directories {
             deleted_topics,
             removals,
             are_claimed: AtomicBool::new(false),
+            spellings,
             log_reports: LogReports::default(),
         }
+    }
+
+    /// Returns true if a directory takes names that differ only in case for the same.
+    pub fn ignores_case(&self) -> bool {
+        self.spellings.is_some()
     }
 
     /// These topics were deleted, perhaps a moment before an earlier process ended: what is left of them goes.
@@ -223,6 +241,9 @@ impl Directories {
             self.forget(index, std::slice::from_ref(name));
         }
         let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
+        if let Some(spellings) = &self.spellings {
+            spellings.claim(name)?;
+        }
         let index = self.all.all().iter().position(|other| Arc::ptr_eq(other, directory)).unwrap_or(0);
         Ok((directory.create_log(name.clone(), topic_id, options), index))
     }
@@ -268,6 +289,9 @@ impl Directories {
     }
 
     fn forget(&self, index: usize, names: &[TopicPartition]) {
+        if let Some(spellings) = &self.spellings {
+            names.iter().for_each(|name| spellings.release(name));
+        }
         if let Some(directory) = self.all.all().get(index)
             && let Err(error) = directory.forget(names)
         {

@@ -283,6 +283,8 @@ fn advice(error: &io::Error) -> &'static str {
 
     if error.raw_os_error() == Some(EIO) {
         "the disk has probably failed; check the kernel log, and follow docs/how-to/replace-a-disk.md"
+    } else if is_full(error) {
+        "free some space on that disk, or choose another directory in log.dirs"
     } else {
         "check that the directory exists, and that it and its files belong to this user"
     }

@@ -142,6 +142,7 @@ pub fn assemble(
         },
         controller: ControllerOptions {
             own_incarnation_id: Some(node.incarnation_id),
+            ignores_case: node.directories.ignores_case(),
             ..controller_options(&node.settings, &node.cluster_id)
         },
         bootstrap,

@@ -1,5 +1,5 @@
 //! Looks at the disks of the log directories: how much room there is decides who is refused (`storage::Room`). Where every directory is
-//! offline, the node ends.
+//! offline, or that of the metadata log has been deleted, the node ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +76,20 @@ fn look(node: &Node, marks: &RoomMarks) -> Room {
             Room::Enough
         })
     });
-    looked.max().unwrap_or_default()
+    let least = looked.max().unwrap_or_default();
+    check_presence(node);
+    least
+}
+
+/// The node can continue without any directory but that of the metadata log.
+fn check_presence(node: &Node) {
+    for directory in node.directories.with_metadata() {
+        if let Some(reason) = directory.check_presence()
+            && directory.id() == node.directory_id
+        {
+            node.fail(format!("{reason}; put it back, or start the node with an empty directory"));
+        }
+    }
 }
 
 fn marks(settings: &Settings) -> RoomMarks {

@@ -155,6 +155,7 @@ fn check_name(draft: &Draft<'_>, name: &Str) -> Result<(), Refusal> {
     if draft.image().topic_id(name).is_some() {
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
+    check_case(draft, name)?;
     match draft.image().colliding_topic(name) {
         Some(other) => Err(Refusal::new(
             ErrorCode::InvalidTopicException,
@@ -164,6 +165,20 @@ fn check_name(draft: &Draft<'_>, name: &Str) -> Result<(), Refusal> {
         )),
         None => Ok(()),
     }
+}
+
+/// Only a developer's machine has such a disk, so a search through all topics is cheap enough.
+fn check_case(draft: &Draft<'_>, name: &str) -> Result<(), Refusal> {
+    if !draft.options().ignores_case {
+        return Ok(());
+    }
+    let Some(other) = draft.image().topics().find(|topic| topic.name.eq_ignore_ascii_case(name)) else { return Ok(()) };
+    let message = format!(
+        "Topic '{name}' collides with the existing topic '{}': the log directory ignores case, so names must differ \
+         in more than that.",
+        other.name
+    );
+    Err(Refusal::new(ErrorCode::InvalidTopicException, message))
 }
 
 fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal> {

@@ -19,6 +19,8 @@ pub struct ControllerOptions {
     /// The incarnation id of the broker in this controller's own process, if there is one. That broker replaces an
     /// earlier registration of `node_id` without waiting for its session to expire.
     pub own_incarnation_id: Option<Uuid>,
+    /// A log directory of this node ignores case, so no new topic may differ from another only in case.
+    pub ignores_case: bool,
     /// Partitions of a topic that asks for -1: `num.partitions`.
     pub default_partitions: i32,
     /// Replicas of a topic that asks for -1: `default.replication.factor`.
@@ -77,6 +79,7 @@ impl Default for ControllerOptions {
             cluster_id: Str::EMPTY,
             node_id: NO_NODE,
             own_incarnation_id: None,
+            ignores_case: false,
             default_partitions: 1,
             default_replication_factor: 1,
             min_in_sync_replicas: 1,

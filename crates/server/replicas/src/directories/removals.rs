@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
-use storage::Removal;
+use storage::{Removal, StorageError};
 use types::TopicPartition;
 
 use super::Directories;
@@ -113,7 +113,10 @@ fn remove_due(removals: &Mutex<Removals>) {
 }
 
 fn run(removal: Removal) {
-    if let Err(error) = removal.run() {
+    // A directory that is offline has logged that once, and can have thousands of removals.
+    if let Err(error) = removal.run()
+        && !matches!(error, StorageError::Offline { .. })
+    {
         tracing::warn!(%error, "cannot remove deleted files; retrying at the next start");
     }
 }

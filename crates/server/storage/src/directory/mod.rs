@@ -13,6 +13,7 @@ mod losses;
 mod many;
 mod missing;
 mod moves;
+mod presence;
 mod progress;
 mod room;
 mod run;
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -74,6 +75,8 @@ pub struct LogDirectory {
     reviewing: Mutex<()>,
     /// Truncated logs whose checkpoints are not lowered yet.
     truncated: Mutex<BTreeMap<TopicPartition, Weak<Log>>>,
+    /// The file identity of `meta.properties` when it was last read.
+    meta_identity: AtomicU64,
     _lock: Option<Lock>,
 }
 
@@ -138,6 +141,7 @@ impl LogDirectory {
             losses: Mutex::default(),
             reviewing: Mutex::default(),
             truncated: Mutex::default(),
+            meta_identity: AtomicU64::new(disk.file_identity(&path.join(names::META)).unwrap_or_default()),
             _lock: Some(lock),
         };
         directory.find_reserve();
@@ -163,6 +167,7 @@ impl LogDirectory {
             losses: Mutex::default(),
             reviewing: Mutex::default(),
             truncated: Mutex::default(),
+            meta_identity: AtomicU64::default(),
             _lock: None,
         };
         directory.fail(reason);
