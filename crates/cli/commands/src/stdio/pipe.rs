@@ -1,4 +1,6 @@
 //! Notices that the reader of a pipe has left, as `head` does. The pipe has then taken records that nobody has used.
+//!
+//! The first records are written one at a time, so a reader that wants only those is not given more.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -7,9 +9,13 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-/// After each of the first writes, the reader gets this long to leave. Waiting after all of them would slow a long read.
-const GRACE: Duration = Duration::from_millis(100);
-const WRITES_WITH_GRACE: u32 = 5;
+/// The number of records that are written alone. It is the default of `head`.
+const SINGLE_WRITES: u32 = 10;
+/// The number of batches after them. Waiting after all writes would slow a long read.
+const FIRST_BATCHES: u32 = 3;
+/// How long the reader has to leave after each of those writes.
+const SINGLE_GRACE: Duration = Duration::from_millis(20);
+const BATCH_GRACE: Duration = Duration::from_millis(100);
 
 /// The writing end of a pipe.
 pub(super) struct Pipe {
@@ -29,11 +35,18 @@ impl Pipe {
         Some(Pipe { end: Sender::from_owned_fd_unchecked(end).ok()?, writes: 0 })
     }
 
+    /// Whether the next record is to be written alone.
+    pub(super) fn takes_one(&self) -> bool {
+        self.writes < SINGLE_WRITES
+    }
+
     pub(super) async fn is_closed_after_write(&mut self) -> bool {
         self.writes = self.writes.saturating_add(1);
         let grace = async {
-            if self.writes <= WRITES_WITH_GRACE {
-                tokio::time::sleep(GRACE).await;
+            if self.writes <= SINGLE_WRITES {
+                tokio::time::sleep(SINGLE_GRACE).await;
+            } else if self.writes <= SINGLE_WRITES + FIRST_BATCHES {
+                tokio::time::sleep(BATCH_GRACE).await;
             }
         };
         tokio::select! {

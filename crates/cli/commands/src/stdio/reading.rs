@@ -105,6 +105,7 @@ pub(super) async fn run_selected(
         let mut buffer = Vec::new();
         let mut printed: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
         let mut result = Ok(());
+        let mut has_reader_left = false;
         for record in records.iter().filter(|record| !ends.is_beyond(record)) {
             if ends.count.is_some_and(|count| outcome.printed >= count) {
                 break;
@@ -123,16 +124,29 @@ pub(super) async fn run_selected(
                     break;
                 }
             }
+            if let Some(pipe) = pipe.as_mut().filter(|pipe| pipe.takes_one()) {
+                let written = stop.finish(write(std::mem::take(&mut buffer))).await.unwrap_or(Ok(false));
+                if !matches!(written, Ok(true)) {
+                    result = written.map(drop).map_err(Failure::from);
+                    has_reader_left = true;
+                    break;
+                }
+                has_reader_left = pipe.is_closed_after_write().await;
+            }
             // The epoch lets the next consumer detect a truncated log or a deposed leader.
             let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
             printed.insert(record.partition.clone(), next);
+            if has_reader_left {
+                break;
+            }
         }
+        let is_batch = !buffer.is_empty();
         match stop.finish(write(buffer)).await {
             Some(Ok(is_read)) => outcome.unread = !is_read,
             Some(Err(error)) => break Err(error.into()),
             None => outcome.unread = true,
         }
-        if let Some(pipe) = pipe.as_mut().filter(|_| !printed.is_empty())
+        if let Some(pipe) = pipe.as_mut().filter(|_| is_batch)
             && pipe.is_closed_after_write().await
         {
             terminal::warn(
@@ -171,7 +185,8 @@ pub(super) async fn run_selected(
                 }
             }
         }
-        if result.is_err() {
+        if result.is_err() || has_reader_left {
+            outcome.unread = has_reader_left;
             break result;
         }
         if ends.idle.is_some_and(|idle| last.elapsed() >= idle) {
