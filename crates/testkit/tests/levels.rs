@@ -309,8 +309,8 @@ const TERMINAL: Layers = &[
 const COMMANDS: Layers = &[
     &["conditions", "csv"],
     &["groups", "quorum", "schemas", "topics"],
-    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
-      "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
+    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "demo", "features", "log",
+      "logdirs", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
 ];
 
 const NODE: Layers = &[

@@ -1,5 +1,6 @@
 //! The `vltava` binary: selects a command of the crates `commands`, `node` or `kafka-tools`.
 
+mod dev;
 mod help;
 
 use std::ffi::OsString;
@@ -28,7 +29,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(node::serve::Serve),
-    Dev(node::dev::Dev),
+    Dev(dev::Dev),
     Format(node::format::Format),
     Restore(node::restore::Restore),
     Produce(commands::stdio::produce::Produce),

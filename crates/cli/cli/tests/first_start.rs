@@ -4,6 +4,10 @@
 mod cluster;
 mod console;
 mod containers;
+mod demo;
+mod directories;
+mod fixture;
+mod local;
 mod proxy;
 mod registry;
 mod samples;

@@ -11,6 +11,7 @@ use serde_json::json;
 use terminal::exit::Failure;
 use terminal::output::{Report, time};
 
+const DEFAULT_CLIENT_FILE: &str = "client.pem";
 const MS_PER_DAY: i64 = 86_400_000;
 
 /// Create TLS certificates.
@@ -40,7 +41,7 @@ struct Dev {
     /// A host name or IP address of the server, in addition to localhost; may be repeated.
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// Create a certificate for this client; may be repeated.
+    /// Create the certificate client-NAME.pem for this client; may be repeated. The default one is client.pem.
     #[arg(long, value_name = "NAME", default_value = "client")]
     client: Vec<String>,
     /// Validity of the certificates, in days.
@@ -74,7 +75,8 @@ impl Dev {
         let mut files = vec![("ca.pem".to_owned(), authority.pem())];
         files.push(("server.pem".to_owned(), self.issue("localhost", hosts, &authority)?));
         for name in &self.client {
-            files.push((format!("client-{name}.pem"), self.issue(name, Vec::new(), &authority)?));
+            let file = if name == "client" { DEFAULT_CLIENT_FILE.to_owned() } else { format!("client-{name}.pem") };
+            files.push((file, self.issue(name, Vec::new(), &authority)?));
         }
         make_directory(&self.directory)?;
         let directory = std::path::absolute(&self.directory)?;
@@ -88,6 +90,10 @@ impl Dev {
             write_new(&path, content)
                 .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
             report.line(format!("wrote {}", path.display()));
+        }
+        if files.iter().any(|(name, _)| name == DEFAULT_CLIENT_FILE) {
+            // Scripts that use the regular form of the name keep working. Not every file system has links.
+            let _ = std::os::unix::fs::symlink(DEFAULT_CLIENT_FILE, directory.join("client-client.pem"));
         }
         let paths: Vec<String> = files.iter().map(|(name, _)| directory.join(name).display().to_string()).collect();
         report.lines("\nServer properties, for SSL or SASL_SSL listeners:");

@@ -12,6 +12,8 @@ pub mod completion;
 pub mod conditions;
 pub mod configs;
 mod csv;
+#[cfg(feature = "registry")]
+pub mod demo;
 pub mod features;
 pub mod groups;
 pub mod log;

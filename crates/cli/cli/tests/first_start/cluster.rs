@@ -47,6 +47,8 @@ impl Cluster {
                 "vltava.registry.listener=",
                 "--set",
                 "vltava.console.listener=",
+                "--set",
+                "vltava.proxy.listener=",
             ])
             .current_dir(directory);
         // The defaults, unless threads are stalled on purpose.

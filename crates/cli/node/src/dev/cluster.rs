@@ -21,12 +21,12 @@ use super::nodes::{Event, Nodes};
   vltava dev cluster 3                              brokers on localhost:9092 to 9094, data in ./vltava-cluster
   vltava dev cluster 5 --port 19092 --dir /tmp/five
   vltava dev cluster 3 --set num.partitions=6 --json")]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// Number of nodes; each is a broker and a controller [default: as many as the directory has, or 3].
     #[arg(value_name = "N", value_parser = clap::value_parser!(NodeId).range(1..=i64::from(MAX_NODES)))]
     nodes: Option<NodeId>,
-    /// Client port of the first node. Controller ports start 100 higher, metrics ports 552 higher, and console
-    /// ports 12 lower.
+    /// Client port of the first node. Controller ports start 100 higher, metrics ports 552 higher, console ports
+    /// 12 lower, and the REST proxy's is 1010 lower.
     #[arg(long, default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_PORT)))]
     port: u16,
     /// Directory for the data, configuration and log of every node. The next run uses it again.
@@ -41,13 +41,18 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
         block_on(async {
             let mut signals = Signals::listen()?;
             let mut layout = Layout::plan(&self.dir, self.nodes, self.port, self.set.clone())?;
             layout.add_registry().await;
+            layout.add_proxy().await;
             layout.add_consoles().await;
             let _lock = layout.prepare().await?;
+            if layout.ids().count() == 2 {
+                terminal::warn("two nodes survive the loss of neither, because the quorum needs both; start three");
+            }
             let mut nodes = Nodes::new(&layout);
             let outcome = tokio::select! {
                 outcome = self.supervise(&layout, &mut nodes) => outcome,
@@ -107,10 +112,14 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     if let Some(url) = layout.ids().find_map(|id| layout.console_url(id)) {
         report.line(format!("Open the console: {url}"));
     }
+    if let Some(url) = layout.proxy_url() {
+        report.line(format!("REST proxy: {url}"));
+    }
     report.line("Stop with Ctrl-C.");
     report.set("cluster_id", layout.cluster_id());
     report.set("bootstrap_servers", bootstrap);
     report.set("schema_registry_url", layout.registry_url());
+    report.set("rest_proxy_url", layout.proxy_url());
     report.set("nodes", Value::Array(described));
     report
 }

@@ -19,9 +19,10 @@ use terminal::exit::Failure;
 use terminal::{config_file, pairs};
 use types::{NodeId, Uuid};
 
-use crate::serve::services::{self, CONSOLE_KEY, CONSOLE_PORT, REGISTRY_KEY, REGISTRY_PORT};
+use crate::serve::services::{self, CONSOLE_KEY, PROXY_KEY, REGISTRY_KEY};
+use crate::serve::{ports, roles};
 
-pub(super) const DEFAULT_PORT: u16 = 9092;
+pub(super) const DEFAULT_PORT: u16 = ports::CLIENT;
 /// Every node is a voter, and a larger quorum only commits more slowly.
 pub(super) const MAX_NODES: NodeId = 9;
 /// The highest first port that leaves room for all other ports.
@@ -29,9 +30,11 @@ pub(super) const MAX_PORT: u16 = u16::MAX - METRICS_OFFSET - MAX_NODES as u16;
 const DEFAULT_NODES: NodeId = 3;
 const CONTROLLER_OFFSET: u16 = 100;
 /// Gives the first node the default metrics port, 9644.
-const METRICS_OFFSET: u16 = 552;
+const METRICS_OFFSET: u16 = ports::METRICS - DEFAULT_PORT;
 /// A node's console port is this much lower than its client port, which gives the first node the default one.
-const CONSOLE_DISTANCE: u16 = DEFAULT_PORT - CONSOLE_PORT;
+const CONSOLE_DISTANCE: u16 = DEFAULT_PORT - ports::CONSOLE;
+/// The same for the first node's REST proxy.
+const PROXY_DISTANCE: u16 = DEFAULT_PORT - ports::PROXY;
 const CLUSTER_FILE: &str = "cluster.properties";
 
 /// Keys that `--set` rejects because they contradict the layout, besides those of [`Layout::identity`].
@@ -50,6 +53,8 @@ pub(super) struct Layout {
     set: Vec<(String, String)>,
     /// The address of the first node's Schema Registry, unless `--set` decides about registries.
     registry: Option<String>,
+    /// The same for its REST proxy.
+    proxy: Option<String>,
     /// The address of each node's console, unless `--set` decides about consoles.
     consoles: BTreeMap<NodeId, String>,
 }
@@ -88,6 +93,7 @@ impl Layout {
             port,
             set,
             registry: None,
+            proxy: None,
             consoles: BTreeMap::new(),
         })
     }
@@ -97,10 +103,22 @@ impl Layout {
         if !services::is_built("registry") || self.set.iter().any(|(key, _)| key == REGISTRY_KEY) {
             return;
         }
-        let port = REGISTRY_PORT;
+        let port = ports::REGISTRY;
         match Port::open("localhost", port, 1).await {
             Ok(_) => self.registry = Some(format!("localhost:{port}")),
             Err(error) => terminal::warn(&format!("the cluster runs without a Schema Registry: port {port}: {error}")),
+        }
+    }
+
+    /// Gives the first node a REST proxy, if its port is free.
+    pub(super) async fn add_proxy(&mut self) {
+        if !services::is_built("proxy") || self.set.iter().any(|(key, _)| key == PROXY_KEY) {
+            return;
+        }
+        let Some(port) = self.port.checked_sub(PROXY_DISTANCE).filter(|it| *it > 0) else { return };
+        match Port::open("localhost", port, 1).await {
+            Ok(_) => self.proxy = Some(format!("localhost:{port}")),
+            Err(error) => terminal::warn(&format!("the cluster runs without a REST proxy: port {port}: {error}")),
         }
     }
 
@@ -120,6 +138,10 @@ impl Layout {
 
     pub(super) fn console_url(&self, id: NodeId) -> Option<String> {
         self.consoles.get(&id).map(|address| format!("http://{address}"))
+    }
+
+    pub(super) fn proxy_url(&self) -> Option<String> {
+        self.proxy.as_ref().map(|address| format!("http://{address}"))
     }
 
     pub(super) fn registry_url(&self) -> Option<String> {
@@ -162,7 +184,8 @@ impl Layout {
             )));
         }
         let pairs: Vec<String> = self.properties(id).iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let (settings, warnings) = config_file::load(None, &pairs)?;
+        let (settings, mut warnings) = config_file::load(None, &pairs)?;
+        warnings.extend(roles::replication_warning(&settings, self.nodes));
         services::check_features(&settings)?;
         let of_user = warnings.iter().filter(|warning| id == 1 && self.set.iter().any(|(key, _)| key == warning.key()));
         of_user.for_each(|warning| terminal::warn(&warning.to_string()));
@@ -190,6 +213,9 @@ impl Layout {
         defaults.iter().for_each(|(key, value)| pairs::set(&mut pairs, key, value));
         if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
             pairs::set(&mut pairs, REGISTRY_KEY, address);
+        }
+        if let Some(address) = self.proxy.as_ref().filter(|_| id == 1) {
+            pairs::set(&mut pairs, PROXY_KEY, address);
         }
         if let Some(address) = self.consoles.get(&id) {
             pairs::set(&mut pairs, CONSOLE_KEY, address);

@@ -1,29 +1,36 @@
 //! `vltava serve [FILE] [--set KEY=VALUE]…`: a node, until Ctrl-C or SIGTERM.
 
+mod addresses;
 mod check;
 #[cfg(feature = "console")]
 mod console;
 mod environment;
+mod local;
 mod logins;
 mod ownership;
 mod parent;
-mod roles;
+pub(crate) mod ports;
+pub(crate) mod roles;
 pub(crate) mod services;
 mod start_page;
 mod store_keys;
+mod temporary;
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use broker::{Server, ServerOptions};
+use broker::{Server, ServerOptions, StartError};
 use clap::Args;
-use config::Warning;
+use config::{Settings, Warning};
 use observe::Loggers;
 use terminal::config_file;
 use terminal::exit::Failure;
 
-use crate::service::{StopSignals, java_warnings};
+use self::local::Local;
+use self::temporary::TemporaryDirectory;
+use crate::service::{StopSignals, java_warnings, log_filter};
 pub(crate) use environment::{keys_of_environment, load as load_environment};
 
 /// A node that is told to stop before it is up may take so long to be up and stop cleanly.
@@ -36,7 +43,9 @@ const LONGEST_START: Duration = Duration::from_secs(5);
   vltava serve server.properties                 a node with Apache Kafka's configuration file
   vltava serve --from-env                        a node with the KAFKA_* variables of Kafka's images
   vltava serve --set log.dirs=/data --set num.partitions=8
-  vltava serve --set listeners=PLAINTEXT://localhost:9192,CONTROLLER://localhost:9193
+  vltava serve --port 19092                      another node, with its console on localhost:19080
+  vltava serve --temporary                       a node for a test, on free ports
+  vltava serve --container-host host.docker.internal
   vltava serve server.properties --check         checks the configuration and changes nothing")]
 pub struct Serve {
     /// An unmodified Apache Kafka server.properties file. Without it, a single node runs on localhost:9092 with its
@@ -52,9 +61,10 @@ pub struct Serve {
     /// With --from-env: the value of a key that neither the file nor a variable sets.
     #[arg(long, value_name = "KEY=VALUE", requires = "from_env")]
     default: Vec<String>,
-    /// Log level: error, warn, info, debug, trace, or a filter such as `info,broker=debug`.
-    #[arg(long, default_value = "info", value_name = "FILTER")]
-    log: String,
+    /// Log level: error, warn, info, debug, trace, or a filter such as `info,broker=debug` [default: info, or warn with
+    /// --temporary and on a terminal without a file].
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
     /// Check the configuration, ports and log directories, try the logins and the object store, report what a start would
     /// do, and exit. Nothing is changed.
     #[arg(long)]
@@ -62,12 +72,17 @@ pub struct Serve {
     /// With --check: contact no server.
     #[arg(long, requires = "check")]
     offline: bool,
-    /// With --check: print the result as one JSON document.
-    #[arg(long, requires = "check")]
+    /// Print the node's addresses as one line of JSON when it is ready, or the result of --check as one JSON document.
+    #[arg(long)]
     json: bool,
     /// Stop as on SIGTERM when standard input ends. `vltava dev cluster` starts its nodes with this.
     #[arg(long, hide = true)]
     stop_on_eof: bool,
+    #[command(flatten)]
+    local: Local,
+    /// The log directory of --temporary, once it exists.
+    #[arg(skip)]
+    temporary_data: Option<PathBuf>,
 }
 
 impl Serve {
@@ -78,11 +93,13 @@ impl Serve {
             set,
             from_env: false,
             default: Vec::new(),
-            log: "info".to_owned(),
+            log: None,
             check: false,
             offline: false,
             json: false,
             stop_on_eof: false,
+            local: Local::default(),
+            temporary_data: None,
         }
     }
 
@@ -90,25 +107,76 @@ impl Serve {
         if self.from_env {
             return environment::load(self.file.as_deref(), &self.set, &self.default);
         }
-        let (mut settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
-        if self.file.is_none() {
-            let defaults = services::default_listeners(&settings);
-            (settings, _) = config_file::load(None, &self.set.iter().cloned().chain(defaults).collect::<Vec<_>>())?;
-        }
+        let (settings, mut warnings) = match &self.file {
+            Some(file) => config_file::load(Some(file), &self.set)?,
+            None => self.settings_without_file()?,
+        };
         warnings.extend(environment::ignored(&settings));
+
         let file = self.file.as_deref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
-        let config_argument = file.map(|file| file.display().to_string()).unwrap_or_default();
-        let formats_itself = self.file.is_none();
-        Ok((ServerOptions { formats_itself, config_argument, ..ServerOptions::new(settings) }, warnings))
+        let mut options = ServerOptions::new(settings);
+        options.config_argument = file.map(|file| file.display().to_string()).unwrap_or_default();
+        options.formats_itself = !self.has_file();
+        options.metrics_port_is_default |= !self.is_requested("vltava.metrics.listener");
+        Ok((options, warnings))
+    }
+
+    fn settings_without_file(&self) -> Result<(Settings, Vec<Warning>), Failure> {
+        let load = |keys: &[(String, String)]| {
+            config_file::load(None, &keys.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
+        };
+        let set = config_file::arguments("--set", &self.set)?;
+        self.local.check(&set)?;
+
+        // Which services are on depends on the node's other settings.
+        let mut keys = self.local.keys(&set, self.temporary_data.as_deref());
+        keys.extend(self.local.service_keys(&load(&keys)?.0));
+        let (settings, mut warnings) = load(&keys)?;
+        warnings.retain(|warning| self.is_requested(warning.key()));
+        Ok((settings, warnings))
+    }
+
+    /// The environment's keys count as a file.
+    fn has_file(&self) -> bool {
+        self.file.is_some() || self.from_env
+    }
+
+    /// False if the key has a value only because a node without a file sets it itself.
+    fn is_requested(&self, key: &str) -> bool {
+        self.has_file() || self.set.iter().any(|pair| pair.split('=').next().map(str::trim) == Some(key))
+    }
+
+    fn explain(&self, error: StartError, settings: &Settings) -> Failure {
+        if self.has_file() { error.into() } else { local::explain(error, settings, self.is_requested("listeners")) }
+    }
+
+    /// Prints the start page, or its line of JSON.
+    fn announce(&self, server: &Server, settings: &Settings, warnings: &[Warning], services: &[(&str, String)]) {
+        let container_host = self.local.container_host.as_deref();
+        start_page::warn(server, settings, warnings);
+        if !self.json && !self.local.temporary {
+            return start_page::print(server, settings, services, container_host);
+        }
+
+        let line = addresses::json(server, settings, services, container_host);
+        // A closed pipe shows a parent that ended before the node could note its process id.
+        if writeln!(std::io::stdout(), "{line}").is_err() && self.local.temporary {
+            parent::stop();
+        }
     }
 
     /// Runs the command.
-    pub fn run(self) -> Result<ExitCode, Failure> {
+    pub fn run(mut self) -> Result<ExitCode, Failure> {
+        let parent = rustix::process::getppid();
+        let temporary = self.local.temporary.then(TemporaryDirectory::create).transpose()?;
+        self.temporary_data = temporary.as_ref().map(TemporaryDirectory::data);
+
         let (options, mut warnings) = self.options()?;
         let settings = options.settings.clone();
         services::check_features(&settings)?;
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
+        warnings.extend(roles::replication_warning(&settings, 1).filter(|_| !self.has_file() && is_alone(&settings)));
         if self.check {
             return Ok(check::run(&options, self.file.as_deref(), &warnings, self.offline)?.print(self.json)?);
         }
@@ -116,7 +184,8 @@ impl Serve {
         let doubts = warnings.extract_if(.., |warning| matches!(warning, Warning::Doubtful { .. }));
         doubts.for_each(|warning| terminal::warn(&warning.to_string()));
         java_warnings(settings.store().as_ref()).iter().for_each(|warning| terminal::warn(warning));
-        let loggers = Loggers::start(&self.log)?;
+        let filter = self.log.as_deref().or(self.local.temporary.then_some("warn"));
+        let loggers = Loggers::start(log_filter::choose(filter, self.has_file()))?;
         let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
         let runtime = runtime::serving_threads("vltava", settings.most_threads(), poll)?;
         let result = runtime.block_on(async {
@@ -126,11 +195,14 @@ impl Serve {
             if self.stop_on_eof {
                 parent::stop_on_eof()?;
             }
+            if self.local.temporary {
+                tokio::spawn(parent::stop_without(parent));
+            }
             // On a task of its own, because a long recovery must not keep a signal waiting.
             let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
             let mut starting = tokio::spawn(Server::start_unless(options, async { drop(cancelled.await) }));
             let server = tokio::select! {
-                server = &mut starting => server??,
+                server = &mut starting => server?.map_err(|error| self.explain(error, &settings))?,
                 () = signals.any() => {
                     drop(cancel);
                     // It may have served somebody already, and stops cleanly then; unless that takes long, or somebody insists.
@@ -150,18 +222,19 @@ impl Serve {
             if self.from_env {
                 terminal::tell(environment::STARTED_LINE);
             }
-            // Only a node without a file and without the environment's keys turns services on by itself.
-            let is_set = |key: &str| self.set.iter().any(|pair| pair.split('=').next().map(str::trim) == Some(key));
-            let is_requested = |key: &str| self.file.is_some() || self.from_env || is_set(key);
-            let services = services::Services::start(&server, &settings, self.file.as_deref(), is_requested);
-            start_page::print(&server, &settings, &warnings, &services.addresses);
+            let services =
+                services::Services::start(&server, &settings, self.file.as_deref(), |key| self.is_requested(key));
+            self.announce(&server, &settings, &warnings, &services.addresses);
             if let Some(store) = server.store().filter(|_| settings.store().is_some_and(|it| !it.uses_environment)) {
                 tokio::spawn(store_keys::keep_renewed(self.clone(), store.clone()));
             }
-            let stopped = until_stopped(&server, &mut signals).await;
+            let stopped = until_stopped(&server, &mut signals, self.local.temporary).await;
             services.stop().await;
-            server.stop().await.map_err(Failure::new)?;
-            stopped
+            // After a fatal error the logs often cannot be closed either, which must not hide the cause.
+            match (stopped, server.stop().await) {
+                (Err(failure), Err(error)) => Err(Failure::all([failure.to_string(), error])),
+                (stopped, closed) => stopped.and(closed.map_err(Failure::new)),
+            }
         });
         runtime.shutdown_timeout(Duration::from_secs(2));
         result.map(|()| ExitCode::SUCCESS).map_err(|failure| {
@@ -176,13 +249,19 @@ impl Serve {
     }
 }
 
+fn is_alone(settings: &Settings) -> bool {
+    settings.is_broker() && settings.is_controller() && roles::controllers(settings).is_empty()
+}
+
 /// Waits for a signal (fine) or for the node's failure (not fine).
-async fn until_stopped(server: &Server, signals: &mut StopSignals) -> Result<(), Failure> {
+async fn until_stopped(server: &Server, signals: &mut StopSignals, is_quiet: bool) -> Result<(), Failure> {
     tokio::select! {
         biased;
         () = signals.any() => {}
         reason = server.failed() => return Err(Failure::new(format!("the node stopped after a fatal error: {reason}"))),
     }
-    terminal::note("stopping…");
+    if !is_quiet {
+        terminal::note("stopping…");
+    }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! A node's roles and controller quorum, as the start page and `--check` show them.
 
-use config::Settings;
+use config::{Settings, Warning};
 
 /// The roles in the form of `process.roles`.
 pub(super) fn names(settings: &Settings) -> Vec<&'static str> {
@@ -33,4 +33,13 @@ pub(super) fn directories(settings: &Settings) -> Vec<&str> {
         all.push(settings.metadata_log_dir());
     }
     all
+}
+
+/// A warning if a cluster of so many brokers cannot create a topic with the default replication factor.
+pub(crate) fn replication_warning(settings: &Settings, brokers: i32) -> Option<Warning> {
+    const KEY: &str = "default.replication.factor";
+
+    let factor = settings.get_int(KEY);
+    let advice = format!("no topic can be created with {factor} replicas, because the number of brokers is {brokers}");
+    (factor > brokers).then(|| Warning::Doubtful { key: KEY.to_owned(), advice })
 }

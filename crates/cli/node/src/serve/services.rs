@@ -17,18 +17,15 @@ use terminal::pairs::Pairs;
 use tokio::sync::oneshot;
 use types::Backoff;
 
+use super::ports;
 use crate::service::{Configured, Link, Listening, Setup, exposure};
 
 /// The key that turns on the Schema Registry.
 pub(crate) const REGISTRY_KEY: &str = "vltava.registry.listener";
-/// Where a node without a configuration file and a development cluster serve the registry.
-pub(crate) const REGISTRY_PORT: u16 = 8081;
 /// The key that turns on the console.
 pub(crate) const CONSOLE_KEY: &str = "vltava.console.listener";
-/// Where a node without a configuration file serves the console.
-pub(crate) const CONSOLE_PORT: u16 = 9080;
-/// Where a node without a configuration file serves the REST proxy.
-const PROXY_PORT: u16 = 8082;
+/// The key that turns on the REST proxy.
+pub(crate) const PROXY_KEY: &str = "vltava.proxy.listener";
 
 /// How long a node waits for a service to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -70,19 +67,20 @@ pub(crate) fn check_features(settings: &Settings) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The services that a node without a configuration file turns on, as `KEY=VALUE`.
-pub(super) fn default_listeners(settings: &Settings) -> Vec<String> {
+/// The services that a node without a configuration file turns on, with their default ports.
+pub(super) fn on_by_default(settings: &Settings) -> Vec<(&'static str, u16)> {
     let listeners = settings.listeners();
     let first = listeners.all.iter().find(|listener| !listeners.is_controller(&listener.name));
     // With a secured listener, the registry and the proxy would need credentials.
     let is_plaintext = first.is_some_and(|listener| listener.security_protocol == SecurityProtocol::Plaintext);
     let services = [
-        (is_built("registry") && is_plaintext, REGISTRY_KEY, REGISTRY_PORT),
-        (is_built("console") && settings.is_broker(), CONSOLE_KEY, CONSOLE_PORT),
-        (is_built("proxy") && is_plaintext, "vltava.proxy.listener", PROXY_PORT),
+        ("registry", is_plaintext, REGISTRY_KEY, ports::REGISTRY),
+        ("console", settings.is_broker(), CONSOLE_KEY, ports::CONSOLE),
+        ("proxy", is_plaintext, PROXY_KEY, ports::PROXY),
     ];
-    let unset = services.into_iter().filter(|(is_on, key, _)| *is_on && settings.explicit(key).is_none());
-    unset.map(|(_, key, port)| format!("{key}=localhost:{port}")).collect()
+    let on =
+        services.into_iter().filter(|(name, fits, key, _)| is_built(name) && *fits && settings.explicit(key).is_none());
+    on.map(|(name, .., port)| (name, port)).collect()
 }
 
 /// What the keys of a node's services show.
@@ -127,7 +125,7 @@ pub(super) fn port_failures(services: &[Configured], has_file: bool) -> Vec<(&'s
     let mut sockets = Vec::new();
     for Configured { http, .. } in services {
         for listener in &http.server.listeners {
-            if !has_file && [REGISTRY_PORT, CONSOLE_PORT, PROXY_PORT].contains(&listener.port) {
+            if !has_file && [ports::REGISTRY, ports::CONSOLE, ports::PROXY].contains(&listener.port) {
                 continue;
             }
             let host = if listener.host.is_empty() { "0.0.0.0" } else { &listener.host };
@@ -301,7 +299,7 @@ impl Launch {
 fn report(raiser: &Raiser, name: &str, cause: &str, is_requested: bool) {
     let in_use = std::io::Error::from(rustix::io::Errno::ADDRINUSE).to_string();
     if !is_requested && cause.contains(&in_use) {
-        terminal::warn(&format!("the node runs without its {name} service: {cause}"));
+        terminal::warn(&format!("the node runs without its {name} service: {cause}; --port moves all ports"));
     } else {
         raiser.raise_now(SERVICE_STOPPED.because(cause).key(name));
     }

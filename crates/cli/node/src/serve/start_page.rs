@@ -5,13 +5,14 @@ use std::fmt::Display;
 use broker::Server;
 use config::{SecurityProtocol, Settings, Warning};
 
-use super::{ownership, roles};
+use super::{addresses, ownership, roles};
 use crate::service::READY_LINE;
 
 /// Warnings that are printed one by one; the rest is counted.
 const MAX_WARNINGS: usize = 20;
 
-pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning], services: &[(&str, String)]) {
+/// Prints the warnings that precede the page.
+pub(super) fn warn(server: &Server, settings: &Settings, warnings: &[Warning]) {
     for warning in warnings.iter().take(MAX_WARNINGS) {
         terminal::warn(&warning.to_string());
     }
@@ -28,6 +29,9 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning], 
     for feature in server.unserved_features() {
         terminal::warn(&format!("the cluster has finalized {feature}, which this version does not support yet"));
     }
+}
+
+pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, String)], container_host: Option<&str>) {
     let width = server.addresses().iter().map(|(name, _)| name.len()).fold("durability".len(), usize::max);
     let row = |name: &str, value: &dyn Display| format!("  {name:<width$} {value}");
     let mut page = vec![format!("Vltava {}", env!("CARGO_PKG_VERSION"))];
@@ -46,6 +50,12 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning], 
         page.push(row("durability", &durability(settings.get_str("vltava.durability"))));
     }
     page.push(String::new());
+    if let Some(host) = container_host {
+        page.push("From a container:".to_owned());
+        page.extend(addresses::for_containers(server, host).map(|address| row("brokers", &address)));
+        page.extend(services.iter().filter_map(|(name, url)| Some(row(name, &addresses::with_host(url, host)?))));
+        page.push(String::new());
+    }
     if let Some(lines) = first_record(server, settings) {
         page.extend(["Send a first record:".to_owned(), lines]);
     } else if let Some(line) = describe_quorum(server, settings) {
@@ -91,7 +101,7 @@ fn describe_quorum(server: &Server, settings: &Settings) -> Option<String> {
     let address =
         if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
     let is_plain = listener.security_protocol == SecurityProtocol::Plaintext;
-    let config = if is_plain { "" } else { " --command-config client.properties" };
+    let config = if is_plain { "" } else { " --command-config FILE" };
     Some(format!("  vltava quorum describe --bootstrap-controller {address}{config}"))
 }
 
@@ -102,8 +112,8 @@ fn example(address: &str, protocol: SecurityProtocol) -> String {
     }
     // The program of this very node needs no further installation; the file holds what a Java client would be given.
     format!(
-        "  echo hello | vltava produce first --bootstrap-server {address} --command-config client.properties\nIn \
-         client.properties, set security.protocol={protocol} and the related properties: see docs/how-to/security.md."
+        "  echo hello | vltava produce first --bootstrap-server {address} --command-config FILE\nWrite that file first, \
+         with security.protocol={protocol} and a client's credentials: see docs/tutorials/secure-node.md."
     )
 }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod attempts;
 pub(crate) mod exposure;
+pub(crate) mod log_filter;
 
 use std::fmt::Display;
 use std::io::IsTerminal;

@@ -38,9 +38,10 @@ pub struct Serve {
     /// Create or replace the connector in this JSON or properties file at the start; may be repeated.
     #[arg(long = "connector", value_name = "FILE")]
     connectors: Vec<PathBuf>,
-    /// Log level: error, warn, info, debug, trace, or a filter such as `info,vltava_connect=debug`.
-    #[arg(long, default_value = "info", value_name = "FILTER")]
-    log: String,
+    /// Log level: error, warn, info, debug, trace, or a filter such as `info,vltava_connect=debug` [default: info, or
+    /// warn on a terminal without a file].
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
     /// Check the configuration, try its login to the cluster, and exit. Nothing is changed.
     #[arg(long)]
     check: bool,
@@ -49,7 +50,7 @@ pub struct Serve {
 impl Serve {
     /// A worker for one of Kafka's scripts.
     pub fn of(file: PathBuf, standalone: bool, connectors: Vec<PathBuf>) -> Serve {
-        Serve { file: Some(file), set: Vec::new(), standalone, connectors, log: "info".to_owned(), check: false }
+        Serve { file: Some(file), set: Vec::new(), standalone, connectors, log: None, check: false }
     }
 
     /// Runs the command.
@@ -66,7 +67,7 @@ impl Serve {
 
         // They may contain secrets.
         config.denied_paths.extend(self.connectors.iter().cloned());
-        config.loggers = Loggers::start(&self.log)?;
+        config.loggers = Loggers::start(service::log_filter::choose(self.log.as_deref(), self.file.is_some()))?;
         let runtime = runtime::serving_threads("connect", MAX_THREADS, Duration::ZERO)?;
         let outcome = runtime.block_on(async {
             let mut signals = StopSignals::listen()?;

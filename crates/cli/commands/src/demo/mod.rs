@@ -1,0 +1,212 @@
+//! `vltava dev demo`: fills a node with live data for six uses, and reads it with groups.
+
+mod generator;
+mod node;
+mod readers;
+mod schemas;
+mod topics;
+mod uses;
+mod writer;
+
+use std::process::ExitCode;
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::connect::settings::Settings;
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, counted};
+use terminal::pairs;
+use terminal::stop::Stop;
+use vltava_client::Admin;
+
+use self::node::OwnNode;
+use self::uses::{Topic, USES};
+use self::writer::Writer;
+use crate::schemas::connection::{self, Registry};
+
+/// Where a node without a file has its console.
+const LOCAL_CONSOLE: &str = "http://localhost:9080";
+
+/// Fill a node with live example data until Ctrl-C. Starts a node if none is running.
+#[derive(Debug, Args)]
+#[command(after_help = "The data shows six uses: log aggregation, real-time analytics, metrics and alerts, activity
+tracking, fraud detection and IoT. The demo changes no topic that it has not created.
+
+Examples:
+  vltava dev demo                        uses localhost:9092, or starts a node there with its data in ./vltava-data
+  vltava dev demo -b localhost:19092 --registry http://localhost:18081
+  vltava dev demo --remove")]
+pub struct Demo {
+    /// Delete the demo's topics, schemas and groups, and exit.
+    #[arg(long)]
+    remove: bool,
+    #[command(flatten)]
+    registry: Registry,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// The cluster that the demo uses.
+struct Target {
+    servers: String,
+    admin: Admin,
+    settings: Settings,
+    registry: Option<formats::client::Client>,
+    console_url: Option<String>,
+}
+
+impl Demo {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        block_on(async {
+            let mut stop = Stop::new()?;
+            let servers = self.servers()?;
+            let mut node = OwnNode::start_if_missing(&servers, self.remove).await?;
+
+            let outcome = self.use_cluster(servers, node.as_mut(), &mut stop).await;
+            let Some(node) = node else { return outcome };
+            // If the node has failed, that explains a failure of the demo.
+            node.stop().await.and(outcome)
+        })
+    }
+
+    /// A profile that was left current must not send example data to production.
+    fn servers(&self) -> Result<String, Failure> {
+        let settings = self.connect.settings(&[])?;
+        let servers = pairs::value(&settings.pairs, "bootstrap.servers");
+        let servers = servers.ok_or_else(|| Failure::usage("the demo needs brokers: give --bootstrap-server"))?;
+
+        let is_here = |server: &str| ["localhost:", "127.0.0.1:", "[::1]:"].iter().any(|it| server.starts_with(it));
+        let is_named = self.connect.bootstrap_server.is_some() || self.connect.profile.is_some();
+        if !is_named && !servers.split(',').all(is_here) {
+            return Err(Failure::usage(format!(
+                "the current cluster, {servers}, is not on this machine; to run the demo there, name it with --profile \
+                 or --bootstrap-server"
+            )));
+        }
+        Ok(servers.to_owned())
+    }
+
+    async fn use_cluster(
+        &self,
+        servers: String,
+        mut node: Option<&mut OwnNode>,
+        stop: &mut Stop,
+    ) -> Result<ExitCode, Failure> {
+        let addresses = match node.as_mut() {
+            Some(node) => stop.finish(node.ready()).await.ok_or_else(interrupted)??,
+            None => Value::Null,
+        };
+        let target = stop.finish(self.target(servers, &addresses)).await.ok_or_else(interrupted)??;
+        if self.remove {
+            let report = stop.finish(remove(&target)).await.ok_or_else(interrupted)??;
+            return Ok(report.print(self.connect.json)?);
+        }
+
+        let (mut writer, topics) = stop.finish(prepare(&target)).await.ok_or_else(interrupted)??;
+        let mut readers = readers::Readers::start(&target.settings)?;
+        page(&target, &topics, node.is_some()).print(self.connect.json)?;
+
+        let outcome = tokio::select! {
+            failure = writer.keep_writing() => Err(failure),
+            failure = readers.failed() => Err(failure),
+            // The members could not leave their groups.
+            () = OwnNode::ended(node) => return Err(Failure::new("the demo's node has been stopped")),
+            () = stop.asked() => Ok(ExitCode::SUCCESS),
+        };
+        // A member that leaves frees its group at once, which `--remove` needs.
+        stop.finish(readers.stop()).await;
+        outcome
+    }
+
+    /// `addresses` are those of a node that the demo has started.
+    async fn target(&self, servers: String, addresses: &Value) -> Result<Target, Failure> {
+        let mut settings = self.registry.settings(&self.connect, &[])?;
+        pairs::set(&mut settings.pairs, "client.id", "vltava-demo");
+        if let Some(url) = addresses["schema_registry_url"].as_str() {
+            pairs::default(&mut settings.registry, terminal::connect::settings::URL_KEY, url);
+        }
+
+        let admin = self.connect.admin()?;
+        admin.nodes().await?;
+        let registry = schemas::registry(&settings).await?;
+        let usual_console = connection::is_local(&settings).then_some(LOCAL_CONSOLE);
+        let console_url = addresses["console_url"].as_str().or(usual_console).map(str::to_owned);
+        Ok(Target { servers, admin, settings, registry, console_url })
+    }
+}
+
+fn interrupted() -> Failure {
+    Failure::new("interrupted; run the command again to continue")
+}
+
+/// Creates what is missing, and gives new topics a short past.
+async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>), Failure> {
+    let topics: Vec<&Topic> = uses::topics().filter(|it| it.schema.is_none() || target.registry.is_some()).collect();
+    if target.registry.is_none() {
+        terminal::warn("the topics with schemas are left out, because no Schema Registry is known; give --registry");
+    }
+
+    let are_new = topics::create(&target.admin, &topics).await?;
+    readers::configure_queue(&target.admin).await?;
+    let encoders = schemas::register(target.registry.as_ref()).await?;
+    let mut writer = Writer::new(&target.settings, &topics, encoders)?;
+    writer.write_first(are_new).await?;
+    Ok((writer, topics))
+}
+
+async fn remove(target: &Target) -> Result<Report, Failure> {
+    let found = topics::find(&target.admin).await?;
+    // First, because this fails while a demo is running.
+    let groups = readers::remove(&target.admin).await?;
+    let subjects = schemas::remove(target.registry.as_ref(), &found.foreign).await?;
+    topics::delete(&target.admin, &found).await?;
+
+    let mut report = Report::new();
+    let counts = [(found.own.len(), "topic"), (subjects.len(), "schema"), (groups.len(), "group")];
+    let [topic_count, schema_count, group_count] = counts.map(|(count, noun)| counted(count, noun));
+    report.line(format!("deleted {topic_count}, {schema_count} and {group_count} from {}", target.servers));
+    if !found.foreign.is_empty() {
+        report.line(format!("kept {}, which the demo did not create", found.foreign.join(", ")));
+    }
+    report.set("topics", found.own.into_iter().map(|(name, _)| name).collect::<Vec<_>>());
+    report.set("subjects", subjects);
+    report.set("groups", groups);
+    report.set("kept", found.foreign);
+    Ok(report)
+}
+
+/// What there is, and what to look at.
+fn page(target: &Target, topics: &[&Topic], has_own_node: bool) -> Report {
+    let mut table = Table::new(&["USE", "TOPIC", "RECORDS"]);
+    let mut described = Vec::new();
+    for case in &USES {
+        let present = case.topics.iter().filter(|topic| topics.iter().any(|it| it.name == topic.name));
+        for (index, topic) in present.enumerate() {
+            table.row([if index == 0 { case.name } else { "" }, topic.name, topic.records]);
+            described.push(json!({ "use": case.name, "name": topic.name, "records": topic.records }));
+        }
+    }
+
+    let mut report = Report::new();
+    report.lines(format!("Writing example data to {}.\n", target.servers));
+    report.data(table.text(None));
+    if let Some(url) = &target.console_url {
+        report.line(format!("Open the console, and start with Flow: {url}"));
+    }
+    let is_local = connection::is_local(&target.settings);
+    let flag = if is_local { String::new() } else { format!(" -b {}", target.servers) };
+    report.line("Try in another terminal:");
+    report.line(format!("  vltava consume logs-backend --follow{flag}"));
+    report.line(format!("  vltava groups describe {}{flag}", readers::INDEXER));
+    report.line(format!("  vltava groups describe {}{flag}", readers::REVIEWERS));
+    let what = if has_own_node { "the demo and its node" } else { "the demo" };
+    report.line(format!("Ctrl-C stops {what}. `vltava dev demo --remove{flag}` then deletes the demo's data."));
+
+    report.set("bootstrap_servers", target.servers.as_str());
+    report.set("console_url", target.console_url.clone());
+    report.set("topics", described);
+    report.set("groups", readers::GROUPS.to_vec());
+    report
+}

@@ -1,0 +1,66 @@
+//! Where clients and containers find a node and its services: the line of JSON that replaces the start page.
+
+use broker::Server;
+use config::Settings;
+use serde_json::{Map, Value};
+
+use super::local::CONTAINERS;
+
+/// The JSON member of each service's URL.
+const MEMBERS: [(&str, &str); 6] = [
+    ("registry", "schema_registry_url"),
+    ("proxy", "rest_proxy_url"),
+    ("console", "console_url"),
+    ("connect", "connect_url"),
+    ("tables", "tables_url"),
+    ("metrics", "metrics_url"),
+];
+
+/// The address of the listener for containers.
+pub(super) fn for_containers(server: &Server, host: &str) -> Option<String> {
+    let (_, bound) = server.addresses().iter().find(|(name, _)| name == CONTAINERS)?;
+    Some(format!("{host}:{}", bound.port()))
+}
+
+/// A service's URL under this name. `None` unless it listens on all interfaces.
+pub(super) fn with_host(url: &str, host: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("//0.0.0.0:")?;
+    Some(format!("{scheme}//{host}:{rest}"))
+}
+
+pub(super) fn json(
+    server: &Server,
+    settings: &Settings,
+    services: &[(&str, String)],
+    container_host: Option<&str>,
+) -> Value {
+    let mut services = services.to_vec();
+    services.extend(server.metrics_address().map(|address| ("metrics", format!("http://{address}/metrics"))));
+
+    let local = |url: &str| Some(with_host(url, "localhost").unwrap_or_else(|| url.to_owned()));
+    let mut all = members(server.advertised_address(), &services, &local);
+    if let Some(host) = container_host {
+        let inner = members(for_containers(server, host), &services, &|url| with_host(url, host));
+        all.insert("containers".to_owned(), inner.into());
+    }
+
+    all.insert("cluster_id".to_owned(), server.cluster_id().into());
+    all.insert("directory".to_owned(), settings.metadata_log_dir().into());
+    all.insert("pid".to_owned(), std::process::id().into());
+    all.into()
+}
+
+/// A service that is off has no member.
+fn members(
+    servers: Option<String>,
+    services: &[(&str, String)],
+    adapt: &dyn Fn(&str) -> Option<String>,
+) -> Map<String, Value> {
+    let mut members = Map::new();
+    members.insert("bootstrap_servers".to_owned(), servers.into());
+    for (name, member) in MEMBERS {
+        let url = services.iter().find(|(service, _)| *service == name).and_then(|(_, url)| adapt(url));
+        members.extend(url.map(|url| (member.to_owned(), Value::from(url))));
+    }
+    members
+}
