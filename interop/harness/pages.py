@@ -53,6 +53,14 @@ def steps(address: str) -> list[Step]:
     return found
 
 
+def code_block(page: str, language: str, containing: str = "") -> str:
+    """The only block of a page below `docs` that has this language and this text."""
+    parts = HEADING_OR_BLOCK.finditer((ROOT / "docs" / page).read_text())
+    found = [textwrap.dedent(it["body"]) for it in parts if it["language"] == language and containing in it["body"]]
+    expect(len(found) == 1, f"{page} has {len(found)} such blocks of {language}")
+    return found[0]
+
+
 def missing_line(shown: str, printed: str) -> str | None:
     """The first line of `shown` that is not in its place in `printed`. Runs of spaces count as one."""
     lines = (" ".join(line.split()) for line in printed.splitlines())

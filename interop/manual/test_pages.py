@@ -9,6 +9,7 @@ import pytest
 from harness.expectations import CheckError
 from harness.node import SLOW_FAILOVER
 from harness.pages import Shell, Step, missing_line, steps
+from harness.ports import reserve_port
 from harness.waiting import TIMEOUT_SECONDS
 from manual.incidents import replace_machine, survive_bucket_outage
 from manual.machines import AWAIT_METADATA, NETWORK, TO_PRODUCTION
@@ -67,10 +68,13 @@ def first_of_free_ports():
 def test_first_cluster(folder):
     port = first_of_free_ports()
     start = f"dev cluster 3 --port {port} --set vltava.registry.listener= --set vltava.console.listener="
+    start += " --set vltava.proxy.listener="
     start += "".join(f" --set {key}={value}" for key, value in SLOW_FAILOVER.items())
     metrics = " ".join(f"localhost:{port + 552 + node}" for node in range(3))
+    fourth = f"localhost:{reserve_port()}\n" + "".join(f"{key}={value}\n" for key, value in SLOW_FAILOVER.items())
 
     def adapt(text):
+        text = text.replace("localhost:9095\n", fourth)
         return text.replace("dev cluster 3", start).replace("\nseq ", f"\n{AWAIT_METADATA} {metrics}\nseq ")
 
     with closing(Shell(folder, {"VLTAVA_BROKERS": f"localhost:{port}"}, adapt)) as shell:

@@ -15,8 +15,8 @@ from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 PAGES = [ROOT / "README.md", ROOT / "docs/reference/clients.md"]
 USUAL = "localhost:9092"
-# A consumer prints the first record of the topic, and a producer the position of its own.
-EXPECTED = {"python": "b'hello'", "java": "first-0@"}
+# A consumer prints its own record, and a producer the position of its own.
+EXPECTED = {"python": "b'hello from Python'", "java": "first-0@"}
 
 
 @contextlib.contextmanager

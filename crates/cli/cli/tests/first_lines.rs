@@ -36,6 +36,7 @@ fn the_tutorial_leads_from_nothing_to_a_secured_node() {
     let [output, errors] = [&shell.stdout, &shell.stderr].map(|text| String::from_utf8_lossy(text).into_owned());
     assert!(shell.status.success(), "{output}{errors}");
     assert!(output.lines().any(|line| line == "hello"), "{output}{errors}");
+    assert!(!errors.contains("replicas of the internal topics"), "{errors}");
     for refused in ["TOPIC_AUTHORIZATION_FAILED", "CLUSTER_AUTHORIZATION_FAILED"] {
         assert!(errors.contains(refused), "{errors}");
     }

@@ -1,0 +1,1 @@
+"""Apache Flink and Apache Spark as clients."""

@@ -1,0 +1,1 @@
+"""The pages for a first hour: tutorials, and fixtures for tests."""
