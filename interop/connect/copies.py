@@ -211,12 +211,12 @@ def gaps_are_reported(pipeline: Pipeline) -> None:
         INSERT INTO t (n, x) VALUES (1, 9007199254740993);
         CREATE TABLE d (n int PRIMARY KEY DEFERRABLE); ALTER TABLE d REPLICA IDENTITY FULL;
         CREATE TABLE i (n int PRIMARY KEY, u int NOT NULL UNIQUE); ALTER TABLE i REPLICA IDENTITY USING INDEX i_u_key;
-        CREATE TABLE l (n int PRIMARY KEY, a int);
+        CREATE TABLE l (n int PRIMARY KEY, a int); INSERT INTO l VALUES (0, 0);
         CREATE TABLE r (n int PRIMARY KEY) PARTITION BY LIST (n); CREATE TABLE p PARTITION OF r DEFAULT""")
     pipeline.capture({"connector.class": "io.debezium.connector.postgresql.PostgresConnector",
                       "decimal.handling.mode": "double", "message.key.columns": "public.t:n,misspelt"})
     pipeline.sql("""
-        TRUNCATE t; ALTER TABLE t ADD e int DEFAULT 1, ALTER a TYPE text, DROP c, ADD c int;
+        TRUNCATE t; INSERT INTO t (n) VALUES (1); ALTER TABLE t ADD e int DEFAULT 1, ALTER a TYPE text, DROP c, ADD c int;
         ALTER TABLE t RENAME b TO f; INSERT INTO i VALUES (1, 1); ALTER TABLE r DETACH PARTITION p;
         CREATE TABLE q (LIKE r); ALTER TABLE r ATTACH PARTITION q FOR VALUES IN (1);
         BEGIN; CREATE TABLE s (LIKE r); INSERT INTO s VALUES (2);
@@ -225,7 +225,7 @@ def gaps_are_reported(pipeline: Pipeline) -> None:
     pipeline.sql("INSERT INTO l VALUES (1, 1)")
     for subject in ["t.q (left out)", "t.x (changed)", "t (key)", "d (key)", "i (identity)", "t (truncate)", "p (DDL)",
                     "q (DDL)", "s (DDL)", "l (DDL)", "bare (blocked)", "u (unpublished)",
-                    *(f"t.{column} (DDL)" for column in "acef")]:
+                    *(f"t.{column} (DDL)" for column in "ace")]:
         pipeline.wait_for_status(f"public.{subject}")
 
 

@@ -114,15 +114,10 @@ def servers(request, module_folder):
 
 
 def verify_items(lake, worker, topic, items):
-    """The table equals its source, or has stopped and names the commands after which it does."""
+    """The table equals its source, if need be after the command that a condition prints."""
     def differences():
-        report = lake.describe(topic.name)
-        if report.get("state") == "stopped":
-            assert "cannot prove which is which" in report["cause"]
-            empty, snapshot = report["cause"].split("`")[1::2]
-            paste(lake, empty).check_returncode()
-            paste(lake, f"{snapshot} --url {worker.url}").check_returncode()
-            items.erased.clear()
+        if remedies(worker):
+            apply_remedy(lake, worker, items)
         schema = lake.engines.table(topic.name).schema()
         return (items.differences(schema, lake.engines.pyiceberg_rows(topic.name))
                 or items.differences(schema, lake.engines.duckdb_rows(topic.name)))
@@ -150,15 +145,16 @@ def paste(lake, command):
                           stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
 
 
-def apply_remedy(lake, worker, items):
-    """Pastes the commands that `copy-differs` prints."""
-    def remedies():
-        conditions = worker.call("GET", "/connectors/stock/status")["connector"].get("conditions", [])
-        return [it["remedy"] for it in conditions if it["name"] == "copy-differs"]
+def remedies(worker):
+    conditions = worker.call("GET", "/connectors/stock/status")["connector"].get("conditions", [])
+    return [it["remedy"] for it in conditions if it["name"] == "copy-differs"]
 
-    empty, snapshot, _ = wait_for("the condition", remedies)[0].split("`")[1::2]
-    for command in (empty, snapshot):
-        paste(lake, command).check_returncode()
+
+def apply_remedy(lake, worker, items):
+    """Pastes the first command that `copy-differs` prints. Its read also brings back the erased rows."""
+    remedy = wait_for("the condition", lambda: remedies(worker))[0]
+    paste(lake, remedy.split("`")[1]).check_returncode()
+    wait_for("the end of the condition", lambda: remedy not in remedies(worker))
     items.erased.clear()
 
 

@@ -315,7 +315,8 @@ const COMMANDS: Layers = &[
 
 const NODE: Layers = &[
     &["format", "http_login", "service", "silent_owner"],
-    &["proxy", "registry", "tables", "worker"],
+    &["proxy", "registry", "tables"],
+    &["worker"],
     &["serve"],
     &["dev", "restore", "store_check"],
 ];

@@ -782,7 +782,7 @@ groups:
         labels: {condition: copy-differs, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''copy-differs''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}copy-differs on {{ $labels.instance }}{{ end }}'
-          description: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal. The subcommand `tables empty` empties an Iceberg table. `vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal. `vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#copy-differs'
       - alert: VltavaCopyUnverified
@@ -881,7 +881,7 @@ groups:
         labels: {condition: table-differs, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-differs''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-differs on {{ $labels.instance }}{{ end }}'
-          description: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal. `vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal, or until a connector has read its source again. The repair is a rebuild from the topic, or that read if the topic''s own records are wrong. `vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-differs'
       - alert: VltavaTableColumnErrors

@@ -270,7 +270,7 @@ impl Conditions {
             }
         }
         let is_node = state.node.is_some();
-        for kind in table::all().filter(|it| is_node && !it.repair.is_empty()) {
+        for kind in table::all().filter(|it| (is_node || it.source == Source::Service) && !it.repair.is_empty()) {
             let count = state.repairs.get(kind.name).map_or(0, |(count, _)| *count);
             page.counter("vltava_repairs_total", &[("name", kind.name)], count);
         }

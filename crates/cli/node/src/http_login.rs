@@ -10,7 +10,7 @@ use terminal::pairs::read;
 use terminal::password;
 use tls::rustls;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct HttpLogin {
     /// Authenticate as this user.
     #[arg(long, value_name = "NAME", requires = "password")]

@@ -6,4 +6,4 @@ mod incremental;
 pub mod mysql;
 pub mod postgres;
 
-pub use incremental::snapshot_outcome;
+pub use incremental::{replaced_topics, snapshot_outcome};

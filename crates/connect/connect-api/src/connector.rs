@@ -146,6 +146,16 @@ pub trait TaskHost: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// For a sink: all committed offsets of the group, whichever task reads their partitions.
+    async fn all_committed(&self) -> Result<SinkOffsets> {
+        Ok(SinkOffsets::new())
+    }
+
+    /// For a sink: the committed offsets of the other groups whose names start with `connect-`, if it may read them.
+    async fn committed_by_other_sinks(&self) -> Result<Vec<(String, SinkOffsets)>> {
+        Ok(Vec::new())
+    }
+
     /// Sets a detail in the task's status, such as the progress of a snapshot. Null removes it.
     fn set_detail(&self, name: &str, value: serde_json::Value);
 }

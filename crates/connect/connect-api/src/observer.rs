@@ -17,6 +17,12 @@ pub trait Observer: Send + Sync {
     /// See [`Warnings::copied_again`](crate::Warnings::copied_again).
     fn copied_again(&self, table: &str, requested_ms: i64);
 
+    /// See [`Warnings::resolve`](crate::Warnings::resolve).
+    fn resolve(&self, _key: &str) {}
+
+    /// See [`Warnings::repaired`](crate::Warnings::repaired).
+    fn repaired(&self, _what: &str) {}
+
     /// See [`Warnings::withdraw`](crate::Warnings::withdraw).
     fn withdraw(&self, _key: &str) {}
 }

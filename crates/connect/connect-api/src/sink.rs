@@ -50,6 +50,12 @@ pub trait SinkTask: Send {
         Vec::new()
     }
 
+    /// Whether the task gets the tombstones that [end a new read](crate::read) of a captured table. The worker skips them
+    /// for other tasks, because their key is no row's.
+    fn takes_read_ends(&self) -> bool {
+        false
+    }
+
     /// How long the task can wait for the next call of `put` if no records arrive.
     fn wake_after(&self) -> Option<Duration> {
         None

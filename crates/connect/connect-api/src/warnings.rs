@@ -79,6 +79,19 @@ impl Warnings {
         self.observer().inspect(|observer| observer.copied_again(table, requested_ms));
     }
 
+    /// Ends the difference with this key, because the copy has been repaired.
+    pub fn resolve(&self, key: &str) {
+        match self.observer() {
+            Some(observer) => observer.resolve(key),
+            None => self.withdraw(key),
+        }
+    }
+
+    /// Logs and counts a repair that the task has made in place of a user.
+    pub fn repaired(&self, what: impl Display) {
+        self.observer().inspect(|observer| observer.repaired(&what.to_string()));
+    }
+
     /// For a retry loop that holds up the task's records. `operation` follows "cannot", as in "send a request".
     pub fn retrying(&self, operation: &'static str) -> Retrying {
         Retrying { observer: self.observer(), operation, is_background: false, listener: None }

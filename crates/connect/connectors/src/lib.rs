@@ -17,7 +17,7 @@ use std::sync::Arc;
 use change_capture::{mysql, postgres};
 use connect_api::Connector;
 
-pub use change_capture::snapshot_outcome;
+pub use change_capture::{replaced_topics, snapshot_outcome};
 pub use features::{LeftOut, left_out};
 pub use mirror::{MirrorWorker, mirror_workers};
 

@@ -4,6 +4,7 @@ pub mod decimal;
 mod error;
 pub mod json;
 mod loss;
+pub mod read;
 mod schema;
 pub mod time;
 mod value;

@@ -1,6 +1,7 @@
 //! Rows in memory: for each leaf of a schema, its values with their repetition and definition levels, as in Parquet.
 
 use std::collections::HashMap;
+use std::hash::Hasher;
 use std::ops::Range;
 
 use crate::{Field, Kind, Schema};
@@ -115,6 +116,24 @@ impl Column {
         let first = self.repetitions.iter().rposition(|repetition| *repetition == 0).unwrap_or(0);
         let values = self.definitions[first..].iter().filter(|it| **it == self.max_definition).count();
         Span { levels: first..self.entries(), values: self.words.len() - values..self.words.len() }
+    }
+
+    /// Feeds the entries of a row to a hasher. A null adds nothing, so a row keeps its hash when its table gains a column.
+    pub fn hash_row(&self, id: i32, span: &Span, hasher: &mut dyn Hasher) {
+        let definitions = &self.definitions[span.levels.clone()];
+        if definitions == [0] {
+            return;
+        }
+        hasher.write_i32(id);
+        definitions.iter().for_each(|definition| hasher.write_i16(*definition));
+        for index in span.values.clone() {
+            if self.has_bytes {
+                hasher.write_usize(self.bytes_at(index).len());
+                hasher.write(self.bytes_at(index));
+            } else {
+                hasher.write_i64(self.words[index]);
+            }
+        }
     }
 
     /// Appends a row of another column of the same leaf.

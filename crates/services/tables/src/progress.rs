@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::options::{ADOPTED_ROWS_PROPERTY, Mode};
 use crate::rows::{FormerTypes, KafkaColumn, Renames, Report, check_schema, kafka_field};
 use crate::topics::Topic;
-use crate::writer::{KeyNames, KeyTypes, Unproven};
+use crate::writer::{KeyNames, KeyTypes, Read, ReadReport, Unproven};
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 pub(crate) const KEY: &str = "vltava.progress";
@@ -87,6 +87,11 @@ pub(crate) struct Progress {
     /// The last change of the source's columns that its connector could not follow for certain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unproven: Option<Unproven>,
+    /// A connector's new read of the source that has begun, and the last one that has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) read: Option<Read>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_read: Option<ReadReport>,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -152,6 +157,8 @@ impl Progress {
             foreign_rows: None,
             is_edited: Some(false),
             unproven: None,
+            read: None,
+            last_read: None,
         }
     }
 
@@ -327,6 +334,8 @@ impl Progress {
             true => Progress {
                 caught_up_ms: self.caught_up_ms,
                 newest_delete_ms: self.newest_delete_ms,
+                read: self.read.clone(),
+                last_read: self.last_read.clone(),
                 doubts: self.doubts.clone(),
                 emptied_below: self.emptied_below.clone(),
                 rebuilt_below: self.rebuilt_below.clone(),
@@ -349,6 +358,7 @@ impl Progress {
         let below = self.lost_below.entry(partition).or_default();
         *below = offset.max(*below);
         self.newest_lost_ms = None;
+        self.read = None;
         self.rebuilt_below.remove(&partition);
     }
 

@@ -48,15 +48,15 @@ kinds! {
 
     /// Rows of a captured table changed without records, as in a skipped TRUNCATE. This is
     /// [stored](connect-tasks.md#copies-that-differ) until a snapshot of the table or a dismissal.
-    /// The subcommand `tables empty` empties an Iceberg table.
     COPY_DIFFERS = Kind::warning("copy-differs")
+        .repair("With `auto.repair=true`, the connector reads the table again.")
         .affects_clients_if(USES_CONNECTOR)
         .never_clears_by_itself()
         .source(Service)
         .problem("copies of {table} from connector {connector} differ from it")
         .remedy(
-            "empty {copies}, and run `vltava connect snapshot {connector} {table} --wait --url {url}`; or accept the \
-             difference with `vltava connect dismiss {connector} {key} --url {url}`",
+            "read the table again with `vltava connect snapshot {connector} {table} --replace --wait --url {url}`; or \
+             accept the difference with `vltava connect dismiss {connector} {key} --url {url}`",
         );
 
     /// A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is

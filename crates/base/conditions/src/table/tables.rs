@@ -25,16 +25,15 @@ kinds! {
         .remedy("remove the cause, and the table continues; `vltava tables describe {topic} --url {url}` shows its lag")
         .after_seconds(5);
 
-    /// A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal.
+    /// A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal, or
+    /// until a connector has read its source again. The repair is a rebuild from the topic, or that read if the topic's own
+    /// records are wrong.
     TABLE_DIFFERS = Kind::warning("table-differs")
         .affects_clients_if(QUERIES_TABLE)
         .never_clears_by_itself()
         .source(Service)
         .problem("the table of topic {topic} may differ from the topic")
-        .remedy(
-            "accept the difference with `vltava tables resume {topic} --url {url}`, or discard the rows and rebuild \
-             the table from the topic with `vltava tables drop {topic} --discard-rows --url {url}`",
-        );
+        .remedy("accept the difference with `vltava tables resume {topic} --url {url}`, or {repair}");
 
     /// The values of one field keep failing to fit their column.
     TABLE_COLUMN_ERRORS = Kind::warning("table-column-errors")

@@ -7,9 +7,8 @@ use terminal::exit::Failure;
 use vltava_client::{Admin, ConfigResource, DescribeConfigs, Execution, NewTopic, Uuid};
 
 use super::uses::{self, Kind, Topic};
+use crate::topics::DEMO_MARK as MARK;
 
-/// Kafka's topics have no labels. This value is harmless, and nobody would choose it.
-const MARK: (&str, &str) = ("segment.jitter.ms", "3141");
 /// The joins of the Streams demos need equal numbers of partitions.
 const PARTITIONS: i32 = 3;
 

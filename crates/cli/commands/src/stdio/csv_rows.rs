@@ -19,6 +19,8 @@ use crate::csv::{self, Splitter, UNCLOSED_QUOTE};
 const DELIMITERS: [char; 4] = [',', '|', ';', '\t'];
 /// After so many lines with one cell, they are no title, and the file has one column.
 const MAX_TITLE_LINES: usize = 10;
+/// In milliseconds, this is in 1973.
+const MIN_TIMESTAMP: u64 = 100_000_000_000;
 
 /// What a schema says about its fields, by name.
 pub(crate) type Kinds = BTreeMap<String, CellKind>;
@@ -28,6 +30,8 @@ pub(crate) struct CellKind {
     pub(crate) cell_type: CellType,
     /// An empty cell leaves the field out.
     pub(crate) is_optional: bool,
+    /// That would give the field its default, so an empty cell is null instead.
+    pub(crate) has_default: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,6 +40,8 @@ pub(crate) enum CellType {
     #[default]
     Text,
     Number,
+    /// Text, or a number that is too large for seconds since 1970 and for a date such as 20260304.
+    Timestamp,
     Boolean,
     /// An array or an object, written as JSON.
     Nested,
@@ -57,7 +63,10 @@ impl CellKind {
             trimmed.starts_with(starts) && serde_json::from_str::<&RawValue>(trimmed).is_ok()
         };
         Some(match self.cell_type {
-            _ if cell.is_empty() && self.is_optional => return None,
+            _ if cell.is_empty() && self.is_optional => return self.has_default.then(|| "null".to_owned()),
+            CellType::Timestamp if trimmed.parse::<i64>().is_ok_and(|it| it.unsigned_abs() >= MIN_TIMESTAMP) => {
+                trimmed.trim_start_matches(['+', '0']).to_owned()
+            }
             CellType::Number if is_json(|first| first == '-' || first.is_ascii_digit()) => trimmed.to_owned(),
             CellType::Nested if is_json(|first| matches!(first, '[' | '{')) => compact(trimmed),
             CellType::Boolean if ["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(trimmed)) => {
@@ -131,7 +140,7 @@ impl<'a> CsvRows<'a> {
             match cells {
                 Ok(0) => is_title = true,
                 Ok(1) => {
-                    is_title = content.ends_with(delimiter) || content.starts_with(['#', delimiter]);
+                    is_title = content.ends_with(delimiter) || content.starts_with('#');
                     above.push((line, text));
                 }
                 Err(_) if !above.is_empty() && !is_title => above.push((line, text)),
@@ -362,6 +371,7 @@ mod tests {
             ("a,a\n", "line 1: the header has the column 'a' twice"),
             ("a,,b\n1,2,3\n", "line 2: column 2 has a value"),
             ("price\n1,5\n", "line 1: 'price' has one cell"),
+            (",price\n0,12\n", "line 1: ',price' has one cell"),
             ("a,b\n1,\"2\n3,4\n", "line 2: a quote is not closed"),
             (&format!("a,b\n\"{}", "x\n".repeat(1_000)), "line 2: a quote is not closed within"),
         ] {
@@ -370,9 +380,18 @@ mod tests {
     }
 
     #[test]
+    fn no_cell_becomes_a_default_or_a_time_in_1970() {
+        let kind = CellKind { cell_type: CellType::Timestamp, is_optional: true, has_default: true };
+        let cells = ["", "1767225600", "1767225600000"].map(|cell| kind.json(cell).unwrap());
+        assert_eq!(cells, ["null", "\"1767225600\"", "1767225600000"]);
+    }
+
+    #[test]
     fn a_schema_gives_cells_their_types() {
         let types = [("n", CellType::Number), ("b", CellType::Boolean), ("l", CellType::Nested), ("t", CellType::Text)];
-        let kinds = types.map(|(name, cell_type)| (name.to_owned(), CellKind { cell_type, is_optional: name == "l" }));
+        let kinds = types.map(|(name, cell_type)| {
+            (name.to_owned(), CellKind { cell_type, is_optional: name == "l", has_default: false })
+        });
         let kinds = Kinds::from(kinds);
         assert!(read_with("n;t\n1;1.234\n1.234;a\n", 8, &kinds).unwrap_err().starts_with("line 3: 1.234 is ambiguous"));
         let objects = read_with("n;b;l;t\n12.50;TRUE;[1, 2];007\n12,50;yes;;\n", 8, &kinds).unwrap();

@@ -9,6 +9,9 @@ use vltava_client::Admin;
 
 use super::patterns::{is_pattern, matching, no_match};
 
+/// The default names of the topics in which Connect keeps its state.
+const CONNECT_TOPICS: [&str; 3] = ["connect-configs", "connect-offsets", "connect-status"];
+
 /// Delete topics and all their records.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -64,9 +67,14 @@ impl Delete {
         }
         let existing = admin.list_topics().await?;
         for pattern in &patterns {
+            check_slip(pattern)?;
+
             // Services keep their state in topics such as `_schemas`, which the brokers do not mark as internal.
             let mut matches = matching(pattern, &existing)?;
             matches.retain(|name| !name.starts_with('_') || pattern.starts_with("^_"));
+            for name in matches.extract_if(.., |name| CONNECT_TOPICS.contains(&name.as_str())) {
+                terminal::warn(&format!("{name} is kept, because Connect has its state in it; name it to delete it"));
+            }
             if matches.is_empty() && !self.if_exists {
                 return Err(no_match(pattern));
             }
@@ -75,5 +83,25 @@ impl Delete {
         names.sort();
         names.dedup();
         Ok(names)
+    }
+}
+
+/// Rejects a pattern such as `^p*`, which looks like a prefix and matches every name.
+fn check_slip(pattern: &str) -> Result<(), Failure> {
+    let matches_all = regex::Regex::new(pattern).is_ok_and(|regex| regex.is_match("\n") && regex.is_match(""));
+    if matches_all && !["^", "^.*"].contains(&pattern) {
+        let reason = "because `*` also allows no repetition; leave it out for a prefix, or use '^.*' for all topics";
+        return Err(Failure::usage(format!("'{pattern}' matches every topic, {reason}")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pattern_that_matches_every_name_by_a_slip_is_rejected() {
+        assert_eq!(["^p*", "^p", "^p.*", "^.*", "^"].map(|it| check_slip(it).is_ok()), [false, true, true, true, true]);
     }
 }

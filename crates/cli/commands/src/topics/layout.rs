@@ -61,10 +61,13 @@ impl Layout {
     }
 }
 
-/// Throttles name the topic's own replicas, and a dismissal is about its own records.
+/// Throttles name the topic's own replicas, a dismissal is about its own records, and the demo deletes what has its mark.
 fn is_passed_on(key: &str, value: &str) -> bool {
     let is_own_table = key == TABLE_NAME && !value.contains("{topic}");
-    !is_own_table && !key.ends_with(".throttled.replicas") && !key.ends_with(".dismissed.ms")
+    !is_own_table
+        && (key, value) != super::DEMO_MARK
+        && !key.ends_with(".throttled.replicas")
+        && !key.ends_with(".dismissed.ms")
 }
 
 pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<TopicDescription, Failure> {

@@ -20,6 +20,9 @@ use terminal::connect::Connect;
 use terminal::exit::Failure;
 use vltava_client::Admin;
 
+/// Marks the topics of `dev demo`, because Kafka's topics have no labels. The value is harmless, and nobody would choose it.
+pub(crate) const DEMO_MARK: (&str, &str) = ("segment.jitter.ms", "3141");
+
 /// Create, list, describe, alter, copy and delete topics; show offsets and delete records.
 #[derive(Debug, Args)]
 pub struct Topics {

@@ -27,9 +27,20 @@ pub(super) struct Endpoint {
     timeout_ms: u32,
 }
 
+/// Describes a topic's table at the default URL, if the service allows that without a login.
+#[cfg(feature = "connect")]
+pub(crate) async fn describe_without_login(topic: &str) -> Option<Value> {
+    let endpoint = Endpoint { url: None, login: HttpLogin::default(), timeout_ms: 5000 };
+    endpoint.request(Method::GET, &[topic], None).await.ok()
+}
+
 impl Endpoint {
     /// `path` is that below `/tables`, and starts with a topic.
     pub(super) fn call(&self, method: Method, path: &[&str], query: Option<&str>) -> Result<Value, Failure> {
+        block_on(self.request(method, path, query))
+    }
+
+    async fn request(&self, method: Method, path: &[&str], query: Option<&str>) -> Result<Value, Failure> {
         path.first()
             .map(|topic| types::validate_topic_name(topic))
             .transpose()
@@ -48,24 +59,24 @@ impl Endpoint {
         if let Some((user, password)) = self.login.credentials()? {
             request = request.basic_auth(user, Some(password));
         }
-        block_on(async {
-            let unreachable = |error: http_client::Error| {
-                Failure::new(format!(
-                    "cannot reach the table writer at {base}: {error}; name it with --url, or start one with \
+
+        let unreachable = |error: http_client::Error| {
+            Failure::new(format!(
+                "cannot reach the table writer at {base}: {error}; name it with --url, or start one with \
                      `vltava.tables.listener` or `vltava tables serve`"
-                ))
-            };
-            let mut response = request.send().await.map_err(|error| unreachable(error.into()))?;
-            let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(unreachable)?;
-            let status = response.status();
-            let foreign = |_| Failure::new(format!("{base} is no table writer: it returned {status} without JSON"));
-            let body: Value = serde_json::from_slice(&body).map_err(foreign)?;
-            let hint = if status.as_u16() == 401 { "; use --user with --password-file or --password-env" } else { "" };
-            match body["message"].as_str() {
-                _ if status.is_success() => Ok(body),
-                Some(message) => Err(Failure::new(format!("{message}{hint}"))),
-                None => Err(Failure::new(format!("{base} returned {status}"))),
-            }
-        })
+            ))
+        };
+        let sent = terminal::waiting::explained("the table writer has not responded", request.send());
+        let mut response = sent.await.map_err(|error| unreachable(error.into()))?;
+        let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(unreachable)?;
+        let status = response.status();
+        let foreign = |_| Failure::new(format!("{base} is no table writer: it returned {status} without JSON"));
+        let body: Value = serde_json::from_slice(&body).map_err(foreign)?;
+        let hint = if status.as_u16() == 401 { "; use --user with --password-file or --password-env" } else { "" };
+        match body["message"].as_str() {
+            _ if status.is_success() => Ok(body),
+            Some(message) => Err(Failure::new(format!("{message}{hint}"))),
+            None => Err(Failure::new(format!("{base} returned {status}"))),
+        }
     }
 }

@@ -3,6 +3,9 @@
 mod endpoint;
 pub(crate) mod serve;
 
+#[cfg(feature = "connect")]
+pub(crate) use endpoint::describe_without_login;
+
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -146,6 +149,14 @@ fn show_table(table: &Value, report: &mut Report) {
         ("Location", cell(&table["location"])),
     ] {
         report.line(format_args!("{label:<11}{text}"));
+    }
+    if let Some(rows) = table["last_read"]["rows"].as_u64() {
+        let count = |name: &str| table["last_read"][name].as_u64().map_or("-".to_owned(), |count| count.to_string());
+        report.line(format_args!(
+            "Last read  {rows} rows of the source; {} corrected, {} removed",
+            count("corrected"),
+            count("removed")
+        ));
     }
     if let Some(count) = table["error_rows"].as_i64().filter(|count| *count > 0) {
         report.line(format_args!("Errors     {count} of the stored rows; `_kafka.error` has the reasons"));

@@ -3,6 +3,7 @@
 mod check;
 mod clusters;
 mod connector_file;
+mod copies;
 mod manage;
 pub mod mirror;
 mod rest;

@@ -17,6 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava connect snapshot shop public.orders --wait
+  vltava connect snapshot shop public.orders --replace --wait
   vltava connect snapshot shop public.orders --filter 'id > 1000'
   vltava connect snapshot shop --stop")]
 pub(super) struct Snapshot {
@@ -31,7 +32,12 @@ pub(super) struct Snapshot {
     /// The unique column by which to read a table that has no key.
     #[arg(long, value_name = "COLUMN", conflicts_with = "control")]
     surrogate_key: Option<String>,
-    /// Show the progress until all rows are in Kafka.
+    /// Make Iceberg tables and the SQL sink remove the rows that the table no longer has. This also reads a table without a
+    /// key. It is the default with auto.repair=true.
+    #[arg(long, conflicts_with_all = ["control", "filter"])]
+    replace: bool,
+    /// Show the progress until all rows are in Kafka. After a snapshot that replaces rows, show how many each copy has
+    /// corrected.
     #[arg(long, conflicts_with = "control")]
     wait: bool,
     /// Stop the snapshots of these tables, or of all.
@@ -58,15 +64,21 @@ impl Snapshot {
         if let Some(column) = &self.surrogate_key {
             data["surrogate-key"] = json!(column);
         }
+        if self.replace {
+            data["replace"] = json!(true);
+        }
         let (name, signal) = (self.name.as_str(), json!({"type": format!("{action}-snapshot"), "data": data}));
         self.endpoint.run(async |rest, report| {
             let sent = rest.call(Method::POST, &["connectors", name, "signals"], "", Some(&signal)).await?;
             report.set("connector", name);
             report.set("signal", sent["id"].clone());
             if self.wait {
-                let rows = wait(rest, name, &sent["id"]).await?;
+                let (rows, topics) = wait(rest, name, &sent["id"]).await?;
                 report.line(format_args!("The snapshot is complete. Rows read: {rows}."));
                 report.set("rows_read", rows);
+                if !topics.is_empty() {
+                    super::copies::report(rest, &topics, &sent["id"], report).await?;
+                }
             } else {
                 report.line(format_args!("Sent {action}-snapshot. `vltava connect status {name}` shows the progress."));
             }
@@ -75,18 +87,19 @@ impl Snapshot {
     }
 }
 
-/// Returns the number of rows. It follows the stored offset, because the status is ahead of what Kafka has.
-async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<Value, Failure> {
+/// Returns the number of rows, and the topics in which they replace others. It follows the stored offset, because the status is ahead of what Kafka has.
+async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<String>), Failure> {
     let mut shown = String::new();
     loop {
         let offsets = rest.get(&["connectors", name, "offsets"], "").await?;
-        let mut offsets = offsets["offsets"].as_array().into_iter().flatten();
-        let outcome =
-            offsets.find_map(|entry| connectors::snapshot_outcome(entry["offset"].as_object()?, signal.as_str()?));
-        if let Some(outcome) = outcome {
-            return outcome
-                .map(Value::from)
-                .map_err(|error| Failure::new(format!("the snapshot is incomplete: {error}")));
+        let signal = signal.as_str().unwrap_or_default();
+        for offset in
+            offsets["offsets"].as_array().into_iter().flatten().filter_map(|entry| entry["offset"].as_object())
+        {
+            if let Some(outcome) = connectors::snapshot_outcome(offset, signal) {
+                let rows = outcome.map_err(|error| Failure::new(format!("the snapshot is incomplete: {error}")))?;
+                return Ok((rows, connectors::replaced_topics(offset, signal)));
+            }
         }
         let status = rest.get(&["connectors", name, "status"], "").await?;
         let task = status["tasks"].get(0).unwrap_or(&status["connector"]);

@@ -4,20 +4,15 @@
 //! A column's id is its first name with a number, which is 0 unless an earlier column had that name. So the events of most
 //! tables need no header, and the header of the others has only the fields whose id is not their name with 0.
 
-use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::collections::{BTreeMap, BTreeSet};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use connect_api::{Config, Data, Header, Schema, SourceOffset, Text, Type};
-use flate2::Compression;
-use flate2::read::DeflateDecoder;
-use flate2::write::DeflateEncoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::envelopes::field_name;
+use super::packed;
 
 const HEADER: &str = "__vltava.column.ids";
 /// For consumers that do not know the ids. It is a JSON object with the former names of each renamed field, the oldest first.
@@ -26,7 +21,6 @@ const MAX_FORMER_NAMES: usize = 16;
 /// The key of the source offset for the ids of all tables, as compressed JSON. It is stored together with the position.
 pub(crate) const OFFSET_KEY: &str = "vltava_columns";
 const MAX_STORED_BYTES: usize = 64 << 10;
-const MAX_DECOMPRESSED_BYTES: u64 = 64 << 20;
 /// A table with more renamed or dropped names starts a new lineage.
 const MAX_NAMES: usize = 4096;
 
@@ -44,23 +38,10 @@ pub(crate) struct ColumnIds {
     /// By present name. An id has only the first of them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     former_names: BTreeMap<String, Vec<String>>,
-    /// All later events have it, so that compaction cannot remove it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub doubt: Option<Doubt>,
-    /// If this MySQL table replaces another one, its names may mean other columns than they did there.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_moved_names: bool,
-}
-
-/// The last change of a table at which the connector could not prove which column is which. It stops an Iceberg table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Doubt {
-    /// It rises with each such change.
-    time_us: i64,
-    /// The name that a snapshot takes.
-    table: String,
-    /// Another table has taken the name. The later events agree with each other, so a copy without earlier rows is right.
-    is_replacement: bool,
+    /// The names that have passed between the columns of this MySQL table. If it replaces another table, they may mean
+    /// other columns than they did there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub moved_names: BTreeSet<String>,
 }
 
 impl ColumnIds {
@@ -77,10 +58,10 @@ impl ColumnIds {
         self.by_name.get(name).is_some_and(|(first_name, number)| first_name == name && *number != 0)
     }
 
-    /// Notes a change at this time after which the ids may be wrong.
-    pub(crate) fn add_doubt(&mut self, table: String, time_us: i64, is_replacement: bool) {
-        let next_us = self.doubt.as_ref().map_or(time_us, |last| last.time_us.saturating_add(1));
-        self.doubt = Some(Doubt { time_us: time_us.max(next_us), table, is_replacement });
+    /// Gives these names to new columns. That is safe where nobody can tell which columns they are, because no value then
+    /// joins those of another column. Copies need a new read to fill them.
+    pub(crate) fn replace<'a>(&mut self, names: impl IntoIterator<Item = &'a String>) {
+        self.alter(&Vec::from_iter(names.into_iter().map(|name| (name.clone(), None))));
     }
 
     /// Applies changes at once, so they may swap names. Each has a column's old name, and its new one unless it is dropped.
@@ -89,7 +70,7 @@ impl ColumnIds {
             return;
         }
         if self.by_name.len() >= MAX_NAMES {
-            *self = ColumnIds { doubt: self.doubt.take(), ..ColumnIds::new(self.lineage.wrapping_add(1)) };
+            *self = ColumnIds::new(self.lineage.wrapping_add(1));
         }
 
         self.version = self.version.saturating_add(1);
@@ -142,35 +123,23 @@ impl ColumnIds {
             }
         }
         // Once events have had a header, later ones keep it. Otherwise they would look like those of a new lineage.
-        if ids.is_empty() && self.version <= 1 && self.doubt.is_none() {
+        if ids.is_empty() && self.version <= 1 {
             return None;
         }
 
-        let mut content = json!({"lineage": self.lineage, "version": self.version, "ids": ids});
-        if let Some(Doubt { time_us, table, is_replacement }) = &self.doubt {
-            content["doubt"] = json!({"time_us": time_us, "connector": config.text("name"), "table": table});
-            if *is_replacement {
-                content["doubt"]["is_replacement"] = json!(true);
-            }
-        }
-        let text = content.to_string();
+        let text = json!({"lineage": self.lineage, "version": self.version, "ids": ids}).to_string();
         Some(Header { key: Text::from_static(HEADER), data: Data::new(Schema::of(Type::String), text) })
     }
 }
 
 /// The value for [`OFFSET_KEY`]. `None` if it is too large.
 pub(crate) fn encode(tables: &impl Serialize) -> Option<String> {
-    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
-    encoder.write_all(&serde_json::to_vec(tables).ok()?).ok()?;
-    Some(STANDARD.encode(encoder.finish().ok()?)).filter(|text| text.len() <= MAX_STORED_BYTES)
+    packed::pack(tables, MAX_STORED_BYTES)
 }
 
 /// `None` for an offset of Debezium or of an earlier release.
 pub(crate) fn decode<T: DeserializeOwned>(offset: &SourceOffset) -> Option<T> {
-    let compressed = STANDARD.decode(offset.get(OFFSET_KEY)?.as_str()?).ok()?;
-    let mut text = Vec::new();
-    DeflateDecoder::new(&compressed[..]).take(MAX_DECOMPRESSED_BYTES).read_to_end(&mut text).ok()?;
-    serde_json::from_slice(&text).ok()
+    packed::unpack(offset, OFFSET_KEY)
 }
 
 pub(crate) fn warn_of_size(config: &Config) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use connect_api::{Config, Pattern, Result, SourceOffset};
 
 use super::selection::Patterns;
+use crate::incremental::{Cause, Effect, Queue, Repairs};
 
 /// The key of the source offset for the include and exclude lists, as JSON text.
 pub(crate) const OFFSET_KEY: &str = "vltava_lists";
@@ -65,13 +66,14 @@ pub(crate) fn added<'a>(
     Ok((0..tables.len()).filter(|index| is_added[*index]).collect())
 }
 
-pub(crate) fn report_added(config: &Config, table: &str) {
-    let streams = config.text("snapshot.mode") != "initial_only";
-    let remedy = if streams { "take an incremental snapshot" } else { "reset the offsets" };
-    let message = format_args!(
-        "the table, or a column of it, was added to the lists after the snapshot, so copies lack it for the existing rows; {remedy}"
-    );
-    config.warnings().copy_differs(&format!("{table} (added)"), streams.then_some(table), message);
+/// Reports a table of which the lists capture more than its snapshot has read.
+pub(crate) fn report_added(config: &Config, repairs: &mut Repairs, queue: &mut Queue, table: &str) {
+    const ADDED: &str = "the table, or a column of it, was added to the lists after the snapshot, so copies lack it for the existing rows";
+    if config.text("snapshot.mode") == "initial_only" {
+        config.warnings().copy_differs(&format!("{table} (added)"), None, format_args!("{ADDED}; reset the offsets"));
+    } else {
+        repairs.report(queue, table, Cause::new(Effect::Differs, table, "added", ADDED));
+    }
 }
 
 struct Entry {

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use connect_api::read::{self, End, Part};
 use connect_api::{Config, Data, Error, Field, Header, Record, Result, Schema, Struct, Text, Type, Value, avro_name};
 use connector_support::hex::escape_unicode;
 
@@ -99,6 +100,31 @@ pub(crate) fn row_schema(name: String, fields: impl Iterator<Item = Field>) -> R
 pub(crate) fn key_headers(old: &Data, new: &Data) -> [Option<Header>; 2] {
     let headers = [("__debezium.newkey", new), ("__debezium.oldkey", old)];
     headers.map(|(name, key)| Some(Header { key: Text::from_static(name), data: key.clone() }))
+}
+
+fn text_header(key: &'static str, text: String) -> Header {
+    Header { key: Text::from_static(key), data: Data::new(Schema::of(Type::String), text) }
+}
+
+/// The header of an event that belongs to a new read of its table.
+pub(crate) fn read_header(part: Part) -> Header {
+    text_header(read::PART_HEADER, part.to_string())
+}
+
+/// The tombstone that ends a new read, for every partition.
+pub(crate) fn read_end(topic: String, end: &End) -> Record {
+    Record {
+        key: Data::new(Schema::of(Type::String), read::END_KEY),
+        headers: vec![text_header(read::END_HEADER, end.to_string())],
+        partition: Some(Record::ALL_PARTITIONS),
+        ..Record::new(Text::from(topic), Data::NULL)
+    }
+}
+
+/// Whether an optional field's schema has its column's default. Converters replace a null by that default, so only
+/// Debezium's class names keep it.
+pub(crate) fn has_optional_defaults(config: &Config) -> bool {
+    !matches!(config.text("connector.class"), "postgres" | "mysql" | "mariadb")
 }
 
 /// The events of the current transaction.
@@ -205,7 +231,7 @@ impl Envelopes {
         envelope: &Schema,
         key: Data,
         [before, after, source, transaction]: [Value; 4],
-        own_headers: [Option<Header>; 3],
+        own_headers: [Option<Header>; 4],
     ) {
         let now = now_us();
         let values = vec![

@@ -4,6 +4,7 @@ pub(crate) mod column_ids;
 pub(crate) mod coverage;
 pub(crate) mod envelopes;
 pub(crate) mod keys;
+pub(crate) mod packed;
 pub(crate) mod selection;
 pub(crate) mod time;
 pub(crate) mod topics;

@@ -7,16 +7,23 @@
 //! 2. Before a change that the read did not see, the connector emits the row of that key. It does not drop the row,
 //!    because the change may lack large values. If it cannot tell the key, it emits all rows.
 //! 3. When the stream has passed every transaction that the read saw, it emits the other rows and advances the queue.
+//!
+//! A job that replaces rows is a new read of its table, with the headers of [`connect_api::read`]. It begins only when the
+//! stream has caught up, because a row that an older change writes may have vanished since without an event.
+//! [`Repairs`] requests such reads after DDL.
 
 mod queue;
+mod repairs;
+mod routes;
 mod signal;
 pub(crate) mod topic;
 mod window;
 
 use connect_api::{Config, ConfigError, Key, KeyType};
 
-pub use queue::snapshot_outcome;
-pub(crate) use queue::{Job, OFFSET_KEY, Progress, Queue};
+pub(crate) use queue::{GONE, Job, OFFSET_KEY, Progress, Queue};
+pub use queue::{replaced_topics, snapshot_outcome};
+pub(crate) use repairs::{Cause, Effect, Repairs, check_size};
 pub(crate) use signal::{Action, Signal};
 pub(crate) use window::Window;
 
@@ -27,12 +34,19 @@ pub(crate) const CHUNK_SIZE: &str = "incremental.snapshot.chunk.size";
 pub(crate) const SIGNAL_TABLE: &str = "signal.data.collection";
 /// The detail of the status that says why the next chunk cannot be read.
 pub(crate) const DELAY_DETAIL: &str = "incremental_snapshot_delay";
+const AUTO_REPAIR: &str = "auto.repair";
+const MAX_BYTES: &str = "auto.repair.max.bytes";
 const CHANNELS: &str = "signal.enabled.channels";
 
 pub(crate) fn keys() -> Vec<Key> {
     let text = |name, doc| Key::new(name, KeyType::String, doc);
     let ignored = |name, reason| text(name, "Accepted for compatibility with Debezium.").ignored(reason);
     vec![
+        Key::new(AUTO_REPAIR, KeyType::Boolean, "Reads a table again when its rows may have changed without events.")
+            .default("false"),
+        Key::new(MAX_BYTES, KeyType::Long, "A larger table gets a condition, and a user decides about the read.")
+            .default("10737418240")
+            .within(0..=i64::MAX),
         text(SIGNAL_TABLE, "A table whose inserted rows are signals. Its columns are id, type and data."),
         Key::new(CHANNELS, KeyType::List, "Where signals come from: `source`, `kafka` or both.").default("source"),
         text("signal.kafka.topic", "A topic with one partition. The default is `topic.prefix` plus `-signal`."),
@@ -47,6 +61,17 @@ pub(crate) fn keys() -> Vec<Key> {
         ignored("signal.kafka.poll.timeout.ms", "signals are read as they arrive"),
         ignored("signal.poll.interval.ms", "signals are read as they arrive"),
     ]
+}
+
+/// Rejects `auto.repair` where a copy cannot become equal to its source.
+pub(crate) fn check(config: &Config) -> Result<(), ConfigError> {
+    let conflict = match config.text("snapshot.mode") {
+        _ if !config.flag(AUTO_REPAIR) => return Ok(()),
+        "initial_only" => "it needs a `snapshot.mode` that streams",
+        _ if routes::skips_changes(config) => "it needs all changes; remove `c`, `u` and `d` from `skipped.operations`",
+        _ => return Ok(()),
+    };
+    Err(ConfigError::new(AUTO_REPAIR, conflict))
 }
 
 pub(crate) fn has_channel(config: &Config, name: &str) -> bool {
@@ -64,6 +89,9 @@ pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
         if !has_channel(config, channel) {
             found.push(ConfigError::new(key, format!("it needs `{channel}` in `{CHANNELS}`")));
         }
+    }
+    if !config.flag(AUTO_REPAIR) {
+        found.push(ConfigError::new(MAX_BYTES, format!("it needs `{AUTO_REPAIR}=true`")));
     }
     if config.list(CHANNELS).iter().any(|channel| !matches!(&*channel.to_lowercase(), "source" | "kafka")) {
         found.push(ConfigError::new(CHANNELS, "only the channels `source` and `kafka` are supported"));

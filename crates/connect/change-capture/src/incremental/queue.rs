@@ -1,13 +1,20 @@
 //! The tables that wait for an incremental snapshot, and the progress of the first.
 
-use connect_api::{Error, ErrorKind, Result, SourceOffset, Warnings};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Not;
+
+use connect_api::read::{End, Part};
+use connect_api::{Config, Error, ErrorKind, Record, Result, SourceOffset};
 use runtime::Clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::RowKey;
+use super::repairs::Cause;
+use super::routes::{Route, route};
 use super::signal::{Action, Request, Signal};
 use super::topic::Position;
+use super::{AUTO_REPAIR, RowKey};
+use crate::debezium::envelopes::{now_us, read_end};
 
 /// The key of the source offset whose value is the queue as JSON text.
 pub(crate) const OFFSET_KEY: &str = "vltava_incremental_snapshot";
@@ -19,6 +26,16 @@ const MAX_MOVED_BYTES: usize = 32 << 10;
 const MAX_MOVED_KEYS: usize = 256;
 const MAX_OUTCOMES: usize = 16;
 const MAX_TEXT_CHARS: usize = 400;
+const MAX_DUE_TABLES: usize = 1024;
+const MAX_REMEMBERED_TABLES: usize = 512;
+const MAX_OUTCOME_TOPICS: usize = 32;
+/// Each start of a read repeats the rows of the last one in the topic.
+const MAX_KEYLESS_STARTS: u32 = 8;
+
+/// The error of a job whose table no longer exists.
+pub(crate) const GONE: &str = "the table was dropped or renamed, or is no longer captured";
+const UNFINISHED: &str =
+    "a new read of this table without a key has not ended, so copies can have rows twice or lack new ones";
 
 /// A table to read.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -34,6 +51,25 @@ pub(crate) struct Job {
     /// When the task received the signal. The snapshot repairs only what happened before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_ms: Option<i64>,
+    /// Copies remove the rows that it does not read.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub replaces: bool,
+    /// Why the connector itself has requested it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
+}
+
+/// The marks of the current job, if that replaces rows and has begun.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub(crate) struct Read {
+    pub id: i64,
+    /// The rows that it has emitted.
+    pub rows: u64,
+    /// The checksum of the table's definition.
+    definition: u32,
+    has_key: bool,
+    /// How often the job has begun.
+    starts: u32,
 }
 
 /// How far a table has been read.
@@ -77,6 +113,9 @@ struct Outcome {
     rows: u64,
     /// Why a table is incomplete.
     error: Option<String>,
+    /// The first topics whose rows it has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    topics: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -87,6 +126,19 @@ pub(crate) struct Queue {
     pub is_paused: bool,
     outcomes: Vec<Outcome>,
     pub topic: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read: Option<Read>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_read_id: Option<i64>,
+    /// The tables that `auto.repair` will read, and that have no job yet.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) due: BTreeMap<String, Cause>,
+    /// The last tables that were dropped or renamed, the oldest first.
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    gone: VecDeque<String>,
+    /// The tables with [`Part::Reported`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    rekeyed: BTreeSet<String>,
 }
 
 impl Queue {
@@ -106,7 +158,7 @@ impl Queue {
                 table: part("id").or(entry.as_str()).unwrap_or_default().replace('"', ""),
                 filter: part("additional_condition").map(str::to_owned),
                 surrogate_key: part("surrogate_key").map(str::to_owned),
-                requested_ms: None,
+                ..Job::default()
             }
         };
         Ok(Queue { jobs: entries.iter().map(job).collect(), ..Queue::default() })
@@ -127,16 +179,16 @@ impl Queue {
         &mut self,
         signal: Result<Signal>,
         captured: impl Future<Output = Result<Vec<String>>>,
-        warnings: &Warnings,
+        config: &Config,
     ) -> Result<bool> {
         let (id, outcome) = match signal {
-            Ok(signal) => (signal.id.clone(), self.apply(&signal, captured, warnings).await),
+            Ok(signal) => (signal.id.clone(), self.apply(&signal, captured, config).await),
             Err(error) => (String::new(), Err(error)),
         };
         match outcome {
             Err(error) if error.kind == ErrorKind::Data => {
                 tracing::info!(id, %error, "rejected a signal");
-                warnings.warn("signal (rejected)", &error);
+                config.warnings().warn("signal (rejected)", &error);
                 self.record(&id, 0, Some(&error.message));
                 Ok(false)
             }
@@ -148,7 +200,7 @@ impl Queue {
         &mut self,
         signal: &Signal,
         captured: impl Future<Output = Result<Vec<String>>>,
-        warnings: &Warnings,
+        config: &Config,
     ) -> Result<bool> {
         if !signal.kind.starts_with("snapshot-window") {
             let text = signal.data.as_str().or(signal.data["message"].as_str()).filter(|_| signal.kind == "log");
@@ -157,11 +209,11 @@ impl Queue {
         match signal.action()? {
             Action::Execute(request) => {
                 if request.is_blocking() {
-                    warnings.warn("signal (blocking)", "a blocking snapshot runs as an incremental one");
+                    config.warnings().warn("signal (blocking)", "a blocking snapshot runs as an incremental one");
                 }
-                return self.add(&signal.id, request.jobs(&captured.await?)?).map(|()| false);
+                return self.add(&signal.id, request.jobs(config, &captured.await?)?).map(|()| false);
             }
-            Action::Stop(request) => self.stop(&request)?,
+            Action::Stop(request) => self.stop(&request, config)?,
             Action::Pause => self.is_paused = self.current().is_some(),
             Action::Resume => self.is_paused = false,
             Action::Nothing => return Ok(false),
@@ -180,37 +232,181 @@ impl Queue {
         Ok(())
     }
 
-    pub(crate) fn stop(&mut self, request: &Request) -> Result<()> {
+    /// Requests a read of a table. It returns the cause if too many tables wait.
+    pub(super) fn make_due(&mut self, table: &str, cause: Cause) -> Result<(), Cause> {
+        let is_full = self.due.len() + self.jobs.len() >= MAX_DUE_TABLES;
+        let begun = usize::from(self.read.is_some());
+        let waiting = self.jobs.iter_mut().skip(begun).find(|job| job.table == table && job.cause.is_some());
+        let known = match waiting {
+            Some(job) => {
+                job.requested_ms = Some(Clock::system().now_ms());
+                job.cause.as_mut()
+            }
+            None => self.due.get_mut(table),
+        };
+
+        match known {
+            Some(known) if known.effect < cause.effect => *known = cause,
+            Some(_) => {}
+            None if is_full => return Err(cause),
+            None => _ = self.due.insert(table.to_owned(), cause),
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_repair(&mut self, table: String, cause: Cause) {
+        tracing::info!(table, cause = cause.message, "reading a table again");
+        self.outcomes.retain(|outcome| outcome.signal != AUTO_REPAIR);
+        self.jobs.push(Job {
+            signal: AUTO_REPAIR.to_owned(),
+            table,
+            requested_ms: Some(Clock::system().now_ms()),
+            replaces: true,
+            cause: Some(cause),
+            ..Job::default()
+        });
+    }
+
+    pub(super) fn note_gone(&mut self, table: &str) {
+        self.take_gone(table);
+        if self.gone.len() == MAX_REMEMBERED_TABLES {
+            self.gone.pop_front();
+        }
+        self.gone.push_back(table.to_owned());
+    }
+
+    /// Returns whether the table was gone.
+    pub(super) fn take_gone(&mut self, table: &str) -> bool {
+        let position = self.gone.iter().position(|gone| gone == table);
+        position.and_then(|position| self.gone.remove(position)).is_some()
+    }
+
+    /// Notes that a table's key has changed, and that a condition says so. Its copies then need not raise their own.
+    pub(crate) fn note_new_key(&mut self, table: &str) {
+        if self.rekeyed.len() < MAX_REMEMBERED_TABLES {
+            self.rekeyed.insert(table.to_owned());
+        }
+    }
+
+    /// The header for a change of this table.
+    #[inline]
+    pub(crate) fn part_of(&self, table: &str) -> Option<Part> {
+        match (self.jobs.iter().position(|job| job.replaces && job.table == table), &self.read) {
+            (Some(0), Some(read)) => Some(Part::Change(read.id)),
+            (Some(_), _) => Some(Part::Due),
+            _ if self.due.contains_key(table) => Some(Part::Due),
+            _ => self.rekeyed.contains(table).then_some(Part::Reported),
+        }
+    }
+
+    /// Starts the marks of the current job, or continues them. The table starts again with another id if its definition
+    /// has changed, or if it has no key by which to continue.
+    pub(crate) fn begin_read(&mut self, definition: &str, has_key: bool) -> Result<()> {
+        let mut crc = flate2::Crc::new();
+        crc.update(definition.as_bytes());
+        if has_key && self.read.as_ref().is_some_and(|read| read.definition == crc.sum()) {
+            return Ok(());
+        }
+        let starts = self.read.as_ref().map_or(0, |read| read.starts) + 1;
+        if !has_key && starts > MAX_KEYLESS_STARTS {
+            return Err(Error::data("it has no key, and its read was interrupted too often, as by waits for Kafka"));
+        }
+
+        let id = now_us().max(self.last_read_id.map_or(0, |last| last.saturating_add(1)));
+        self.last_read_id = Some(id);
+        self.read = Some(Read { id, rows: 0, definition: crc.sum(), has_key, starts });
+        self.progress = Progress::default();
+        Ok(())
+    }
+
+    /// Makes an open read start again with another id. Otherwise copies would remove the rows that a full snapshot repeats
+    /// without marks.
+    pub(crate) fn abandon_read(&mut self) {
+        if self.read.take().is_some() {
+            self.progress = Progress::default();
+        }
+    }
+
+    /// The queue for a starting task. Its first rows can be repeated ones, which copies count again. So if the worker may
+    /// drop records, they could take a read for whole that is not.
+    pub(crate) fn resume(offset: &SourceOffset, config: &Config) -> Result<Queue> {
+        let mut queue = Queue::read(offset)?;
+        if config.text("errors.tolerance").trim().eq_ignore_ascii_case("all") {
+            queue.abandon_read();
+        }
+        Ok(queue)
+    }
+
+    /// Counts a row of the current job, and returns its header.
+    pub(crate) fn count_row(&mut self) -> Option<Part> {
+        let read = self.read.as_mut()?;
+        read.rows += 1;
+        Some(Part::Row(read.id))
+    }
+
+    fn stop(&mut self, request: &Request, config: &Config) -> Result<()> {
         let stopped = request.among(&Vec::from_iter(self.jobs.iter().map(|job| job.table.clone())))?;
         for index in (0..self.jobs.len()).rev() {
             if stopped.contains(&self.jobs[index].table) {
-                self.remove(index, Some("a signal stopped the snapshot"));
+                self.remove(index, Some("a signal stopped the snapshot"), config);
             }
         }
         Ok(())
     }
 
-    /// Ends the current table, whose rows have all been read.
-    pub(crate) fn complete(&mut self, warnings: &Warnings) {
-        if let Some(Job { table, filter: None, requested_ms: Some(requested_ms), .. }) = self.current() {
-            warnings.copied_again(table, *requested_ms);
+    /// Ends the current table, whose rows have all been read. Returns the record that ends its marks. `source` has the
+    /// members that name the table in its events.
+    pub(crate) fn complete(&mut self, config: &Config, source: &[(&str, &str)]) -> Option<Record> {
+        let job = self.current()?.clone();
+        let read = self.read.clone();
+        self.finish(None, config);
+        // After a change of the key, only a read that replaces rows removes those with the old one.
+        let is_repair = job.replaces || !self.rekeyed.contains(&job.table);
+        if let Some(requested_ms) = job.requested_ms.filter(|_| job.filter.is_none() && is_repair) {
+            config.warnings().copied_again(&job.table, requested_ms);
+            self.rekeyed.remove(&job.table);
         }
-        self.finish(None);
+
+        let (Some(Read { id, rows, has_key, .. }), Route::Topic(topic)) = (read, route(config, &job.table)) else {
+            return None;
+        };
+        if let Some(cause) = &job.cause {
+            config
+                .warnings()
+                .repaired(format_args!("has read the {rows} rows of {} again: {}", job.table, cause.message));
+        }
+        if let Some(outcome) = self.outcomes.last_mut().filter(|outcome| outcome.topics.len() < MAX_OUTCOME_TOPICS) {
+            outcome.topics.push(topic.clone());
+        }
+        let connector = [("name", config.text("topic.prefix"))];
+        let source =
+            source.iter().chain(&connector).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        Some(read_end(topic, &End { id, rows, signal: job.signal, has_key, source }))
     }
 
     /// Ends the current table.
-    pub(crate) fn finish(&mut self, error: Option<&str>) {
+    pub(crate) fn finish(&mut self, error: Option<&str>, config: &Config) {
         if !self.jobs.is_empty() {
-            self.remove(0, error);
+            self.remove(0, error, config);
         }
     }
 
-    fn remove(&mut self, index: usize, error: Option<&str>) {
+    fn remove(&mut self, index: usize, error: Option<&str>, config: &Config) {
         let job = self.jobs.remove(index);
         let rows = if index == 0 { std::mem::take(&mut self.progress).rows } else { 0 };
+        let read = self.read.take_if(|_| index == 0);
         self.is_paused &= !self.jobs.is_empty();
         tracing::info!(table = job.table, rows, error, "the incremental snapshot of a table has ended");
         self.record(&job.signal, rows, error.map(|error| format!("{}: {error}", job.table)).as_deref());
+
+        match (error, &job.cause) {
+            (Some(GONE), Some(_)) => self.note_gone(&job.table),
+            (Some(error), Some(cause)) => cause.raise(config, &job.table, Some(error)),
+            _ => {}
+        }
+        if error.is_some_and(|error| error != GONE) && read.is_some_and(|read| !read.has_key) {
+            config.warnings().copy_differs(&format!("{} (repeated)", job.table), Some(&job.table), UNFINISHED);
+        }
     }
 
     /// Adds to a signal's outcome, which keeps its first error.
@@ -218,7 +414,8 @@ impl Queue {
         let signal = shorten(signal);
         let earlier = self.outcomes.iter().position(|outcome| outcome.signal == signal);
         let earlier = earlier.map(|index| self.outcomes.remove(index)).unwrap_or_default();
-        self.outcomes.push(Outcome { signal, rows: earlier.rows + rows, error: earlier.error.or(error.map(shorten)) });
+        let error = earlier.error.or(error.map(shorten));
+        self.outcomes.push(Outcome { signal, rows: earlier.rows + rows, error, topics: earlier.topics });
         if self.outcomes.len() > MAX_OUTCOMES {
             self.outcomes.remove(0);
         }
@@ -233,9 +430,12 @@ impl Queue {
                 "table": job.table,
                 "table_rows_read": self.progress.rows,
                 "table_rows_estimated": self.progress.estimated_rows,
-                "tables_left": self.jobs.len(),
+                "tables_left": self.jobs.len() + self.due.len(),
             }),
-            (None, Some(Outcome { signal, rows, error })) => {
+            (None, _) if !self.due.is_empty() => {
+                json!({"state": "due", "signal": AUTO_REPAIR, "table": self.due.keys().next(), "tables_left": self.due.len()})
+            }
+            (None, Some(Outcome { signal, rows, error, .. })) => {
                 let state = if error.is_some() { "aborted" } else { "completed" };
                 json!({"state": state, "signal": signal, "rows_read": rows, "error": error})
             }
@@ -244,7 +444,7 @@ impl Queue {
     }
 }
 
-fn shorten(text: &str) -> String {
+pub(super) fn shorten(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).collect()
 }
 
@@ -254,4 +454,10 @@ pub fn snapshot_outcome(offset: &SourceOffset, signal: &str) -> Option<Result<u6
     let queue = Queue::read(offset).ok().filter(|queue| queue.jobs.iter().all(|job| job.signal != signal))?;
     let outcome = queue.outcomes.into_iter().find(|outcome| outcome.signal == signal)?;
     Some(outcome.error.map_or(Ok(outcome.rows), |error| Err(Error::data(error))))
+}
+
+/// The topics in which a signal's snapshot has replaced rows, or the first ones of many.
+pub fn replaced_topics(offset: &SourceOffset, signal: &str) -> Vec<String> {
+    let outcomes = Queue::read(offset).unwrap_or_default().outcomes;
+    outcomes.into_iter().filter(|outcome| outcome.signal == signal).flat_map(|outcome| outcome.topics).collect()
 }

@@ -1,10 +1,11 @@
 //! Debezium's signals, and the tables that they select.
 
-use connect_api::{Error, Pattern, Result};
+use connect_api::{Config, Error, Pattern, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Job;
+use super::routes::Routes;
+use super::{AUTO_REPAIR, Job};
 
 /// A signal as it arrives on any channel.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -40,6 +41,8 @@ pub(crate) struct Request {
     /// Debezium 2's filter for all tables.
     additional_condition: Option<String>,
     surrogate_key: Option<String>,
+    /// Whether copies remove the rows that the snapshot does not have.
+    replace: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -87,7 +90,7 @@ impl Request {
     }
 
     /// A job for each of the `captured` tables that it names.
-    pub(crate) fn jobs(&self, captured: &[String]) -> Result<Vec<Job>> {
+    pub(crate) fn jobs(&self, config: &Config, captured: &[String]) -> Result<Vec<Job>> {
         let find = |name: &str| {
             let remedy = "name it with its schema, and check `table.include.list`";
             let tables = Some(select(name, captured)?).filter(|tables| !tables.is_empty());
@@ -106,6 +109,21 @@ impl Request {
             let tables = find(&condition.data_collection)?;
             for job in jobs.iter_mut().filter(|job| tables.contains(&job.table)) {
                 job.filter = given(Some(&condition.filter));
+            }
+        }
+
+        if self.replace || config.flag(AUTO_REPAIR) {
+            let routes = Routes::new(config, captured);
+            for job in &mut jobs {
+                let obstacle = job.filter.as_ref().map(|_| "it has a filter").or_else(|| routes.obstacle(&job.table));
+                if let Some(obstacle) = obstacle.filter(|_| self.replace) {
+                    return Err(Error::data(format!(
+                        "the snapshot of {} cannot replace rows, because {obstacle}; remove the table's outdated rows \
+                         from the copies yourself, and take the snapshot without `replace`",
+                        job.table
+                    )));
+                }
+                job.replaces = obstacle.is_none();
             }
         }
         if jobs.is_empty() { Err(Error::data("list the tables in the signal's `data-collections`")) } else { Ok(jobs) }

@@ -1,12 +1,16 @@
 //! Runs incremental snapshots between the stream's transactions, by the rules in [`crate::incremental`].
 //!
 //! A change in the binlog has the whole row, so it replaces the chunk's row of that key.
+//!
+//! A table without a key is read by one query, in one view. The position of that view lies between the stream's and the end
+//! of the binlog. So the read starts again if the table has a change in between, which the view may or may not have.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use connect_api::{Error, ErrorKind, Result};
 use connector_support::hex::hex;
+use runtime::Clock;
 use tokio::time::{Instant, sleep};
 
 use super::altered::{BuildTimes, build_times};
@@ -21,10 +25,12 @@ use super::table::Table;
 use super::view::{self, WAITS_MS};
 use super::wire::{Wire, code, identifier};
 use crate::debezium::envelopes::INCREMENTAL;
-use crate::incremental::{CHUNK_SIZE, DELAY_DETAIL, Job, Progress, Queue, RowKey, Signal, Window};
+use crate::incremental::{CHUNK_SIZE, DELAY_DETAIL, GONE, Job, Progress, Queue, RowKey, Signal, Window, check_size};
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_XA_COMMITS: usize = 1024;
+/// How often the read of a table without a key may start again.
+const MAX_RESTARTS: u32 = 60;
 
 struct Chunk {
     window: Window<(Vec<Cell>, usize)>,
@@ -39,7 +45,10 @@ struct Chunk {
 struct Reader {
     wire: Wire,
     table: Table,
+    /// It is empty if the table has no key.
     key: Vec<usize>,
+    /// The query for such a table, once it runs.
+    scan: Option<Select>,
     filter: String,
     built: BuildTimes,
     /// The rows to request next, which are fewer if they are large.
@@ -54,11 +63,21 @@ pub(super) struct Backfill {
     xa_commits: VecDeque<String>,
     reader: Option<Reader>,
     next_attempt: Instant,
+    /// The end of the binlog at a time. The reads that were requested before begin when the stream is there.
+    start: Option<(i64, Position)>,
+    restarts: u32,
 }
 
 impl Backfill {
     pub(super) fn new(streamed: Position) -> Backfill {
-        Backfill { streamed, xa_commits: VecDeque::new(), reader: None, next_attempt: Instant::now() }
+        Backfill {
+            streamed,
+            xa_commits: VecDeque::new(),
+            reader: None,
+            next_attempt: Instant::now(),
+            start: None,
+            restarts: 0,
+        }
     }
 
     pub(super) fn note_xa_commit(&mut self, xid: String) {
@@ -69,7 +88,7 @@ impl Backfill {
     pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
         let Capture { catalog, queue, settings, host, .. } = capture;
         let captured = async { Ok(catalog.tables().await?.iter().map(Name::to_string).collect()) };
-        if queue.obey(signal, captured, settings.config.warnings()).await? {
+        if queue.obey(signal, captured, &settings.config).await? {
             self.reader = None;
             host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
         }
@@ -86,6 +105,13 @@ impl Backfill {
 
     /// Drops the chunk's rows that have the keys of a change.
     pub(super) fn supersede(&mut self, table: &Table, rows: [&[Cell]; 2]) {
+        // Only the first chunk of a table without a key waits for the stream.
+        let is_unclear =
+            |it: &mut Reader| it.key.is_empty() && it.chunk.as_ref().is_some_and(|it| it.end != Position::default());
+        if self.reader.take_if(|it| it.table.id == table.id && is_unclear(it)).is_some() {
+            self.restarts += 1;
+            self.next_attempt = Instant::now() + RETRY_BACKOFF;
+        }
         if let Some(chunk) = self.reader.as_mut().filter(|it| it.table.id == table.id).and_then(|it| it.chunk.as_mut())
         {
             let position = |name: &String| table.definition.columns.iter().position(|column| column.name == *name);
@@ -98,7 +124,12 @@ impl Backfill {
     pub(super) async fn step(&mut self, capture: &mut Capture, position: &Position) -> Result<bool> {
         let outcome = match self.reader.as_ref().and_then(|reader| reader.chunk.as_ref()) {
             Some(chunk) if chunk.end.order() <= position.order() => self.emit(capture).await,
-            None if !capture.queue.is_paused && Instant::now() >= self.next_attempt => self.read(capture).await,
+            None if !capture.queue.is_paused && Instant::now() >= self.next_attempt => {
+                if !self.may_begin(capture, position).await? {
+                    return Ok(false);
+                }
+                self.read(capture).await
+            }
             _ => return Ok(false),
         };
         let mut delay = None;
@@ -118,9 +149,11 @@ impl Backfill {
                         ""
                     };
                     let error = format!("{error}{hint}");
-                    let table = capture.queue.current().map_or("", |job| &job.table);
-                    capture.settings.warn(table, "incomplete snapshot", &error);
-                    capture.queue.finish(Some(&error));
+                    if let Some(job) = capture.queue.current().filter(|job| job.cause.is_none()) {
+                        capture.settings.warn(&job.table, "incomplete snapshot", &error);
+                    }
+                    capture.queue.finish(Some(&error), &capture.settings.config);
+                    self.restarts = 0;
                 }
             }
             self.next_attempt = Instant::now() + RETRY_BACKOFF;
@@ -129,16 +162,38 @@ impl Backfill {
         Ok(true)
     }
 
+    async fn may_begin(&mut self, capture: &mut Capture, position: &Position) -> Result<bool> {
+        let Some(job) = capture.queue.current().filter(|job| job.replaces && self.reader.is_none()) else {
+            return Ok(true);
+        };
+        let requested_ms = job.requested_ms;
+        let (_, end) = match &mut self.start {
+            Some(start) if Some(start.0) > requested_ms => start,
+            outdated => {
+                outdated.insert((Clock::system().now_ms(), capture.server.end(&mut capture.catalog.wire).await?))
+            }
+        };
+        Ok(position.order() >= end.order())
+    }
+
     async fn read(&mut self, capture: &mut Capture) -> Result<()> {
         let Some(job) = capture.queue.current().cloned() else { return Ok(()) };
+        if self.restarts > MAX_RESTARTS {
+            return Err(Error::data(
+                "the table changes too often to be read without a key; give it a unique NOT NULL key",
+            ));
+        }
         capture.flush().await?;
         let reader = match &mut self.reader {
             Some(reader) => reader,
             none => none.insert(Reader::open(capture, &job).await?),
         };
+        if reader.scan.is_some() {
+            return reader.fetch(capture).await;
+        }
         for wait in WAITS_MS {
             if begin(capture, &mut reader.wire, &self.streamed, &mut self.xa_commits).await? {
-                return reader.read(capture).await;
+                return if reader.key.is_empty() { reader.fetch(capture).await } else { reader.read(capture).await };
             }
             sleep(Duration::from_millis(wait)).await;
         }
@@ -148,7 +203,7 @@ impl Backfill {
     async fn emit(&mut self, capture: &mut Capture) -> Result<()> {
         let Some(Reader { chunk, table, key, .. }) = &mut self.reader else { return Ok(()) };
         let Some(Chunk { mut window, progress, .. }) = chunk.take() else { return Ok(()) };
-        let source = capture.snapshot_source(INCREMENTAL);
+        let mut source = capture.snapshot_source(INCREMENTAL);
         let earlier = &capture.queue.progress;
         let earlier_rows = if earlier.order == progress.order { earlier.rows } else { 0 };
         if capture.is_full() {
@@ -156,6 +211,7 @@ impl Backfill {
         }
         for ((cells, bytes), rows) in window.take(None).into_iter().zip(earlier_rows + 1..) {
             capture.batch_bytes += bytes;
+            source.part = capture.queue.count_row();
             capture.events.row("r", table, &cells, &source)?;
             if capture.is_full() {
                 let last = Order { table, key }.literals(&cells);
@@ -165,8 +221,10 @@ impl Backfill {
         }
         capture.queue.progress = progress;
         if capture.queue.progress.is_at_end {
-            capture.queue.complete(capture.settings.config.warnings());
+            let source = [("db", &*table.database), ("table", &*table.name)];
+            capture.events.envelopes.records.extend(capture.queue.complete(&capture.settings.config, &source));
             self.reader = None;
+            self.restarts = 0;
         }
         capture.flush().await
     }
@@ -212,7 +270,7 @@ pub(super) fn key(definition: &Definition, job: &Job) -> Result<Vec<usize>> {
 
 impl Reader {
     async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
-        let gone = || Error::data("the table was dropped or renamed, or is no longer captured");
+        let gone = || Error::data(GONE);
         let name =
             capture.catalog.tables().await?.into_iter().find(|it| it.to_string() == job.table).ok_or_else(gone)?;
         // The stream waits while a chunk is read.
@@ -223,8 +281,26 @@ impl Reader {
         let filter = job.filter.as_deref().unwrap_or("TRUE");
         Select::prepare(&mut wire, &format!("SELECT 1 FROM {} WHERE {filter}", name.sql())).await?;
         let definition = capture.describe(&name).await?.ok_or_else(gone)?;
-        let (key, filter) = (key(&definition, job)?, format!("({filter}\n)"));
-        if definition.key.is_empty() {
+        let filter = format!("({filter}\n)");
+        let table = capture.table(definition)?;
+        let definition = &table.definition;
+        // Only the end of a read tells the new rows of a table without a key from the old ones.
+        let key = if job.replaces && !table.has_key() { Vec::new() } else { key(definition, job)? };
+        if job.cause.is_some() {
+            let sql = format!("SELECT data_length FROM information_schema.tables WHERE {}", name.condition());
+            let [bytes] = wire.row(&sql).await?;
+            check_size(&capture.settings.config, bytes.parse().unwrap_or(0))?;
+        }
+        if job.replaces {
+            let columns = Vec::from_iter(definition.columns.iter().map(|it| (&it.name, &it.declared)));
+            capture.queue.begin_read(&format!("{key:?} {columns:?}"), table.has_key())?;
+        }
+
+        if key.is_empty() {
+            // A query that waits for Kafka must not keep its table from DDL for long.
+            let limit = if capture.server.is_mariadb { "max_statement_time" } else { "max_execution_time" };
+            wire.query(&format!("SET {limit} = 0, net_write_timeout = 10")).await?;
+        } else if definition.key.is_empty() {
             let column = identifier(&definition.columns[key[0]].name);
             let sql = format!("SELECT COUNT(*) = COUNT(DISTINCT {column}) FROM {} WHERE {filter}", name.sql());
             wire.query("START TRANSACTION READ ONLY").await?;
@@ -235,12 +311,48 @@ impl Reader {
         Ok(Reader {
             built: build_times(&capture.server, &mut capture.catalog.wire, Some(&name)).await?,
             wire,
-            table: capture.table(definition)?,
+            table,
             key,
+            scan: None,
             filter,
             limit: capture.settings.config.count(CHUNK_SIZE),
             chunk: None,
         })
+    }
+
+    /// Reads the next rows of a table without a key. The first call must follow the start of the view.
+    async fn fetch(&mut self, capture: &Capture) -> Result<()> {
+        let mut end = Position::default();
+        let select = match &mut self.scan {
+            Some(select) => select,
+            none => {
+                end = capture.server.end(&mut self.wire).await?;
+                let sql = Order { table: &self.table, key: &[] }.query("TRUE", "");
+                none.insert(Select::start(&mut self.wire, &sql, &self.table, false).await?)
+            }
+        };
+
+        let estimated_rows = self.table.definition.estimated_rows;
+        let mut progress = Progress { estimated_rows, ..capture.queue.progress.clone() };
+        let (mut window, mut cells) = (Window::new(), Vec::new());
+        for number in 0..self.limit {
+            // The server ends a query that has waited for too long.
+            let row = select.next(&mut self.wire, &mut cells).await;
+            let Some(row) =
+                row.map_err(|error| if code(&error).is_none() { Error::retriable(error) } else { error })?
+            else {
+                progress.is_at_end = true;
+                break;
+            };
+            let bytes = row.len() + size_of_val(&cells[..]);
+            window.push(vec![number.to_string()], (std::mem::take(&mut cells), bytes), bytes);
+            progress.rows += 1;
+            if window.is_full() {
+                break;
+            }
+        }
+        self.chunk = Some(Chunk { window, end, progress });
+        Ok(())
     }
 
     async fn read(&mut self, capture: &Capture) -> Result<()> {

@@ -25,7 +25,7 @@ use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
 use crate::debezium::topics::Topics;
 use crate::debezium::waiting::{LOCK_TIMEOUT, is_blocked};
 use crate::incremental::topic::Received;
-use crate::incremental::{self, Queue};
+use crate::incremental::{self, Cause, Queue, Repairs};
 
 /// The tables whose definitions are remembered, and the columns of each.
 pub(super) const MAX_CACHED: usize = 8192;
@@ -47,6 +47,7 @@ pub(super) struct Capture {
     pub ticket: u64,
     pub stored: watch::Receiver<u64>,
     pub queue: Queue,
+    pub repairs: Repairs,
     /// The signals from Kafka.
     pub signals: Option<mpsc::Receiver<Received>>,
     /// The columns that the catalog has shown, newest first. The binlog can still have those that are gone.
@@ -84,6 +85,7 @@ impl Capture {
             last_flush: Instant::now(),
             ticket: 0,
             queue: Queue::default(),
+            repairs: Repairs::new(&settings.config),
             signals: None,
             known: HashMap::new(),
             history: History::default(),
@@ -274,6 +276,25 @@ impl Capture {
         known.splice(..0, definition.columns.iter().cloned());
         known.truncate(MAX_CACHED);
         Ok(Some(definition))
+    }
+
+    /// Reports that the rows of a table may have changed without events. The binlog can spell its name in another case.
+    pub(super) async fn report(&mut self, name: &Name, cause: Cause) -> Result<()> {
+        let tables = self.catalog.tables().await?;
+        match tables.iter().find(|it| self.server.stored_name((*it).clone()) == self.server.stored_name(name.clone())) {
+            Some(table) => self.repairs.report(&mut self.queue, &table.to_string(), cause),
+            None => self.repairs.report_gone(&mut self.queue, &name.to_string(), &cause),
+        }
+        Ok(())
+    }
+
+    /// Starts the reads that `auto.repair` has found to be due, if it is time for them.
+    pub(super) async fn schedule_repairs(&mut self) -> Result<()> {
+        if !self.repairs.is_ready(&self.queue) {
+            return Ok(());
+        }
+        let captured = Vec::from_iter(self.catalog.tables().await?.iter().map(Name::to_string));
+        self.repairs.schedule(&mut self.queue, &self.settings.selection, &captured)
     }
 
     /// Reports that records may be repeated, which only exactly-once delivery rules out.

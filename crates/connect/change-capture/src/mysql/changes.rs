@@ -21,11 +21,11 @@ use super::table_map::{self, TableMap};
 use super::{history, schema_changes, signals};
 use crate::debezium::envelopes::SKIPPED_TRUNCATE;
 use crate::debezium::selection::is_shadow;
+use crate::incremental::{Cause, Effect};
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
 const USE_ROWS: &str = "give all sessions binlog_format = ROW";
-const CHANGED_ROWS: &str = "DDL may have changed or removed rows without records; apply it to the copies, or empty \
-    them and take an incremental snapshot";
+const CHANGED_ROWS: &str = "DDL may have changed or removed rows without records";
 const EXCLUDED: &str = "`gtid.source.includes` or `.excludes` leaves it out";
 
 /// A table whose rows the stream reads.
@@ -212,6 +212,7 @@ impl<'a> Changes<'a> {
                 table => table.as_ref().map_err(Error::clone)?,
             };
             self.source.row = row;
+            self.source.part = capture.queue.part_of(&table.id);
             match op {
                 _ if !mapped.is_captured => {}
                 "u" => capture.events.update(table, &first, &second, &self.source)?,
@@ -270,7 +271,7 @@ impl<'a> Changes<'a> {
                 let name = stored(name);
                 if settings.captures(&name)? {
                     if self.capture.events.envelopes.skips("t") {
-                        self.report_ddl(&name, "truncate", SKIPPED_TRUNCATE, &sql).await?;
+                        self.report_ddl(&name, "truncate", SKIPPED_TRUNCATE, &sql, Effect::Differs).await?;
                     }
                     self.backfill.invalidate(&mut self.capture.queue, &name, false);
                     let mut mapped = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
@@ -306,7 +307,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Fails or warns at a statement that changes rows without records. The task stops before the statement.
-    async fn report_ddl(&mut self, name: &Name, kind: &str, problem: &str, sql: &str) -> Result<()> {
+    async fn report_ddl(&mut self, name: &Name, kind: &str, problem: &str, sql: &str, effect: Effect) -> Result<()> {
         let (settings, position) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
         let (accepted, line) = (&settings.accepted_ddl, Vec::from_iter(sql.split_whitespace()).join(" "));
         let is_strict = connector_support::inexact::is_strict(&settings.config);
@@ -315,23 +316,24 @@ impl<'a> Changes<'a> {
             return Err(Error::fatal(format!("{name}: {problem}. To continue, add `{position}` to `{ACCEPTED_DDL}`")));
         }
         // The status keeps only the first warning of a table.
-        tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
-        // A name without a table stands for a whole database. No snapshot can read that, or a table that is gone.
-        let exists = !name.table.is_empty() && Box::pin(self.capture.catalog.describe(name)).await?.is_some();
-        let table = exists.then(|| name.to_string());
-        settings.copy_differs(name, kind, table.as_deref(), format_args!("{problem} (first at {position})"));
-        Ok(())
+        if effect == Effect::Differs && !self.capture.repairs.is_automatic() {
+            tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
+        }
+        let message = format!("{problem} (first at {position})");
+        // A name without a table stands for a whole database, which no snapshot can read.
+        if name.table.is_empty() {
+            settings.copy_differs(name, kind, None, message);
+            return Ok(());
+        }
+        Box::pin(self.capture.report(name, Cause::new(effect, name, kind, message))).await
     }
 
     /// Applies a statement's renames and drops to the ids of a table's columns.
     fn follow_columns(&mut self, name: &Name, sql: &str) {
         let Capture { server, history, known, columns, .. } = &mut *self.capture;
-        // With this setting, MariaDB logs an ALTER twice.
+        // With this setting, MariaDB logs an ALTER twice, and the second swap would undo the first.
         if server.variable("binlog_alter_two_phase") == "ON" {
-            if Parsed::new(sql, server.is_mariadb).moves_names() {
-                columns.add_doubt(name, self.source.time_us);
-            }
-            return;
+            return columns.replace(name, &Parsed::new(sql, server.is_mariadb).moved_names(), self.source.time_us);
         }
 
         // The statement need not spell a name as the events do. The best source comes first. The catalog may be ahead of the stream.
@@ -364,8 +366,8 @@ impl<'a> Changes<'a> {
             for name in &ddl.names {
                 columns.take_moved_names(name);
             }
-        } else if settings.captures_database(first)? && Parsed::new(sql, server.is_mariadb).moves_names() {
-            columns.note_moved_names(first, time_us);
+        } else if settings.captures_database(first)? {
+            columns.note_moved_names(first, Parsed::new(sql, server.is_mariadb).moved_names(), time_us);
         }
 
         if ddl.renames {
@@ -378,14 +380,23 @@ impl<'a> Changes<'a> {
     }
 
     async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
-        let settings = self.capture.settings.clone();
+        let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
+        let has_ids = server.variable("binlog_alter_two_phase") != "ON";
+        let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
         for name in ddl.names.iter().filter(|_| ddl.changes_rows) {
             let has_copies = match name.table.is_empty() {
                 true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),
                 false => settings.captures(name)?,
             };
             if has_copies {
-                self.report_ddl(name, "DDL", CHANGED_ROWS, sql).await?;
+                self.report_ddl(
+                    name,
+                    "DDL",
+                    CHANGED_ROWS,
+                    sql,
+                    if is_followed { Effect::Followed } else { Effect::Differs },
+                )
+                .await?;
             }
         }
         if let Some(name) = ddl.names.first()
@@ -415,6 +426,10 @@ impl<'a> Changes<'a> {
                 continue;
             }
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
+            capture.repairs.note_ddl();
+            if ddl.action == "CREATE" {
+                capture.repairs.report_new(&mut capture.queue, &name.to_string());
+            }
             capture.server.check_cascades(name, sql)?;
             if ddl.has_boolean {
                 capture.warn_of_booleans(name);

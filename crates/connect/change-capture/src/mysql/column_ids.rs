@@ -1,9 +1,9 @@
 //! Keeps the ids of the columns of those captured tables in which the stream's DDL has renamed or dropped some.
 //!
-//! A table that replaces another one, as in an online schema change, continues its ids by name. If its own columns were
-//! renamed, that may be wrong, and the binlog does not show how its rows were copied. So its events get a doubt.
+//! A table that replaces another one, as in an online schema change, continues its ids by name. If names have passed between
+//! its own columns, the binlog does not show how its rows were copied. So those names get new ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::{Config, SourceOffset};
 
@@ -16,6 +16,8 @@ use crate::debezium::column_ids::{self, ColumnIds};
 const POSITION_KEY: &str = "vltava_columns_position";
 /// The most tables that are remembered only because they may replace another one. The offset must hold them.
 const MAX_REPLACEMENTS: usize = 256;
+/// A table cannot have more columns.
+const MAX_MOVED_NAMES: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct AlteredColumns {
@@ -65,40 +67,42 @@ impl AlteredColumns {
         self.tables.entry(name.to_string()).or_insert_with(|| ColumnIds::new(time_us))
     }
 
-    /// Notes that the ids of a captured table may be wrong from this time on.
-    pub(super) fn add_doubt(&mut self, name: &Name, time_us: i64) {
-        self.edit(name, time_us).add_doubt(name.to_string(), time_us, false);
+    /// Gives new ids to these columns of a captured table.
+    pub(super) fn replace(&mut self, name: &Name, columns: &BTreeSet<String>, time_us: i64) {
+        if !columns.is_empty() {
+            self.edit(name, time_us).replace(columns);
+        }
     }
 
-    /// Notes that a statement has renamed or replaced columns of a table, which need not be captured.
-    pub(super) fn note_moved_names(&mut self, name: &Name, time_us: i64) {
-        let replacements =
-            Vec::from_iter(self.tables.iter().filter(|(_, ids)| ids.version == 0 && ids.doubt.is_none()));
+    /// Notes the names that a statement has passed between the columns of a table, which need not be captured.
+    pub(super) fn note_moved_names(&mut self, name: &Name, moved: BTreeSet<String>, time_us: i64) {
+        if moved.is_empty() {
+            return;
+        }
+        let replacements = Vec::from_iter(self.tables.iter().filter(|(_, ids)| ids.version == 0));
         let oldest = replacements.iter().min_by_key(|(_, ids)| ids.lineage).map(|(name, _)| (*name).clone());
         if let Some(oldest) = oldest.filter(|_| replacements.len() >= MAX_REPLACEMENTS) {
             self.tables.remove(&oldest);
         }
-        self.edit(name, time_us).has_moved_names = true;
+        let known = &mut self.edit(name, time_us).moved_names;
+        known.extend(moved.into_iter().take(MAX_MOVED_NAMES.saturating_sub(known.len())));
     }
 
-    /// Call this when a table loses its name. Returns whether it has had renamed or replaced columns.
-    pub(super) fn take_moved_names(&mut self, name: &Name) -> bool {
-        let Some(ids) = self.tables.get_mut(&name.to_string()).filter(|ids| ids.has_moved_names) else { return false };
-        ids.has_moved_names = false;
+    /// Call this when a table loses its name.
+    pub(super) fn take_moved_names(&mut self, name: &Name) -> BTreeSet<String> {
+        let Some(ids) = self.tables.get_mut(&name.to_string()) else { return BTreeSet::new() };
+        let moved = std::mem::take(&mut ids.moved_names);
         if *ids == ColumnIds::new(ids.lineage) {
             self.tables.remove(&name.to_string());
         }
         self.has_changed = true;
-        true
+        moved
     }
 
     /// Follows a rename of a table. `has_copies` says that the new name is that of a captured table, and no temporary one.
     pub(super) fn rename_table(&mut self, from: &Name, to: &Name, has_copies: bool, time_us: i64) {
-        match self.take_moved_names(from) {
-            true if has_copies => self.edit(to, time_us).add_doubt(to.to_string(), time_us, true),
-            true => self.note_moved_names(to, time_us),
-            false => {}
-        }
+        let moved = self.take_moved_names(from);
+        if has_copies { self.replace(to, &moved, time_us) } else { self.note_moved_names(to, moved, time_us) }
     }
 
     /// Adds the tables to the offset after their events.
@@ -124,25 +128,29 @@ mod tests {
     use crate::mysql::ddl::Parsed;
 
     #[test]
-    fn table_gets_a_doubt_if_its_replacement_has_renamed_or_replaced_columns() {
+    fn names_that_have_moved_in_a_replacement_get_new_ids() {
         let [table, shadow, old] = ["t", "_t_gho", "_t_del"].map(|table| Name::new("shop", table));
-        for (clauses, has_doubt) in [
-            ("CHANGE a b int", true),
-            ("RENAME COLUMN a TO b, RENAME COLUMN b TO a", true),
-            ("DROP a, ADD COLUMN `A` int", true),
-            ("DROP a, ADD b int, ADD INDEX (c)", false),
-            ("CHANGE a A bigint", false),
+        for (clauses, replaced) in [
+            ("CHANGE a b int", "a b"),
+            ("RENAME COLUMN a TO b, RENAME COLUMN b TO a", "a b"),
+            ("DROP a, ADD COLUMN `A` int", "A a"),
+            ("DROP a, ADD b int, ADD INDEX (c)", ""),
+            ("CHANGE a A bigint", ""),
         ] {
             let mut columns = AlteredColumns::default();
             // The original's own renames are known to its copies.
-            columns.note_moved_names(&table, 1);
-            if Parsed::new(&format!("ALTER TABLE _t_gho {clauses}"), false).moves_names() {
-                columns.note_moved_names(&shadow, 2);
-            }
+            columns.note_moved_names(&table, ["c".to_owned()].into(), 1);
+            columns.note_moved_names(
+                &shadow,
+                Parsed::new(&format!("ALTER TABLE _t_gho {clauses}"), false).moved_names(),
+                2,
+            );
 
             columns.rename_table(&table, &old, false, 3);
             columns.rename_table(&shadow, &table, true, 3);
-            assert_eq!(columns.get(&table).is_some_and(|ids| ids.doubt.is_some()), has_doubt, "{clauses}");
+            let ids = columns.get(&table).cloned().unwrap_or_default();
+            let found = Vec::from_iter(["A", "a", "b", "c"].into_iter().filter(|name| ids.is_vacated(name)));
+            assert_eq!(found.join(" "), replaced, "{clauses}");
             assert_eq!(columns.get(&shadow), None);
         }
     }

@@ -178,6 +178,7 @@ impl Settings {
     pub(super) async fn load(connector: MySqlConnector, context: &ConnectorContext) -> Result<Settings, ConfigError> {
         let config = &context.config;
         keys::check_topic_names(config)?;
+        incremental::check(config)?;
         keys::check_supported(config, UNSUPPORTED)?;
         let converter = |name: &str| {
             if !config.text(&format!("{name}.type")).trim().ends_with(".converters.TinyIntOneToBooleanConverter") {

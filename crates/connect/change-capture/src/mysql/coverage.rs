@@ -22,7 +22,7 @@ pub(super) async fn report_added(
         let (name, id) = (&tables[index].0, tables[index].0.to_string());
         let rows = if_available(capture.catalog.wire.query(&format!("SELECT 1 FROM {} LIMIT 1", name.sql())).await)?;
         if settings.selection.snapshots(&id)? && rows.is_none_or(|rows| !rows.is_empty()) {
-            coverage::report_added(&settings.config, &id);
+            coverage::report_added(&settings.config, &mut capture.repairs, &mut capture.queue, &id);
         }
     }
     Ok(())

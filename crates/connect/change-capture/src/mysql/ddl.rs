@@ -1,6 +1,8 @@
 //! Derives a table's [`Shape`] from CREATE TABLE and ALTER TABLE. The server has accepted these statements, so this
 //! checks no syntax. It returns `None` where it is not certain, and the catalog has to help.
 
+use std::collections::BTreeSet;
+
 use super::catalog::{Name, SqlType};
 use super::shape::{Shape, ShapeColumn, charset_of};
 use super::statement::{Token, is, tokens};
@@ -173,17 +175,28 @@ impl<'a> Parsed<'a> {
         clauses.into_iter().flatten().filter_map(change).collect()
     }
 
-    /// Whether ALTER TABLE renames a column, or adds one with the name of one that it drops.
-    pub(super) fn moves_names(&self) -> bool {
+    /// The old and new names of the columns that ALTER TABLE renames, and the names that it drops and adds again.
+    pub(super) fn moved_names(&self) -> BTreeSet<String> {
         let clauses = self.body().map(Words::split).unwrap_or_default();
-        let is_added = |name: &str| {
-            let mut added = clauses.iter().filter(|clause| clause.peek("ADD")).flat_map(|clause| clause.0);
-            added.any(|token| token.0.to_lowercase() == name)
+        let added = |name: &str| {
+            let mut tokens = clauses.iter().filter(|clause| clause.peek("ADD")).flat_map(|clause| clause.0);
+            tokens.find(|token| token.0.to_lowercase() == name.to_lowercase()).map(|token| token.0.to_string())
         };
-        self.column_changes(|_| true).iter().any(|(old, new)| match new {
-            Some(new) => new.to_lowercase() != old.to_lowercase(),
-            None => is_added(&old.to_lowercase()),
-        })
+
+        let mut moved = BTreeSet::new();
+        for (old, new) in self.column_changes(|_| true) {
+            let new =
+                new.map_or_else(|| added(&old), |new| Some(new).filter(|new| new.to_lowercase() != old.to_lowercase()));
+            moved.extend(new.map(|new| [old, new]).into_iter().flatten());
+        }
+        moved
+    }
+
+    /// Whether ALTER TABLE only gives columns names that none of them had before.
+    pub(super) fn only_renames_columns(&self) -> bool {
+        let clauses = self.body().filter(|_| self.starts_with("ALTER")).map(Words::split).unwrap_or_default();
+        let renames = |mut clause: Words<'_>| clause.eat("RENAME") && clause.peek("COLUMN");
+        !clauses.is_empty() && clauses.iter().all(|it| renames(*it)) && self.moved_names().len() == 2 * clauses.len()
     }
 
     /// The character set of CREATE DATABASE or ALTER DATABASE.

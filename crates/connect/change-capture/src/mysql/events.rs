@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use connect_api::read::Part;
 use connect_api::{Data, Field, Header, Record, Result, Schema, Struct, TaskHost, Text, Type, Value};
 
 use super::catalog::{Definition, Name};
@@ -26,6 +27,8 @@ pub(super) struct Source {
     pub query: Option<Text>,
     /// The position of the transaction's BEGIN.
     pub begin: u64,
+    /// It goes into a header.
+    pub part: Option<Part>,
 }
 
 impl Source {
@@ -121,9 +124,10 @@ impl Events {
             return self.skip(&table.id, source, "`skipped.operations` leaves out the change");
         }
         let transaction = self.envelopes.count(&table.id, || source.transaction_id());
+        let read = source.part.filter(|_| op != "t").map(envelopes::read_header);
         let source = self.source(source, table.database.clone(), table.name.clone().into());
         let [ids, former_names] = table.column_headers.clone();
-        let headers = [header, ids, former_names];
+        let headers = [header, ids, former_names, read];
         self.envelopes.change(op, &table.topic, &table.envelope, key, [before, after, source, transaction], headers);
     }
 

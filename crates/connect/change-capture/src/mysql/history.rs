@@ -23,6 +23,7 @@ use super::shape::{Shape, charset_of, check_labels};
 use super::statement::Ddl;
 use super::table_map::TableMap;
 use crate::debezium::coverage;
+use crate::incremental::{Cause, Effect};
 
 const CHECKSUM_KEY: &str = "vltava_history";
 const INCOMPLETE_KEY: &str = "vltava_history_incomplete";
@@ -271,7 +272,7 @@ pub(super) async fn name_columns(
             if known.is_some_and(|known| !known.agrees_with(&now)) {
                 let message = "the table's definition has changed without a statement in the binlog, so rows around that time \
                     can have wrong columns; take an incremental snapshot, and run SET GLOBAL binlog_row_metadata = FULL";
-                capture.settings.copy_differs(name, "history", Some(&name.to_string()), message);
+                capture.report(name, Cause::new(Effect::Differs, name, "history", message)).await?;
             }
             capture.history.set(&stored, Some(now.clone()));
             shape = Some(now);

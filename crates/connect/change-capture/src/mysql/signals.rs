@@ -88,8 +88,9 @@ pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
     if let Action::Execute(request) = signal.action()? {
         let tables = catalog.tables().await?;
         let ids = Vec::from_iter(tables.iter().map(Name::to_string));
-        for job in request.jobs(&ids)? {
-            if let Ok(index) = ids.binary_search(&job.table) {
+        for job in request.jobs(&settings.config, &ids)? {
+            // A job that replaces rows can also read a table without a key.
+            if let Some(index) = ids.binary_search(&job.table).ok().filter(|_| !job.replaces) {
                 let definition = catalog.describe(&tables[index]).await?.unwrap_or_default();
                 backfill::key(&definition, &job).map_err(|error| error.context(&job.table))?;
             }

@@ -51,6 +51,7 @@ pub(super) async fn check(capture: &mut Capture) -> Result<()> {
 /// It ends early, with its cursor in the offset, if only the end of the view can release a table.
 pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool) -> Result<()> {
     capture.host.set_detail("phase", "snapshot".into());
+    capture.queue.abandon_read();
     view.wire.timeout = READ_TIMEOUT;
     view.wire.query("SAVEPOINT unlocked").await?;
     let mut altered = Altered::since(&view, &capture.server);

@@ -237,6 +237,7 @@ impl<'a> Stream<'a> {
             capture.queue.topic = Some(position);
         }
         self.inbox.poll(capture, backfill).await?;
+        capture.schedule_repairs().await?;
         let (wire, position) = (&mut capture.catalog.wire, &self.binlog.position);
         // An offset without GTIDs gets them when the stream is at the end.
         let wants_gtids =

@@ -26,7 +26,8 @@ impl MySqlTask {
         let (mut capture, mut background) = (Capture::new(server, &context, confirmed, sender).await?, JoinSet::new());
         let TaskContext { connector, host, is_trial, .. } = context;
         let previous = if is_trial { None } else { host.offset(&partition(&connector.config)).await? };
-        capture.queue = previous.as_ref().map(Queue::read).transpose()?.unwrap_or_default();
+        capture.queue =
+            previous.as_ref().map(|it| Queue::resume(it, &connector.config)).transpose()?.unwrap_or_default();
         if let Some(position) = topic::start(&connector, capture.queue.topic.clone()).filter(|_| !is_trial) {
             let (sender, signals) = mpsc::channel(1);
             (capture.queue.topic, capture.signals) = (Some(position.clone()), Some(signals));

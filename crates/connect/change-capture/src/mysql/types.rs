@@ -11,6 +11,7 @@ use super::charset::Charset;
 use super::input::Input;
 use super::json;
 use super::rows::Cell;
+use crate::debezium::envelopes::has_optional_defaults;
 use crate::debezium::time::{DAY_US, Date, SECOND_US, Unit};
 use crate::debezium::values::{self, Binary, decimal, semantic};
 
@@ -46,7 +47,8 @@ impl Codec {
             unit,
             binary,
         };
-        let default = column.default.as_ref().and_then(|text| {
+        let default = column.default.as_ref().filter(|_| !column.is_optional || has_optional_defaults(config));
+        let default = default.and_then(|text| {
             let value = codec.convert(&parse(sql, text)?, &mut None);
             value.or_else(|| (!column.is_optional && text.starts_with("0000")).then(|| codec.zero()))
         });

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use connect_api::{Error, ErrorKind, Result};
+use runtime::Clock;
 use tokio::time::{Instant, sleep};
 
 use super::capture::Capture;
 use super::catalog::Listed;
-use super::chunks::{Chunk, Reader, row_key};
+use super::chunks::{self, Chunk, Reader, row_key};
 use super::events::{INCREMENTAL, Source, now_us};
-use super::offset::Offset;
+use super::offset::{Lsn, Offset};
 use super::pgoutput::{Cell, Change};
 use super::publication;
 use super::table::Table;
@@ -28,11 +29,13 @@ pub(super) struct Backfill {
     reader: Option<Reader>,
     chunk: Option<Chunk>,
     next_attempt: Instant,
+    /// The end of the WAL at a time. The reads that were requested before begin when the stream is there.
+    start: Option<(i64, Lsn)>,
 }
 
 impl Backfill {
     pub(super) fn new(streamed: Streamed) -> Backfill {
-        Backfill { streamed, xid: 0, reader: None, chunk: None, next_attempt: Instant::now() }
+        Backfill { streamed, xid: 0, reader: None, chunk: None, next_attempt: Instant::now(), start: None }
     }
 
     pub(super) fn begin(&mut self, xid: u32) {
@@ -43,7 +46,7 @@ impl Backfill {
     pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
         let (catalog, settings) = (capture.catalog.clone(), capture.settings.clone());
         let captured = async { Ok(publication::streamed(&catalog, &settings).await?.iter().map(Listed::id).collect()) };
-        if capture.queue_mut().obey(signal, captured, settings.config.warnings()).await? {
+        if capture.queue_mut().obey(signal, captured, &settings.config).await? {
             (self.reader, self.chunk) = (None, None);
             capture.host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
         }
@@ -65,7 +68,9 @@ impl Backfill {
         }
         let may_read = may_read && self.chunk.is_none() && !capture.queue().is_paused;
         let job = capture.queue().current().filter(|_| may_read && Instant::now() >= self.next_attempt).cloned();
-        if let Some(job) = job {
+        if let Some(job) = job
+            && self.may_begin(capture, &job, offset).await?
+        {
             capture.flush(offset).await?;
             let mut waiting = None;
             match self.read(capture, &job).await.map_err(classify) {
@@ -81,12 +86,39 @@ impl Backfill {
         Ok(self.is_due(offset))
     }
 
+    async fn may_begin(&mut self, capture: &Capture, job: &Job, offset: &Offset) -> Result<bool> {
+        if !job.replaces || capture.queue().read.is_some() {
+            return Ok(true);
+        }
+        let start = match self.start.filter(|(time_ms, _)| Some(*time_ms) > job.requested_ms) {
+            Some(start) => start,
+            None => *self.start.insert((Clock::system().now_ms(), chunks::flushed_end(&capture.catalog).await?)),
+        };
+        Ok(offset.resume >= start.1)
+    }
+
+    /// Whether the open read of this table without a key has the rows of the transaction that is being streamed.
+    #[inline]
+    pub(super) fn has_read(&self, table: u32) -> bool {
+        let reader = self.reader.as_ref().filter(|reader| reader.table.definition.oid == table);
+        reader.and_then(|reader| reader.cursor.as_ref()).is_some_and(|visibility| visibility.sees(self.xid))
+    }
+
+    /// Starts the read of a table without a key again if it has rows that a TRUNCATE has removed since.
+    pub(super) fn note_truncate(&mut self, table: u32) {
+        let reader = self.reader.as_ref().filter(|reader| reader.table.definition.oid == table);
+        if reader.is_some_and(|reader| reader.cursor.is_some()) && !self.has_read(table) {
+            (self.reader, self.chunk) = (None, None);
+        }
+    }
+
     /// Ends the snapshot of the current table, while the stream continues.
     fn abort(&mut self, capture: &mut Capture, reason: &str) {
-        if let Some(job) = capture.queue().current() {
-            capture.settings.warn(&job.table, "incomplete snapshot", reason);
+        let settings = capture.settings.clone();
+        if let Some(job) = capture.queue().current().filter(|job| job.cause.is_none()) {
+            settings.warn(&job.table, "incomplete snapshot", reason);
         }
-        capture.queue_mut().finish(Some(reason));
+        capture.queue_mut().finish(Some(reason), &settings.config);
         (self.reader, self.chunk) = (None, None);
     }
 
@@ -114,10 +146,13 @@ impl Backfill {
         let queue = capture.queue_mut();
         let moved = queue.progress.moved.drain(..).skip(progress.moved.len()).collect();
         queue.progress = Progress { moved, ..progress };
-        if queue.progress.is_at_end && queue.progress.moved.is_empty() {
-            let warnings = capture.settings.config.warnings().clone();
-            capture.queue_mut().complete(&warnings);
-            self.reader = None;
+        let is_complete = queue.progress.is_at_end && queue.progress.moved.is_empty();
+        if let Some(Reader { table, .. }) = self.reader.take_if(|_| is_complete) {
+            let settings = capture.settings.clone();
+            let source =
+                [("db", &*settings.endpoint.database), ("schema", &*table.schema_name), ("table", &*table.name)];
+            let end = capture.queue_mut().complete(&settings.config, &source);
+            capture.events.records.extend(end);
         }
         capture.flush(offset).await
     }
@@ -185,6 +220,7 @@ impl Backfill {
                 capture.flush(offset).await?;
             }
             capture.batch_bytes += bytes;
+            source.part = capture.queue_mut().count_row();
             if let Err(error) = capture.events.row("r", &reader.table, &cells, &source) {
                 self.abort(capture, &error.message);
                 break;
@@ -200,7 +236,7 @@ fn classify(error: Error) -> Error {
     let kind = match error.message.rsplit_once("(SQLSTATE ").and_then(|(_, code)| code.get(..5)?.split_at_checked(2)) {
         Some(("57", "014")) => return Error::data(format!("{error}; add an index for the filter and the key")),
         None | Some(("08" | "57" | "58", _)) => error.kind,
-        Some(("40" | "53", _) | ("55", "P03")) => ErrorKind::Retriable,
+        Some(("40" | "53", _) | ("55" | "25", "P03")) => ErrorKind::Retriable,
         Some(_) => ErrorKind::Data,
     };
     Error { kind, ..error }

@@ -10,17 +10,18 @@ use super::backlog::Unread;
 use super::catalog::{Catalog, Definition, Listed, get};
 use super::column_ids::KnownColumns;
 use super::config::Settings;
+use super::drift::Drift;
 use super::events::{Events, now_us};
 use super::offset::{self, Lsn, Offset, Progress};
 use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
-use super::{drift, guard, incarnation, publication, signals, slot};
+use super::{guard, incarnation, publication, signals, slot};
 use crate::debezium::coverage::{self, Names, Unmatched};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
 use crate::debezium::topics::Topics;
 use crate::incremental::topic::Received;
-use crate::incremental::{self, Queue};
+use crate::incremental::{self, Cause, Queue, Repairs};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
@@ -49,13 +50,13 @@ pub(super) struct Capture {
     /// The input since the last batch. The batch's records may keep all of it in memory.
     pub batch_bytes: usize,
     pub last_flush: Instant,
-    /// The fingerprint of the table definitions, which is stored with each offset.
-    pub fingerprint: Option<watch::Receiver<String>>,
+    pub drift: Drift,
+    pub repairs: Repairs,
     /// The signals from Kafka.
     pub signals: Option<mpsc::Receiver<Received>>,
     /// The offset that an earlier run has stored.
     pub previous: Option<SourceOffset>,
-    /// The keys of each offset that do not change while the task runs.
+    /// The keys of each offset that rarely change.
     pub details: SourceOffset,
     /// See [`incarnation::COMMIT_KEY`].
     pub last_commit: Option<Lsn>,
@@ -84,7 +85,8 @@ impl Capture {
             max_records: max_batch_records(&settings.config, is_transactional),
             batch_bytes: 0,
             last_flush: Instant::now(),
-            fingerprint: None,
+            drift: Drift::new(),
+            repairs: Repairs::new(&settings.config),
             signals: None,
             previous: None,
             details: SourceOffset::new(),
@@ -143,7 +145,8 @@ impl Capture {
         for index in coverage::added(previous, config, "schema", all.iter())? {
             let table = &tables[index];
             if settings.selection.snapshots(&table.id())? && self.catalog.may_have_rows(table).await {
-                coverage::report_added(config, &table.id());
+                coverage::report_added(config, &mut self.repairs, &mut self.queue, &table.id());
+                self.has_queue_changed = true;
             }
         }
         Ok(())
@@ -172,6 +175,7 @@ impl Capture {
     async fn start_new(&mut self) -> Result<()> {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
+        self.start_watching(None).await?;
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, None).await?;
         slot::remove(&self.catalog, self.settings.slot()).await?;
         self.set_phase("creating the slot");
@@ -189,6 +193,7 @@ impl Capture {
 
     async fn resume(&mut self, mut offset: Offset) -> Result<()> {
         self.publish().await?;
+        self.start_watching(self.previous.clone()).await?;
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, self.previous.as_ref()).await?;
         offset.snapshot = offset.snapshot.filter(|_| self.settings.takes_snapshot());
         let last_commit = Some(offset.resume);
@@ -268,6 +273,36 @@ impl Capture {
         &mut self.queue
     }
 
+    /// Makes the next flush store an offset, even if the stream has not moved.
+    pub(super) fn mark_changed(&mut self) {
+        self.has_queue_changed = true;
+    }
+
+    /// Reports that the rows of a table may have changed without events.
+    pub(super) fn report(&mut self, table: &str, cause: Cause) {
+        self.mark_changed();
+        self.repairs.report(&mut self.queue, table, cause);
+    }
+
+    pub(super) fn report_gone(&mut self, table: &str, cause: &Cause) {
+        self.mark_changed();
+        self.repairs.report_gone(&mut self.queue, table, cause);
+    }
+
+    pub(super) fn report_new(&mut self, table: &str) {
+        self.repairs.report_new(&mut self.queue, table);
+    }
+
+    /// Starts the reads that `auto.repair` has found to be due, if it is time for them.
+    pub(super) async fn schedule_repairs(&mut self) -> Result<()> {
+        if !self.repairs.is_ready(&self.queue) {
+            return Ok(());
+        }
+        let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
+        self.mark_changed();
+        self.repairs.schedule(&mut self.queue, &self.settings.selection, &captured)
+    }
+
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
         let names = Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|it| &it.name));
@@ -284,8 +319,7 @@ impl Capture {
     pub(super) async fn flush(&mut self, offset: &Offset) -> Result<()> {
         self.batch_bytes = 0;
         let count = self.events.records.len();
-        let has_ddl = self.fingerprint.as_ref().is_some_and(|it| it.has_changed().unwrap_or(false));
-        if count == 0 && !has_ddl && !self.has_queue_changed && self.last_offset.as_ref() == Some(offset) {
+        if count == 0 && !self.has_queue_changed && self.last_offset.as_ref() == Some(offset) {
             return Ok(());
         }
         if std::mem::take(&mut self.has_queue_changed) {
@@ -297,9 +331,6 @@ impl Capture {
         self.columns.write(&mut written, &self.settings.config);
         written.extend(self.last_commit.map(|commit| (incarnation::COMMIT_KEY.to_owned(), commit.0.into())));
         written.extend(self.queue_text.as_deref().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
-        if let Some(fingerprint) = &mut self.fingerprint {
-            written.insert(drift::OFFSET_KEY.to_owned(), fingerprint.borrow_and_update().as_str().into());
-        }
         let batch = SourceBatch {
             records: std::mem::replace(&mut self.events.records, Vec::with_capacity(count)),
             offsets: vec![(offset::partition(self.settings.prefix()), Some(written))],

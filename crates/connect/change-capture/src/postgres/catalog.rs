@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use connect_api::{Error, Result};
 use tokio_postgres::types::{FromSqlOwned, ToSql};
-use tokio_postgres::{Client, Row};
+use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
 use super::connection::{Endpoint, describe, identifier};
 use super::pgoutput::{Cell, Relation, RelationColumn};
@@ -147,7 +147,7 @@ pub(super) struct Definition {
 }
 
 /// The columns of a unique index.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct UniqueKey {
     pub columns: Vec<String>,
     /// The type of each column in SQL, with its collation.
@@ -234,7 +234,13 @@ impl Catalog {
 
     /// False only for a table that is known to be empty.
     pub(super) async fn may_have_rows(&self, table: &Listed) -> bool {
-        self.value(&format!("SELECT EXISTS (SELECT FROM {})", table.sql())).await.unwrap_or(true)
+        // A migration can hold the table's lock for long. Without row security, a policy that hides rows is an error.
+        let sql = format!(
+            "SET LOCAL lock_timeout = '200ms'; SET LOCAL row_security = off; SELECT 1 FROM {} LIMIT 1",
+            table.sql()
+        );
+        let Ok(messages) = self.client.simple_query(&sql).await else { return true };
+        messages.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_)))
     }
 
     /// The primary key comes first, then the replica identity.

@@ -1,4 +1,6 @@
 //! Reads the chunks of an incremental snapshot, each in a short read-only transaction.
+//!
+//! A table without a key has no order in which to continue. All its chunks come from one cursor, and so from one snapshot.
 
 use connect_api::{Error, Result};
 
@@ -7,13 +9,13 @@ use super::capture::Capture;
 use super::catalog::{Catalog, Listed, UniqueKey};
 use super::connection::identifier;
 use super::offset::Lsn;
-use super::pgoutput::{Cell, copy_row};
+use super::pgoutput::{Cell, copy_row, data_row};
 use super::publication;
 use super::snapshot::Scan;
 use super::table::Table;
 use super::visibility::{self, Visibility};
 use super::wire::{Purpose, Wire, literal};
-use crate::incremental::{CHUNK_SIZE, Job, Progress, RowKey, Window};
+use crate::incremental::{CHUNK_SIZE, GONE, Job, Progress, RowKey, Window, check_size};
 
 /// A position after all visible commits. The server streams only flushed WAL. If some is not flushed, this takes a
 /// transaction id, whose commit record makes the WAL writer flush it.
@@ -21,8 +23,11 @@ const WAL_END: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_rep
     WHEN pg_current_wal_insert_lsn() <= pg_current_wal_flush_lsn() THEN pg_current_wal_flush_lsn()
     WHEN pg_current_xact_id() IS NOT NULL THEN pg_current_wal_insert_lsn() END";
 
-/// The stream waits while a chunk is read.
-const TIMEOUTS: &str = "SET lock_timeout = '200ms'; SET statement_timeout = '60s'";
+/// The stream waits while a chunk is read. A cursor that waits for Kafka must not keep its table from DDL for long.
+const TIMEOUTS: &str =
+    "SET lock_timeout = '200ms'; SET statement_timeout = '60s'; SET idle_in_transaction_session_timeout = '10s'";
+/// A cursor returns all requested rows at once, so it begins with few until it knows their size.
+const FIRST_FETCH_ROWS: usize = 8;
 
 /// The cells of a row, and its size in bytes.
 pub(super) type Row = (Vec<Cell>, usize);
@@ -41,6 +46,9 @@ pub(super) struct Reader {
     pub table: Table,
     wire: Wire,
     listed: Listed,
+    /// What the open cursor sees.
+    pub cursor: Option<Visibility>,
+    /// It has no columns if the table has no key.
     key: UniqueKey,
     positions: Vec<usize>,
     /// The query up to the end of its WHERE clause.
@@ -62,6 +70,27 @@ pub(super) async fn order(catalog: &Catalog, table: &Listed, job: &Job) -> Resul
     key.ok_or_else(|| Error::data("the table needs a unique NOT NULL key, or one of its columns as `surrogate-key`"))
 }
 
+/// A position after all visible commits, which the stream reaches without further writes.
+pub(super) async fn flushed_end(catalog: &Catalog) -> Result<Lsn> {
+    catalog.value::<String>(&format!("SELECT ({WAL_END})::text")).await?.parse()
+}
+
+/// Fails if a read that replaces rows would lack some, or if it is too large for `auto.repair`.
+async fn check_replacement(wire: &mut Wire, capture: &Capture, table: &Listed, job: &Job) -> Result<()> {
+    let sql = format!(
+        "SELECT row_security_active({oid}::oid), sum(pg_table_size(part))::int8
+         FROM (SELECT {oid}::oid UNION SELECT relid FROM pg_partition_tree({oid}::oid::regclass)) p (part)",
+        oid = table.oid
+    );
+    match &wire.query(&sql).await?[..] {
+        [hides_rows, _] if hides_rows == "t" => {
+            Err(Error::data("row-level security may hide rows; give the user BYPASSRLS"))
+        }
+        [_, bytes] if job.cause.is_some() => check_size(&capture.settings.config, bytes.parse().unwrap_or(0)),
+        _ => Ok(()),
+    }
+}
+
 /// An expression whose value changes with the table's definition.
 fn fingerprint(table: &Listed) -> String {
     let name = literal(&format!("{}.{}", identifier(&table.schema), identifier(&table.name)));
@@ -76,22 +105,36 @@ impl Reader {
     pub(super) async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
         let (catalog, settings) = (capture.catalog.clone(), capture.settings.clone());
         let listed = capture.tables().await?.into_iter().find(|table| table.id() == job.table);
-        let listed = listed.ok_or_else(|| Error::data("the table was dropped or renamed, or is no longer captured"))?;
+        let listed = listed.ok_or_else(|| Error::data(GONE))?;
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Sql).await?;
         wire.query(&format!("{TIMEOUTS}; SET jit = off; SELECT FROM {} LIMIT 0", listed.sql())).await?;
         let fingerprint = wire.query(&format!("SELECT {}", fingerprint(&listed))).await?.concat();
-        let key = order(&catalog, &listed, job).await?;
+        let key = order(&catalog, &listed, job).await;
         let subset = publication::subsets(&catalog, &settings).await?.remove(&listed.oid).unwrap_or_default();
         let omitted = publication::omitted_columns(&catalog, &settings).await?;
-        let Scan { table, mut select, order } = Scan::new(capture, &listed, subset, omitted, Some(key), None).await?;
-        let (key, positions) = order.ok_or_else(|| Error::data("the publication lacks a column of the table's key"))?;
+        if job.replaces {
+            check_replacement(&mut wire, capture, &listed, job).await?;
+        }
+        let Scan { table, mut select, order } =
+            Scan::new(capture, &listed, subset, omitted, key.clone().ok(), None).await?;
+        let (key, positions) = match key {
+            // Only the end of a read tells the new rows of a table without a key from the old ones.
+            _ if job.replaces && !table.is_keyed() => Default::default(),
+            Err(error) => return Err(error),
+            Ok(_) => order.ok_or_else(|| Error::data("the publication lacks a column of the table's key"))?,
+        };
+        if job.replaces {
+            let definition = format!("{} {:?} {:?}", listed.oid, key.columns, table.definition.columns);
+            capture.queue_mut().begin_read(&definition, table.is_keyed())?;
+        }
         if let Some(filter) = &job.filter {
             // A text that parses without the parentheses cannot close them.
             catalog.result_columns(&format!("{select} AND {filter}")).await?;
             select += &format!(" AND ({filter}\n)");
         }
         let max_rows = settings.config.count(CHUNK_SIZE);
-        Ok(Reader { table, wire, listed, key, positions, select, fingerprint, max_rows, limit: max_rows })
+        let limit = if key.columns.is_empty() { FIRST_FETCH_ROWS.min(max_rows) } else { max_rows };
+        Ok(Reader { table, wire, listed, cursor: None, key, positions, select, fingerprint, max_rows, limit })
     }
 
     /// The key's columns in SQL, each with a suffix.
@@ -99,8 +142,8 @@ impl Reader {
         Vec::from_iter(self.key.columns.iter().map(|name| format!("t.{}{suffix}", identifier(name)))).join(", ")
     }
 
-    /// Reads the chunk after `progress`, which it initializes for a new table. It is useless after an error.
-    pub(super) async fn read(&mut self, progress: &mut Progress) -> Result<Chunk> {
+    /// Starts a transaction.
+    async fn begin(&mut self) -> Result<Visibility> {
         // The lock precedes the snapshot, to which a table that is rewritten later would look empty.
         let begin = format!(
             "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; LOCK {} IN ACCESS SHARE MODE; SELECT {}, {}",
@@ -108,10 +151,59 @@ impl Reader {
             fingerprint(&self.listed),
             visibility::CURRENT
         );
-        let visibility = match &self.wire.query(&begin).await?[..] {
-            [fingerprint, current] if *fingerprint == self.fingerprint => Visibility::parse(current)?,
-            _ => return Err(Error::retriable("the table's definition has changed")),
+        match &self.wire.query(&begin).await?[..] {
+            [fingerprint, current] if *fingerprint == self.fingerprint => Visibility::parse(current),
+            _ => Err(Error::retriable("the table's definition has changed")),
+        }
+    }
+
+    /// Reads the next rows of a table without a key. The stream must pass the cursor's snapshot only before the last ones.
+    async fn fetch(&mut self, progress: &Progress) -> Result<Chunk> {
+        let visibility = match self.cursor.clone() {
+            Some(visibility) => visibility,
+            None => {
+                let visibility = self.begin().await?;
+                if visibility.is_standby {
+                    return Err(Error::data("on a standby, the table needs a unique NOT NULL key"));
+                }
+                self.wire.query(&format!("DECLARE new_read NO SCROLL CURSOR FOR {}", self.select)).await?;
+                self.cursor.insert(visibility).clone()
+            }
         };
+
+        let mut window = Window::new();
+        let mut rows = 0;
+        self.wire.start_copy(&format!("FETCH {} FROM new_read", self.limit), b'T').await?;
+        loop {
+            match self.wire.reader.next().await? {
+                (b'D', body) => {
+                    let bytes = body.len() + self.table.definition.columns.len() * size_of::<Cell>();
+                    window.push(vec![rows.to_string()], (data_row(body)?, bytes), bytes);
+                    rows += 1;
+                }
+                (b'Z', _) => break,
+                _ => {}
+            }
+        }
+
+        let is_at_end = rows < self.limit;
+        self.limit = if window.is_full() { self.limit.div_ceil(2) } else { self.max_rows.min(self.limit * 2) };
+        let end = if is_at_end {
+            self.wire.query(&format!("COMMIT; {WAL_END}")).await?.concat().parse()?
+        } else {
+            Lsn::default()
+        };
+        let estimated_rows = self.listed.estimated_rows;
+        let progress = Progress { is_at_end, rows: progress.rows + rows as u64, estimated_rows, ..Progress::default() };
+        Ok(Chunk { window, visibility, end, progress })
+    }
+
+    /// Reads the chunk after `progress`, which it initializes for a new table. It is useless after an error.
+    pub(super) async fn read(&mut self, progress: &mut Progress) -> Result<Chunk> {
+        if self.key.columns.is_empty() {
+            return self.fetch(progress).await;
+        }
+        let visibility = self.begin().await?;
         let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
         if progress.order != order || progress.columns != self.key.columns {
             let (columns, estimated_rows) = (self.key.columns.clone(), self.listed.estimated_rows);

@@ -1,19 +1,24 @@
 //! Keeps the ids of the captured tables' columns. It finds renames and drops by comparing the names of column numbers.
+//!
+//! A column whose number is unknown gets a new id, so that its values join those of no other column.
 
 use std::collections::{BTreeMap, HashSet};
 
 use connect_api::{Config, Result, SourceOffset};
 use serde::{Deserialize, Serialize};
 
-use super::attributes::{self, Attribute, Names};
+use super::attributes::{self, Attribute, Names, Numbers};
 use super::catalog::{Catalog, Definition, Listed};
-use super::config::Settings;
 use super::events::now_us;
+use super::offset::Lsn;
 use super::slot;
 use crate::debezium::column_ids::{self, ColumnIds};
+use crate::incremental::Effect;
 
-const REPLACED_COLUMN: &str = "a column was dropped and another one added; copies are right unless the migration has also \
-    dropped a column and added it again under the same name";
+pub(super) const UNKNOWN: &str = "columns were dropped and added, and the catalog does not show which of them a change had, so \
+    copies have these columns without their earlier values";
+const UNSAFE: &str = "a column was dropped and another one added, which copies follow unless a concurrent migration has \
+    reused its name; then take a snapshot with --replace";
 
 /// The position of a transaction's commit, and that of the last change within it.
 type Position = (u64, u64);
@@ -26,12 +31,25 @@ pub(super) struct Streamed {
     pub time_us: i64,
 }
 
+/// The result for a Relation message.
+pub(super) struct Identified {
+    pub ids: ColumnIds,
+    /// Why the table needs a new read.
+    pub doubt: Option<(Effect, &'static str)>,
+    /// The numbers that the columns have if no further message precedes a change from this position on. PostgreSQL sends
+    /// one after any DDL, so the message then agrees with the catalog of that time.
+    pub unless_described_again: Option<(Lsn, Names)>,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Known {
     oid: u32,
     /// Since when the table has had these names.
     position: Position,
     names: Names,
+    /// The columns beyond `names`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unnumbered: Option<Numbers>,
     ids: ColumnIds,
 }
 
@@ -57,71 +75,102 @@ impl KnownColumns {
         for table in new {
             let attributes = found.remove(&table.oid).unwrap_or_default();
             let names = attributes.into_iter().filter_map(|it| Some((it.number, it.name?))).collect();
-            tables.insert(table.id(), Known { oid: table.oid, position, names, ids: ids.clone() });
+            tables.insert(table.id(), Known { oid: table.oid, position, names, unnumbered: None, ids: ids.clone() });
         }
         Ok(KnownColumns { tables, has_changed: true, encoded: None })
     }
 
-    /// The ids for a definition from the stream, or else from the catalog. If they are a guess, it also returns the
-    /// transaction after which the catalog may allow a proof.
-    pub(super) async fn identify(
-        &mut self,
-        catalog: &Catalog,
-        settings: &Settings,
-        definition: &Definition,
-        streamed: Option<Streamed>,
-    ) -> Result<(ColumnIds, Option<u32>)> {
+    fn known(&mut self, definition: &Definition, position: Position, time_us: i64) -> &mut Known {
         let oid = definition.oid;
-        let xid = streamed.map(|it| it.xid);
-        let attributes = attributes::read(catalog, &[oid], xid).await?.remove(&oid).unwrap_or_default();
-        let (position, time_us) = match streamed {
-            Some(streamed) => (streamed.position, streamed.time_us),
-            None => ((slot::wal_end(catalog).await?.0, 0), now_us()),
-        };
-
-        let table = format!("{}.{}", definition.schema, definition.name);
-        let fresh = || Known { oid, position, names: Names::new(), ids: ColumnIds::new(time_us) };
-        let known = self.tables.entry(table.clone()).or_insert_with(fresh);
+        let fresh = || Known { oid, position, names: Names::new(), unnumbered: None, ids: ColumnIds::new(time_us) };
+        let known = self.tables.entry(format!("{}.{}", definition.schema, definition.name)).or_insert_with(fresh);
         if known.oid != oid {
             *known = fresh();
         }
+        known
+    }
+
+    /// The ids as they are, for a message that the catalog cannot explain.
+    pub(super) fn unchanged(&mut self, definition: &Definition, streamed: Streamed) -> ColumnIds {
+        self.known(definition, streamed.position, streamed.time_us).ids.clone()
+    }
+
+    /// The ids for a definition from the catalog.
+    pub(super) async fn identify_current(&mut self, catalog: &Catalog, definition: &Definition) -> Result<ColumnIds> {
+        let attributes =
+            attributes::read(catalog, &[definition.oid], None).await?.into_values().next().unwrap_or_default();
+        let position = (slot::wal_end(catalog).await?.0, 0);
+
+        let known = self.known(definition, position, now_us());
+        let names = attributes::by_name(&columns_of(definition), &attributes);
+        let has_changed = names.is_some_and(|names| known.follow(names.into(), &attributes, position));
+        let ids = known.ids.clone();
+        self.has_changed |= has_changed;
+        Ok(ids)
+    }
+
+    /// The ids for a definition from the stream.
+    pub(super) async fn identify(
+        &mut self,
+        catalog: &Catalog,
+        definition: &Definition,
+        streamed: Streamed,
+    ) -> Result<Identified> {
+        let attributes = attributes::read(catalog, &[definition.oid], Some(streamed.xid)).await?.into_values().next();
+        let Some(attributes) = attributes else {
+            // The table has been dropped since.
+            return Ok(Identified {
+                ids: self.unchanged(definition, streamed),
+                doubt: None,
+                unless_described_again: None,
+            });
+        };
+        let end = slot::wal_end(catalog).await?;
 
         // A snapshot or the task's start can have read the catalog ahead of the stream.
-        let is_outdated = position < known.position;
-        let no_names = Names::new();
-        let columns = Vec::from_iter(definition.columns.iter().map(|column| column.name.as_str()));
-        let previous = if is_outdated { &no_names } else { &known.names };
-        let proven = streamed.and_then(|_| {
-            let by_order = attributes::prove(&columns, &attributes, previous);
-            let is_certain =
-                by_order.as_ref().is_some_and(|it| !attributes::replaces_last_column(it, &attributes, previous));
-            let names = by_order.or_else(|| attributes::by_unique_names(&columns, &attributes, previous))?;
-            if !is_certain {
-                settings.copy_differs(&table, "DDL", Some(&table), REPLACED_COLUMN);
-            }
-            Some(names)
-        });
-        let is_guess = streamed.is_some() && proven.is_none();
-        let Some(names) = proven.or_else(|| attributes::number(&columns, &attributes, previous)) else {
-            return Ok((known.ids.clone(), None));
-        };
+        let known = self.known(definition, streamed.position, streamed.time_us);
+        let is_outdated = streamed.position < known.position;
+        let previous = if is_outdated { Numbers::default() } else { known.numbers() };
+        let columns = columns_of(definition);
+        let numbers = attributes::number(&columns, &attributes, &previous);
 
-        let mut next_xid = None;
-        if is_guess {
-            known.ids.add_doubt(table, time_us, false);
-            self.has_changed = true;
-            let distance = attributes.iter().map(|it| it.changed_after).filter(|it| *it >= 0).min();
-            next_xid = xid.zip(distance).map(|(xid, distance)| xid.wrapping_add(distance as u32));
+        // The first message of a table has no earlier columns that its own could be taken for.
+        let is_first = known.ids.version == 0 && previous == Numbers::default();
+        let is_certain = numbers.unknown.is_empty();
+        let doubt = match is_certain {
+            _ if is_first => None,
+            true if is_outdated || attributes::is_safe(&numbers, &columns, &attributes, &previous) => None,
+            true => Some((Effect::Unsure, UNSAFE)),
+            false => Some((Effect::Differs, UNKNOWN)),
+        };
+        let unless_described_again =
+            attributes::by_name(&columns, &attributes).filter(|_| !is_certain).map(|it| (end, it));
+        if is_outdated && !is_first {
+            return Ok(Identified { ids: known.ids_before(&numbers), doubt, unless_described_again });
         }
-        if is_outdated && known.ids.version > 0 {
-            return Ok((known.ids_before(&names), next_xid));
-        }
+
         if is_outdated {
             // No event has had a header yet, so the ids can still be those of the earlier names.
             known.names.clear();
+            known.unnumbered = None;
         }
-        self.has_changed |= known.follow(names, &attributes, position);
-        Ok((known.ids.clone(), next_xid))
+        let doubt = doubt.or(known.unnumbered.as_ref().map(|_| (Effect::Differs, UNKNOWN)));
+        let has_changed = known.follow(numbers, &attributes, streamed.position);
+        let ids = known.ids.clone();
+        self.has_changed |= has_changed;
+        Ok(Identified { ids, doubt, unless_described_again })
+    }
+
+    /// Takes the numbers from [`Identified::unless_described_again`], and returns the ids for the next events.
+    pub(super) fn confirm(&mut self, table: &str, names: Names) -> Option<ColumnIds> {
+        let known = self.tables.get_mut(table)?;
+        if known.unnumbered.take().is_some() {
+            known.names.extend(names.clone());
+            self.has_changed = true;
+        }
+        // A snapshot may have read the catalog since.
+        let is_current = names.iter().all(|(number, name)| known.names.get(number) == Some(name));
+        Some(if is_current { known.ids.clone() } else { known.ids_before(&names.into()) })
     }
 
     /// Adds the tables to the offset after their events.
@@ -129,7 +178,7 @@ impl KnownColumns {
         if std::mem::take(&mut self.has_changed) {
             self.encoded = column_ids::encode(&self.tables).or_else(|| {
                 column_ids::warn_of_size(config);
-                let altered = self.tables.iter().filter(|(_, it)| it.ids.version > 0 || it.ids.doubt.is_some());
+                let altered = self.tables.iter().filter(|(_, it)| it.ids.version > 0);
                 column_ids::encode(&BTreeMap::from_iter(altered))
             });
         }
@@ -137,39 +186,60 @@ impl KnownColumns {
     }
 }
 
+fn columns_of(definition: &Definition) -> Vec<&str> {
+    definition.columns.iter().map(|column| column.name.as_str()).collect()
+}
+
 impl Known {
+    fn numbers(&self) -> Numbers {
+        let mut numbers = self.unnumbered.clone().unwrap_or_default();
+        numbers.names.clone_from(&self.names);
+        numbers
+    }
+
     /// Returns whether the names have changed.
-    fn follow(&mut self, mut names: Names, attributes: &[Attribute], position: Position) -> bool {
-        let mut changes = Vec::new();
+    fn follow(&mut self, mut numbers: Numbers, attributes: &[Attribute], position: Position) -> bool {
+        // A restarted task reads the messages of an unfinished transaction again.
+        if position == self.position && self.unnumbered.is_some() {
+            return false;
+        }
+
+        let mut names = std::mem::take(&mut numbers.names);
+        let unknown = self.unnumbered.iter().flat_map(|it| &it.unknown);
+        let mut changes = Vec::from_iter(unknown.map(|name| (name.clone(), None)));
         for (number, old) in &self.names {
             let exists = || attributes.iter().any(|it| it.number == *number && it.name.is_some());
             match names.get(number) {
                 Some(new) if new == old => {}
                 Some(new) => changes.push((old.clone(), Some(new.clone()))),
                 // The publication leaves it out.
-                None if exists() && names.values().all(|name| name != old) => _ = names.insert(*number, old.clone()),
+                None if numbers.unknown.is_empty() && exists() && names.values().all(|name| name != old) => {
+                    names.insert(*number, old.clone());
+                }
                 None => changes.push((old.clone(), None)),
             }
         }
-        if names == self.names {
+        if names == self.names && changes.is_empty() && numbers.unknown.is_empty() {
             return false;
         }
 
         self.ids.alter(&changes);
         self.names = names;
+        self.unnumbered = Some(numbers).filter(|numbers| !numbers.unknown.is_empty());
         self.position = position;
         true
     }
 
     /// The ids for names from before `position`. Version 0 keeps consumers from taking them for the present names.
-    fn ids_before(&self, names: &Names) -> ColumnIds {
+    fn ids_before(&self, numbers: &Numbers) -> ColumnIds {
         let mut ids = ColumnIds::new(self.ids.lineage);
-        ids.doubt.clone_from(&self.ids.doubt);
-        for (number, name) in names {
+        for (number, name) in &numbers.names {
             let dropped = || (name.clone(), -i64::from(*number));
             let id = self.names.get(number).map_or_else(dropped, |present| self.ids.id_of(present));
             ids.by_name.insert(name.clone(), id);
         }
+        // No column has this number.
+        ids.by_name.extend(numbers.unknown.iter().map(|name| (name.clone(), (name.clone(), i64::from(i16::MIN)))));
         ids
     }
 }

@@ -140,6 +140,7 @@ impl Settings {
     pub(super) async fn load(context: &ConnectorContext) -> Result<Settings, ConfigError> {
         let config = &context.config;
         check_names(config)?;
+        incremental::check(config)?;
         keys::check_supported(config, UNSUPPORTED)?;
         let (selection, modes) = (Selection::new(config, "schema")?, Modes::new(config)?);
         // PostgreSQL keeps 63 printable ASCII characters.

@@ -1,41 +1,35 @@
-//! Polls the catalog for what the stream does not report: DDL that changes rows, and tables that the publication
-//! misses or blocks. It reads a table of the application only to see whether an unpublished one is empty.
+//! Finds what the stream does not report, by comparing the [fingerprints](super::fingerprint) of the tables.
+//!
+//! A background job reads them regularly. The capture compares them with the last ones, and stores them in one offset with
+//! the reads that they have caused. So a task that was stopped or killed misses nothing.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{Result, SourceOffset};
-use md5::{Digest, Md5};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::catalog::{Catalog, Listed, get};
+use super::capture::Capture;
+use super::catalog::{Catalog, Definition, Listed};
 use super::config::Settings;
+use super::fingerprint::{Change, Fingerprint, Fingerprints, NEW_KEY, Observation};
+use super::pgoutput::Relation;
 use super::publication;
+use crate::debezium::{coverage, packed};
+use crate::incremental::{Cause, Effect};
 
-/// The key of the source offset for the fingerprint, which reveals DDL between two runs of the task.
-pub(super) const OFFSET_KEY: &str = "ddl_fingerprint";
+/// The key of the source offset for the fingerprints.
+pub(super) const OFFSET_KEY: &str = "vltava_tables";
+/// The key for [`Observation::summary`]. It counts only in an offset without fingerprints.
+const SUMMARY_KEY: &str = "ddl_fingerprint";
+const MAX_STORED_BYTES: usize = 256 << 10;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause is this many times as long as the last check, so a large catalog is read less often.
 const PAUSE_FACTOR: u32 = 30;
-
-/// A longer `varchar` changes no value. `$1` and `$2` pair each captured table with itself and with its partitions.
-///
-/// `ALTER COLUMN … TYPE … USING` changes both of the last two results: the column's version and the table's files.
-/// VACUUM FULL, CLUSTER and TRUNCATE change only the files. The version is the OID of the default if there is one,
-/// because VACUUM FULL changes `xmin` when it clears `atthasmissing`.
-const COLUMNS: &str = "
-    SELECT attrelid, attnum, attname::text,
-        format_type(atttypid, CASE WHEN atttypid <> 'varchar'::regtype THEN atttypmod END),
-        atthasdef OR atthasmissing OR attnotnull OR typdefault IS NOT NULL,
-        coalesce('d' || d.oid::text, a.xmin::text), files
-    FROM (SELECT root, sum(relfilenode::int8)::int8 AS files
-        FROM unnest($1::oid[], $2::oid[]) p (root, part) JOIN pg_class c ON c.oid = part GROUP BY root) f
-    JOIN pg_attribute a ON attrelid = root AND attnum > 0 JOIN pg_type t ON t.oid = atttypid
-    LEFT JOIN pg_attrdef d ON adrelid = attrelid AND adnum = attnum";
 
 /// Finds a partition that existed before it was attached. ATTACH PARTITION rewrites all its rows in `pg_attribute`,
 /// whereas PARTITION OF writes them in an earlier command than the row in `pg_inherits`.
@@ -44,196 +38,302 @@ const ATTACHED: &str = "SELECT FROM pg_inherits i JOIN pg_class c ON c.oid = inh
         SELECT FROM pg_attribute a WHERE attrelid = inhrelid AND attnum > 0 AND NOT attisdropped
             AND a.xmin = i.xmin AND a.cmin::text::int8 < i.cmin::text::int8))";
 
-struct Column {
-    name: String,
-    kind: String,
-    version: String,
-    files: i64,
-}
+const RENAMED: &str = "the table has had another name, so its topic lacks the earlier rows";
 
-/// The hashes of a fingerprint, in their order.
-enum Part {
-    /// The names, columns and partitions.
-    Definitions,
-    Versions,
-    Files,
-}
-
-#[derive(Default)]
-struct State {
-    tables: HashMap<u32, Listed>,
-    /// By table and column number.
-    columns: HashMap<(u32, i16), Column>,
-    /// Each [`Part`] of each captured table.
-    hashes: HashMap<u32, [u64; 3]>,
-}
-
-impl State {
-    /// Offsets store the result, so a change to `fact`'s format causes a false warning after an upgrade.
-    fn add_to_hash(&mut self, table: u32, part: Part, fact: &str) {
-        let digest = Md5::digest(format!("{table} {fact}"));
-        let hash = digest[..8].iter().fold(0_u64, |hash, byte| (hash << 8) | u64::from(*byte));
-        self.hashes.entry(table).or_default()[part as usize] ^= hash;
-    }
-
-    /// Covers the tables up to `max_oid`, so that a table created later does not change it.
-    fn fingerprint(&self, max_oid: u32) -> String {
-        let tables = self.hashes.iter().filter(|(oid, _)| **oid <= max_oid);
-        let hash = |part: usize| tables.clone().fold(0_u64, |all, (_, hashes)| all ^ hashes[part]);
-        format!("{max_oid}:{:x}:{:x}:{:x}", hash(0), hash(1), hash(2))
-    }
-}
-
-pub(super) struct Drift {
+/// The background job. It also keeps the publication complete, or reports the tables that it lacks.
+pub(super) struct Watcher {
     settings: Arc<Settings>,
     catalog: Catalog,
-    last: State,
     /// The captured tables that the publication lacks, and whether that is stored as a difference.
     unpublished: HashMap<u32, bool>,
-    fingerprint: watch::Sender<String>,
 }
 
-impl Drift {
-    /// Reads the state that later checks compare with.
-    pub(super) async fn new(settings: Arc<Settings>, catalog: Catalog) -> Result<Drift> {
-        let fingerprint = watch::channel(String::new()).0;
-        let mut drift = Drift { settings, catalog, last: State::default(), unpublished: HashMap::new(), fingerprint };
-        drift.compare(drift.catalog.tables().await?).await?;
-        Ok(drift)
+impl Watcher {
+    pub(super) fn new(settings: Arc<Settings>, catalog: Catalog) -> Watcher {
+        Watcher { settings, catalog, unpublished: HashMap::new() }
     }
 
-    /// The fingerprint of the last check.
-    pub(super) fn subscribe(&self) -> watch::Receiver<String> {
-        self.fingerprint.subscribe()
-    }
-
-    /// Warns if the tables have changed since `offset` was stored. Older offsets and Debezium's have no fingerprint.
-    pub(super) fn check_stored(&self, offset: &SourceOffset) {
-        let stored = offset.get(OFFSET_KEY).and_then(serde_json::Value::as_str).unwrap_or_default();
-        let Some(max_oid) = stored.split_once(':').and_then(|(oid, _)| oid.parse::<u32>().ok()) else { return };
-        let current = self.last.fingerprint(max_oid);
-        // An older fingerprint has only the first part.
-        let differs: Vec<bool> =
-            stored.split(':').zip(current.split(':')).skip(1).map(|(old, new)| old != new).collect();
-        let change = match differs[..] {
-            [true, ..] => "the captured tables, their columns or partitions changed",
-            [_, true, true] => "ALTER COLUMN may have rewritten the values of a captured table",
-            _ => return,
-        };
-        self.warn("database", None, &format!("{change} while the task was stopped"));
-    }
-
-    pub(super) async fn run(mut self) {
+    /// It begins when the capture has set up the publication, and has taken its receiver.
+    pub(super) async fn run(mut self, observations: watch::Sender<Option<Arc<Observation>>>) {
         let mut pause = MIN_INTERVAL;
         let mut retrying = self.settings.config.warnings().retrying_in_background("check for DDL");
         loop {
             sleep(pause).await;
-            let start = Instant::now();
-            match self.check().await {
-                Ok(()) => retrying.succeeded(),
+            let began = Instant::now();
+            match self.check(began, observations.receiver_count() > 0).await {
+                Ok(observation) => {
+                    retrying.succeeded();
+                    observations.send_replace(Some(Arc::new(observation)));
+                }
                 Err(error) => {
                     self.settings.warn("database", "catalog", format_args!("cannot check for DDL: {error}"));
                     retrying.failed(error);
                 }
             }
-            pause = (start.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
+            pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
     }
 
-    async fn check(&mut self) -> Result<()> {
+    async fn check(&mut self, began: Instant, may_publish: bool) -> Result<Observation> {
         let tables = self.catalog.tables().await?;
-        self.check_published(&tables).await?;
-        self.compare(tables).await
+        if may_publish {
+            let added = publication::add_new(&self.catalog, &self.settings, &tables).await?;
+            let others = Vec::from_iter(tables.iter().filter(|table| !added.contains(&table.oid)).cloned());
+            self.check_published(&others).await?;
+        }
+        Observation::of(tables, began, &self.catalog, &self.settings).await
     }
 
-    /// Reports the captured tables that have rows while the publication lacks them. Publishing them does not repair that.
+    /// Reports the captured tables that have rows while the publication lacks them.
     pub(super) async fn check_published(&mut self, tables: &[Listed]) -> Result<()> {
         let missing = publication::report(&self.catalog, &self.settings, tables).await?;
         let before = std::mem::take(&mut self.unpublished);
         for table in tables.iter().filter(|it| missing.contains(&it.oid) || before.contains_key(&it.oid)) {
             let (id, mut is_stored) = (table.id(), before.get(&table.oid) == Some(&true));
+            if !missing.contains(&table.oid) {
+                self.settings.config.warnings().withdraw(&format!("{id} (unpublished)"));
+                continue;
+            }
             if !is_stored && self.catalog.may_have_rows(table).await {
                 let message = "the publication lacks or has lacked the table, so its changes were not captured; add it and \
                     take an incremental snapshot, or leave it out of the lists";
                 self.settings.copy_differs(&id, "unpublished", Some(&id), message);
                 is_stored = true;
             }
-            if missing.contains(&table.oid) {
-                self.unpublished.insert(table.oid, is_stored);
-            } else {
-                self.settings.config.warnings().withdraw(&format!("{id} (unpublished)"));
+            self.unpublished.insert(table.oid, is_stored);
+        }
+        Ok(())
+    }
+}
+
+/// The capture's side.
+pub(super) struct Drift {
+    observations: watch::Sender<Option<Arc<Observation>>>,
+    receiver: Option<watch::Receiver<Option<Arc<Observation>>>>,
+    last: Fingerprints,
+    /// The names of all tables in the last observation of this task.
+    names: HashMap<u32, String>,
+    /// An observation that began before this time may be older than the last one.
+    observed: Instant,
+}
+
+impl Drift {
+    pub(super) fn new() -> Drift {
+        Drift {
+            observations: watch::Sender::new(None),
+            receiver: None,
+            last: Fingerprints::default(),
+            names: HashMap::new(),
+            observed: Instant::now(),
+        }
+    }
+
+    /// For [`Watcher::run`].
+    pub(super) fn sender(&self) -> watch::Sender<Option<Arc<Observation>>> {
+        self.observations.clone()
+    }
+}
+
+impl Capture {
+    /// Takes the first fingerprints, and compares them with those of the offset at which the stream continues.
+    pub(super) async fn start_watching(&mut self, stored: Option<SourceOffset>) -> Result<()> {
+        let observation = Observation::read(&self.catalog, &self.settings).await?;
+        if let Some(stored) = &stored {
+            let lists = stored.get(coverage::OFFSET_KEY);
+            let has_new_lists = lists.is_some_and(|lists| Some(lists) != self.details.get(coverage::OFFSET_KEY));
+            match packed::unpack::<Fingerprints>(stored, OFFSET_KEY) {
+                Some(before) => self.compare(&before, &observation, has_new_lists).await?,
+                None => self.compare_summary(stored, &observation),
             }
+        }
+
+        self.remember(&observation);
+        self.drift.observed = Instant::now();
+        self.drift.receiver = Some(self.drift.observations.subscribe());
+        Ok(())
+    }
+
+    /// Compares the background job's newest fingerprints, if it has some.
+    pub(super) async fn check_drift(&mut self) -> Result<()> {
+        let Some(receiver) = self.drift.receiver.as_mut().filter(|it| it.has_changed().unwrap_or(false)) else {
+            return Ok(());
+        };
+        let observation = receiver.borrow_and_update().clone();
+        match observation.filter(|it| it.began >= self.drift.observed) {
+            Some(observation) => self.observe(&observation).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Checks a table that the stream has described. `was_renamed` says that the stream had another name for it.
+    pub(super) async fn check_relation(
+        &mut self,
+        relation: &Relation,
+        definition: &Definition,
+        was_renamed: bool,
+    ) -> Result<()> {
+        let table = format!("{}.{}", relation.schema, relation.name);
+        let agrees =
+            |last: &Fingerprints| last.tables.get(&table).is_some_and(|it| it.agrees_with(relation, definition));
+        if agrees(&self.drift.last) && !was_renamed {
+            return Ok(());
+        }
+
+        // The stream is ahead of the fingerprints. Its next event must already say that a read is due.
+        let observation = Observation::read(&self.catalog, &self.settings).await?;
+        self.drift.observed = Instant::now();
+        self.observe(&observation).await?;
+
+        // Otherwise it is behind the catalog, and may show states that no fingerprint has had.
+        let present = observation.listed.get(&relation.oid).map(Listed::id);
+        if let Some(present) = present.filter(|present| *present != table || was_renamed) {
+            self.report_change(&present, &Change::of_rows(RENAMED), &observation).await;
+        }
+        let change = match self.drift.last.tables.get(&table) {
+            Some(fingerprint) if fingerprint.oid != relation.oid => {
+                Change::of_table(Effect::Differs, "another table has taken the name")
+            }
+            Some(_) if agrees(&self.drift.last) => return Ok(()),
+            Some(_) => Change::of_table(Effect::Followed, "the table's columns or key have changed"),
+            None => {
+                self.report_gone(&table, &Cause::new(Effect::Followed, &table, "DDL", ""));
+                return Ok(());
+            }
+        };
+        self.report_change(&table, &change, &observation).await;
+        Ok(())
+    }
+
+    async fn observe(&mut self, observation: &Observation) -> Result<()> {
+        if observation.fingerprints != self.drift.last {
+            let before = std::mem::take(&mut self.drift.last);
+            if before.tables != observation.fingerprints.tables {
+                self.repairs.note_ddl();
+            }
+            self.compare(&before, observation, false).await?;
+            self.remember(observation);
         }
         Ok(())
     }
 
-    async fn compare(&mut self, tables: Vec<Listed>) -> Result<()> {
-        let captured: HashSet<u32> = publication::captured(&tables, &self.settings)?.iter().map(|it| it.oid).collect();
-        let mut next = State::default();
-        let (mut roots, mut parts) = (Vec::<u32>::new(), Vec::<u32>::new());
-        for table in tables {
-            for oid in table.ancestors.iter().chain([&table.oid]).filter(|oid| captured.contains(*oid)) {
-                roots.push(*oid);
-                parts.push(table.oid);
-                next.add_to_hash(*oid, Part::Definitions, &format!("{} {}", table.oid, table.id()));
-            }
-            next.tables.insert(table.oid, table);
-        }
-        for (oid, old) in &self.last.tables {
-            let new = next.tables.get(oid);
-            let ancestors = new.map_or(&[][..], |new| &new.ancestors);
-            if old.ancestors != ancestors && old.ancestors.iter().chain(ancestors).any(|it| captured.contains(it)) {
-                self.warn(&old.id(), None, "the partition was attached, detached or dropped");
-            } else if new.is_none_or(|new| new.id() != old.id())
-                && (captured.contains(oid) || self.settings.selection.captures(&old.schema, &old.name)?)
-            {
-                self.warn(&old.id(), None, "the table was renamed or dropped");
-            }
-        }
-        for (oid, new) in &next.tables {
-            if !self.last.tables.contains_key(oid)
-                && new.ancestors.iter().any(|it| captured.contains(it) && self.last.tables.contains_key(it))
-                && !self.catalog.query(ATTACHED, &[oid]).await?.is_empty()
-            {
-                self.warn(&new.id(), None, "the partition was attached");
+    fn remember(&mut self, observation: &Observation) {
+        let fingerprints = &observation.fingerprints;
+        let max_oid = fingerprints.tables.values().map(|table| table.oid).max().unwrap_or(0);
+        self.details.insert(SUMMARY_KEY.to_owned(), observation.summary(max_oid).into());
+        self.details.remove(OFFSET_KEY);
+        self.details
+            .extend(packed::pack(fingerprints, MAX_STORED_BYTES).map(|text| (OFFSET_KEY.to_owned(), text.into())));
+        self.mark_changed();
+
+        self.drift.last = fingerprints.clone();
+        self.drift.names = observation.listed.values().map(|table| (table.oid, table.id())).collect();
+    }
+
+    /// With `has_new_lists`, an older table without a fingerprint is reported as an added one.
+    async fn compare(&mut self, before: &Fingerprints, now: &Observation, has_new_lists: bool) -> Result<()> {
+        let settings = self.settings.clone();
+        for (table, old) in before.tables.iter().filter(|(table, _)| !now.fingerprints.tables.contains_key(*table)) {
+            let is_left_out = now.listed.get(&old.oid).is_some_and(|it| it.id() == *table);
+            if !is_left_out {
+                self.report_gone(table, &Cause::new(Effect::Differs, table, "DDL", "the table was renamed or dropped"));
             }
         }
-        let names: HashSet<(u32, &str)> = self.last.columns.iter().map(|(id, column)| (id.0, &*column.name)).collect();
-        for row in self.catalog.query(COLUMNS, &[&roots, &parts]).await? {
-            let id: (u32, i16) = (get(&row, 0)?, get(&row, 1)?);
-            let column =
-                Column { name: get(&row, 2)?, kind: get(&row, 3)?, version: get(&row, 5)?, files: get(&row, 6)? };
-            let change = match self.last.columns.get(&id) {
-                Some(old) if old.name != column.name || old.kind != column.kind => {
-                    Some("the column was renamed or retyped")
-                }
-                Some(old) => (old.version != column.version && old.files != column.files)
-                    .then_some("ALTER COLUMN may have rewritten the column's values"),
-                None if names.contains(&(id.0, &*column.name)) => Some("the column was dropped and added again"),
-                None => get::<bool>(&row, 4)?.then_some("the column was added with a default"),
+
+        let has_stored_columns = self.catalog.version >= publication::GENERATED_VERSION;
+        for (table, new) in &now.fingerprints.tables {
+            let is_streamed = |column: &str, generated: &str| {
+                (generated.is_empty() || generated == "s" && has_stored_columns)
+                    && settings.selection.columns.allows(&format!("{table}.{column}")) != Ok(false)
             };
-            if let (Some(change), Some(table)) = (change, self.last.tables.get(&id.0)) {
-                // A snapshot cannot name a partition of a captured table.
-                let snapshot = captured.contains(&id.0).then(|| table.id());
-                self.warn(&format!("{}.{}", table.id(), column.name), snapshot.as_deref(), change);
+            let mut changes = match before.tables.get(table) {
+                Some(old) if old == new => continue,
+                Some(old) => {
+                    let attached = self.check_partitions(before, old, new, now).await?;
+                    new.since(old, is_streamed).into_iter().chain(attached).collect()
+                }
+                None if new.oid > before.max_oid => Vec::from_iter(new.since_creation()),
+                None => Vec::from_iter((!has_new_lists).then(|| Change::of_rows(RENAMED))),
+            };
+            if settings.selection.has_key_columns(table)? {
+                changes.retain(|change| change.message != NEW_KEY);
             }
-            next.add_to_hash(id.0, Part::Definitions, &format!("{} {} {}", id.1, column.name, column.kind));
-            next.add_to_hash(id.0, Part::Versions, &format!("{} {}", id.1, column.version));
-            next.add_to_hash(id.0, Part::Files, &format!("{} {}", id.1, column.files));
-            next.columns.insert(id, column);
+
+            if !before.tables.contains_key(table) {
+                self.report_new(table);
+            }
+            for change in &changes {
+                self.report_change(table, change, now).await;
+            }
         }
-        // Dropped columns stay known. A table has at most 1,600 column numbers.
-        for (id, column) in self.last.columns.drain().filter(|(id, _)| next.tables.contains_key(&id.0)) {
-            next.columns.entry(id).or_insert(column);
-        }
-        let fingerprint = next.fingerprint(next.hashes.keys().copied().max().unwrap_or(0));
-        self.fingerprint.send_if_modified(|old| std::mem::replace(old, fingerprint.clone()) != fingerprint);
-        self.last = next;
         Ok(())
     }
 
-    fn warn(&self, subject: &str, table: Option<&str>, change: &str) {
-        let remedy = "PostgreSQL streams no change for the existing rows; apply the same DDL to copies of the table";
-        self.settings.copy_differs(subject, "DDL", table, format_args!("{change}. {remedy}"));
+    /// Finds a partition that has brought rows. If events name the partitions, only a copy that merges them differs.
+    async fn check_partitions(
+        &mut self,
+        before: &Fingerprints,
+        old: &Fingerprint,
+        new: &Fingerprint,
+        now: &Observation,
+    ) -> Result<Option<Change>> {
+        let mut attached = Vec::new();
+        for part in new.files.keys().filter(|part| !old.files.contains_key(part) && old.oid == new.oid) {
+            if *part <= before.max_oid || !self.catalog.query(ATTACHED, &[part]).await?.is_empty() {
+                attached.push(part);
+            }
+        }
+        if new.is_reported {
+            return Ok((!attached.is_empty()).then(|| Change::of_rows("a partition was attached")));
+        }
+
+        if !self.repairs.is_automatic() || self.settings.config.get("transforms").is_some() {
+            let detached = old.files.keys().filter(|part| !new.files.contains_key(part));
+            for part in attached.into_iter().chain(detached) {
+                let name = now.listed.get(part).map(Listed::id).or_else(|| self.drift.names.get(part).cloned());
+                let message = "the partition was attached, detached or dropped without events for its rows, so a copy \
+                    that merges the partitions differs";
+                name.inspect(|name| self.settings.copy_differs(name, "DDL", None, message));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn report_change(&mut self, table: &str, change: &Change, now: &Observation) {
+        let Some(fingerprint) = now.fingerprints.tables.get(table).filter(|it| it.is_reported) else { return };
+        let matters = change.effect > Effect::Followed || self.repairs.is_automatic();
+        if !matters || (change.needs_rows && !self.catalog.may_have_rows(&now.listed[&fingerprint.oid]).await) {
+            return;
+        }
+
+        if change.message == NEW_KEY && !self.repairs.is_automatic() {
+            self.queue_mut().note_new_key(table);
+        }
+        let subject = change.column.as_ref().map_or_else(|| table.to_owned(), |column| format!("{table}.{column}"));
+        self.report(table, Cause::new(change.effect, subject, change.kind, change.message));
+    }
+
+    /// For the offset of an earlier release, or of too many tables. Debezium's has no summary either.
+    fn compare_summary(&mut self, offset: &SourceOffset, now: &Observation) {
+        let stored = offset.get(SUMMARY_KEY).and_then(serde_json::Value::as_str).unwrap_or_default();
+        let Some(max_oid) = stored.split_once(':').and_then(|(oid, _)| oid.parse::<u32>().ok()) else { return };
+        let current = now.summary(max_oid);
+        // The oldest summaries have only the first hash.
+        let differs = Vec::from_iter(stored.split(':').zip(current.split(':')).skip(1).map(|(old, new)| old != new));
+        let change = match differs[..] {
+            [true, ..] => "the captured tables, their columns or partitions changed while the task was stopped",
+            [_, true, true] => {
+                "ALTER COLUMN may have rewritten the values of a captured table while the task was stopped"
+            }
+            _ => return,
+        };
+
+        if !self.repairs.is_automatic() {
+            let message =
+                format_args!("{change}; take a snapshot with --replace of the tables that migrations have changed");
+            return self.settings.copy_differs("database", "DDL", None, message);
+        }
+        for table in now.fingerprints.tables.iter().filter(|(_, it)| it.is_reported).map(|(table, _)| table) {
+            self.report(table, Cause::new(Effect::Differs, table, "DDL", change));
+        }
     }
 }

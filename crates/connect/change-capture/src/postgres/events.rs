@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use connect_api::read::Part;
 use connect_api::{Bytes, Data, Field, Header, Result, Schema, Struct, TaskHost, Text, Type, Value};
 
 use super::config::Settings;
@@ -22,6 +23,8 @@ pub(super) struct Source {
     pub marker: &'static str,
     pub xid: Option<i64>,
     pub origin: Option<(Text, Lsn)>,
+    /// It goes into a header.
+    pub part: Option<Part>,
     lsn: Lsn,
     sequence: Text,
 }
@@ -153,15 +156,13 @@ impl Events {
         header: Option<Header>,
     ) {
         if self.skips(op) {
-            if op == "t" {
-                table.copy_differs("truncate", envelopes::SKIPPED_TRUNCATE);
-            }
             return self.skip(table, source, "`skipped.operations` leaves out the change");
         }
         let parts =
             [before, after, self.source(source, &table.schema_name, &table.name), self.count(&table.id, source)];
         let [ids, former_names] = table.column_headers.clone();
-        self.envelopes.change(op, &table.topic, &table.envelope, key, parts, [header, ids, former_names]);
+        let headers = [header, ids, former_names, source.part.map(envelopes::read_header)];
+        self.envelopes.change(op, &table.topic, &table.envelope, key, parts, headers);
     }
 
     fn skip(&self, table: &Table, source: &Source, reason: &str) {

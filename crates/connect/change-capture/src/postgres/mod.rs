@@ -19,6 +19,7 @@ mod config;
 pub mod connection;
 mod drift;
 mod events;
+mod fingerprint;
 mod guard;
 mod incarnation;
 mod offset;

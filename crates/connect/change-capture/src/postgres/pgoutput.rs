@@ -170,6 +170,16 @@ fn tuple(body: &mut Bytes) -> Result<Vec<Cell>> {
     Ok(cells)
 }
 
+/// The columns of a DataRow message.
+pub(super) fn data_row(mut body: Bytes) -> Result<Vec<Cell>> {
+    let count = body.try_get_u16().wire()?;
+    let mut cell = |_| match usize::try_from(body.try_get_i32().wire()?) {
+        Ok(length) => Ok(Cell::Text(Text::try_from(take(&mut body, length)?).wire()?)),
+        Err(_) => Ok(Cell::Null),
+    };
+    (0..count).map(&mut cell).collect()
+}
+
 /// Replaces `cells` by the columns of one line of COPY. Values without escapes share the line's buffer.
 pub(super) fn copy_row(line: Bytes, cells: &mut Vec<Cell>) -> Result<()> {
     let line = Text::try_from(line).wire()?;

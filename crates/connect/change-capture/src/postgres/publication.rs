@@ -15,7 +15,7 @@ const MAX_NAMED_TABLES: usize = 20;
 /// From this version on, a publication can have whole schemas.
 const SCHEMAS_VERSION: i32 = 150_000;
 /// From this version on, stored generated columns can be published, and must be if the replica identity has them.
-const GENERATED_VERSION: i32 = 180_000;
+pub(super) const GENERATED_VERSION: i32 = 180_000;
 /// ALTER TABLE blocks the application's statements while it waits for its lock.
 const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
 
@@ -78,7 +78,7 @@ impl Publication {
         Publication { server_version, has_stored_columns, needs_identity: true, ..Publication::default() }
     }
 
-    fn contains(&self, table: &Listed) -> bool {
+    pub(super) fn contains(&self, table: &Listed) -> bool {
         table.is_logged
             && (self.has_all_tables || self.schemas.contains(&table.schema_oid) || is_in(&self.tables, table))
     }
@@ -142,11 +142,16 @@ pub(super) fn captured(tables: &[Listed], settings: &Settings) -> Result<Vec<Lis
 
 /// The captured tables. Of a partitioned table and its partitions, it has the side that the stream reports.
 pub(super) async fn streamed(catalog: &Catalog, settings: &Settings) -> Result<Vec<Listed>> {
-    let mut tables = captured(&catalog.tables().await?, settings)?;
+    let tables = captured(&catalog.tables().await?, settings)?;
     let is_via_root = match find(catalog, settings.publication()).await? {
         Some(publication) => publication.is_via_root,
         None => settings.config.flag("publish.via.partition.root"),
     };
+    Ok(reported_side(tables, is_via_root))
+}
+
+/// Keeps either the partitioned tables or their partitions.
+pub(super) fn reported_side(mut tables: Vec<Listed>, is_via_root: bool) -> Vec<Listed> {
     if is_via_root {
         let captured: BTreeSet<u32> = tables.iter().map(|table| table.oid).collect();
         tables.retain(|table| !table.ancestors.iter().any(|ancestor| captured.contains(ancestor)));
@@ -154,7 +159,37 @@ pub(super) async fn streamed(catalog: &Catalog, settings: &Settings) -> Result<V
         let ancestors: BTreeSet<u32> = tables.iter().flat_map(|table| table.ancestors.clone()).collect();
         tables.retain(|table| !ancestors.contains(&table.oid));
     }
-    Ok(tables)
+    tables
+}
+
+/// Adds the captured tables that a `filtered` publication lacks, unless that would block their updates. Returns the
+/// tables that it has added, or that it will try again because they were locked.
+pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Listed]) -> Result<BTreeSet<u32>> {
+    let mut handled = BTreeSet::new();
+    if settings.config.text(MODE) != "filtered" {
+        return Ok(handled);
+    }
+    let Some(publication) = find(catalog, settings.publication()).await? else { return Ok(handled) };
+
+    for table in tables.iter().filter(|table| table.is_logged && !publication.contains(table)) {
+        let mut parts = tables.iter().filter(|it| it.oid == table.oid || it.ancestors.contains(&table.oid));
+        if !settings.selection.captures(&table.schema, &table.name)? || parts.any(|it| publication.blocks(it).is_some())
+        {
+            continue;
+        }
+        // The lock waits for open writes, whose rows neither the stream nor a later check would see.
+        let (name, list) = (identifier(settings.publication()), table.sql());
+        let sql = format!("{LOCK_TIMEOUT}; LOCK {list} IN SHARE MODE; ALTER PUBLICATION {name} ADD TABLE {list}");
+        match catalog.execute(&sql).await {
+            Ok(()) => tracing::info!(table = table.id(), "added a table to the publication"),
+            Err(error) if error.message.contains("(SQLSTATE 55P03)") => {}
+            // The report of unpublished tables names it.
+            Err(_) => continue,
+        }
+        let parts = tables.iter().filter(|it| it.oid == table.oid || it.ancestors.contains(&table.oid));
+        handled.extend(parts.map(|it| it.oid));
+    }
+    Ok(handled)
 }
 
 /// The statements that set replica identities and the publication. The inner error says why they must not run.

@@ -67,8 +67,9 @@ pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
     if let Action::Execute(request) = action {
         let tables = publication::streamed(&catalog, settings).await?;
         let names: Vec<String> = tables.iter().map(Listed::id).collect();
-        for job in request.jobs(&names)? {
-            if let Some(index) = names.iter().position(|name| *name == job.table) {
+        for job in request.jobs(&settings.config, &names)? {
+            // A job that replaces rows can also read a table without a key.
+            if let Some(index) = names.iter().position(|name| *name == job.table).filter(|_| !job.replaces) {
                 chunks::order(&catalog, &tables[index], &job).await.map_err(|error| error.context(&job.table))?;
             }
         }

@@ -112,6 +112,7 @@ impl Snapshot {
     ///
     /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
     pub(super) async fn run(mut self, capture: &mut Capture) -> Result<Offset> {
+        capture.queue_mut().abandon_read();
         let total = self.progress.done.len() + self.pending.len();
         for listed in std::mem::take(&mut self.pending) {
             let read = self.read(capture, &listed, total).await;
@@ -246,7 +247,7 @@ impl Scan {
         query: Option<&str>,
     ) -> Result<Scan> {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
-        let (ids, _) = capture.columns.identify(&capture.catalog, &capture.settings, &definition, None).await?;
+        let ids = capture.columns.identify_current(&capture.catalog, &definition).await?;
         let mut table = capture.table(definition)?;
         table.set_ids(&ids);
         if capture.catalog.value(&format!("SELECT row_security_active({}::oid)", listed.oid)).await? {

@@ -7,17 +7,22 @@ use std::time::Duration;
 use connect_api::{Error, Result};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::attributes::Names;
 use super::backfill::Backfill;
 use super::backlog::Unread;
 use super::capture::Capture;
 use super::catalog::Definition;
+use super::column_ids::{self, Identified};
 use super::events::{Source, now_us};
 use super::offset::{Lsn, Offset, Partial};
 use super::pgoutput::{Cell, Change, Event, Relation};
 use super::replication::{Feed, Item};
 use super::table::Table;
-use super::visibility::Streamed;
-use super::{column_ids, signals, slot};
+use super::types::SqlType;
+use super::visibility::{self, Streamed};
+use super::{signals, slot};
+use crate::debezium::envelopes::SKIPPED_TRUNCATE;
+use crate::incremental::{Cause, Effect};
 
 /// The pause after the socket was empty. It turns many small reads and batches into a few large ones.
 const LINGER: Duration = Duration::from_millis(2);
@@ -38,8 +43,8 @@ pub(super) struct Stream<'a> {
     backlog: Option<Backlog>,
     /// `None` for a table that is not captured.
     tables: HashMap<u32, Option<(Relation, Table)>>,
-    /// By table, the next transaction that has changed its columns, if their ids are a guess.
-    next_ddl: HashMap<u32, u32>,
+    /// By table, see [`Identified::unless_described_again`].
+    unconfirmed: HashMap<u32, (Lsn, Names)>,
     /// The OID of the signal table, once the server has described it.
     signal_table: Option<u32>,
     backfill: Backfill,
@@ -70,7 +75,7 @@ impl<'a> Stream<'a> {
             offset,
             backlog,
             tables: HashMap::new(),
-            next_ddl: HashMap::new(),
+            unconfirmed: HashMap::new(),
             source: Source::new("false"),
             last_commit,
             commit: Lsn::default(),
@@ -90,6 +95,8 @@ impl<'a> Stream<'a> {
         let mut feed = Feed::open(&settings, self.offset.resume, self.capture.stored.clone()).await?;
         let tick = settings.heartbeat_interval().unwrap_or(Duration::MAX).min(IDLE_OFFSET_INTERVAL);
         loop {
+            self.capture.check_drift().await?;
+            self.capture.schedule_repairs().await?;
             let is_busy = self.backfill.step(self.capture, &self.offset, self.backlog.is_none()).await?;
             let wait = if is_busy { Duration::ZERO } else { tick };
             let has_more = timeout(wait, feed.fill()).await.unwrap_or(Ok(false))?;
@@ -186,9 +193,17 @@ impl<'a> Stream<'a> {
             }
             Event::Truncate(tables) => {
                 for oid in tables {
+                    self.backfill.note_truncate(oid);
                     self.backfill.release(self.capture, &self.offset, oid, None).await?;
                     let repeated = self.advance(lsn, "TRUNCATE");
                     if let Some(Some((_, table))) = self.tables.get(&oid) {
+                        if self.capture.events.skips("t") && repeated.is_none() {
+                            self.capture.report(
+                                &table.id,
+                                Cause::new(Effect::Differs, &table.id, "truncate", SKIPPED_TRUNCATE),
+                            );
+                        }
+                        self.source.part = None;
                         self.capture.events.truncate(table, &self.source);
                     }
                     self.discard(repeated);
@@ -269,58 +284,88 @@ impl<'a> Stream<'a> {
             self.tables.insert(relation.oid, None);
             return Ok(());
         }
-        let definition = self.capture.catalog.definition(&relation).await?;
-        self.define(relation, definition).await
-    }
+        let outside = || Error::failed("the server has described a table outside of a transaction");
+        let current = self.current.ok_or_else(outside)?;
+        let position = (self.commit.0, current.lsn.0);
+        let streamed = column_ids::Streamed { position, xid: current.xid, time_us: self.source.time_us };
 
-    async fn define(&mut self, relation: Relation, definition: Definition) -> Result<()> {
-        let streamed = self.current.map(|current| column_ids::Streamed {
-            position: (self.commit.0, current.lsn.0),
-            xid: current.xid,
-            time_us: self.source.time_us,
+        let Capture { catalog, settings, columns, .. } = &mut *self.capture;
+        let is_visible = visibility::wait_for_ddl(catalog, settings, relation.oid, current.xid).await?;
+        let definition = catalog.definition(&relation).await?;
+        let identified = if is_visible {
+            columns.identify(catalog, &definition, streamed).await?
+        } else {
+            let doubt = Some((
+                Effect::Differs,
+                "the commit of a migration has waited for this connector, which could not see it",
+            ));
+            Identified { ids: columns.unchanged(&definition, streamed), doubt, unless_described_again: None }
+        };
+        self.unconfirmed.remove(&relation.oid);
+        self.unconfirmed.extend(identified.unless_described_again.map(|it| (relation.oid, it)));
+
+        let was_renamed = self.tables.get(&relation.oid).is_some_and(|known| {
+            known.as_ref().is_none_or(|(old, _)| (&old.schema, &old.name) != (&relation.schema, &relation.name))
         });
-        let (ids, next_xid) =
-            self.capture.columns.identify(&self.capture.catalog, &self.capture.settings, &definition, streamed).await?;
-        self.next_ddl.remove(&relation.oid);
-        self.next_ddl.extend(next_xid.map(|xid| (relation.oid, xid)));
+        self.capture.check_relation(&relation, &definition, was_renamed).await?;
+        if let Some((effect, message)) = identified.doubt {
+            let table = format!("{}.{}", relation.schema, relation.name);
+            self.capture.report(&table, Cause::new(effect, &table, "DDL", message));
+        }
 
         // The server repeats the message after each ANALYZE, for example. The old schemas are cached downstream.
         let mut table = match self.tables.remove(&relation.oid).flatten() {
             Some((_, table)) if table.definition == definition => table,
             _ => self.capture.table(definition)?,
         };
-        table.set_ids(&ids);
+        table.set_ids(&identified.ids);
         self.tables.insert(relation.oid, Some((relation, table)));
         Ok(())
     }
 
-    /// If the DDL has preceded the last message, no further one comes to correct a guess of the columns' ids.
-    async fn check_ids(&mut self, oid: u32) -> Result<()> {
-        let Some((ddl, current)) = self.next_ddl.get(&oid).zip(self.current) else { return Ok(()) };
-        match self.tables.get(&oid) {
-            Some(Some((relation, table))) if current.xid.wrapping_sub(*ddl).cast_signed() > 0 => {
-                self.define(relation.clone(), table.definition.clone()).await
-            }
-            _ => Ok(()),
+    /// A change without a further message can show which columns the last one had.
+    fn confirm_ids(&mut self, oid: u32) {
+        if self.unconfirmed.get(&oid).is_some_and(|(end, _)| self.commit >= *end)
+            && let Some((_, names)) = self.unconfirmed.remove(&oid)
+            && let Some(Some((_, table))) = self.tables.get_mut(&oid)
+            && let Some(ids) = self.capture.columns.confirm(&table.id, names)
+        {
+            table.set_ids(&ids);
         }
     }
 
     /// Widens a table's schema for a new row with a null in a column that is required by now, or a new enum label.
     async fn fit(&mut self, oid: u32, cells: &[Cell]) -> Result<()> {
-        let Some(Some((relation, table))) = self.tables.get(&oid) else { return Ok(()) };
+        let Some(Some((relation, table))) = self.tables.get_mut(&oid) else { return Ok(()) };
         if table.definition.columns.iter().zip(cells).all(|(column, cell)| column.allows(cell)) {
             return Ok(());
         }
-        let (relation, mut definition) = (relation.clone(), table.definition.clone());
-        let current = self.capture.catalog.definition(&relation).await?;
+        let mut definition: Definition = table.definition.clone();
+        let current = self.capture.catalog.definition(relation).await?;
+        if Self::has_renamed_label(&current, cells) {
+            let cause = Cause::new(Effect::Differs, &table.id, "DDL", "a label of an enum was renamed");
+            self.capture.report(&table.id, cause);
+        }
         for ((column, current), cell) in definition.columns.iter_mut().zip(current.columns).zip(cells) {
             column.widen(current.sql, cell);
         }
-        self.define(relation, definition).await
+
+        let column_headers = table.column_headers.clone();
+        *table = self.capture.table(definition)?;
+        table.column_headers = column_headers;
+        Ok(())
+    }
+
+    /// Finds a label that was added and renamed between two fingerprints. `definition` is from the catalog.
+    fn has_renamed_label(definition: &Definition, cells: &[Cell]) -> bool {
+        let mut pairs = definition.columns.iter().zip(cells);
+        pairs.any(|(column, cell)| {
+            matches!((&column.sql, cell), (SqlType::Enum(_), Cell::Text(_))) && !column.allows(cell)
+        })
     }
 
     async fn change(&mut self, change: &Change) -> Result<()> {
-        self.check_ids(change.table).await?;
+        self.confirm_ids(change.table);
         if let Some(new) = &change.new {
             self.fit(change.table, new).await?;
         }
@@ -333,6 +378,7 @@ impl<'a> Stream<'a> {
             }
             _ => false,
         };
+        self.source.part = self.capture.queue().part_of(&table.id).filter(|_| !self.backfill.has_read(change.table));
         let (events, source) = (&mut self.capture.events, &self.source);
         match (old, new) {
             (Some(old), Some(new)) if is_unread && table.changes_key(old, new)? => events.delete(table, old, source),

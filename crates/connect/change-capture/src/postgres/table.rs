@@ -12,7 +12,7 @@ use super::pgoutput::Cell;
 use super::publication::PARTIAL_KEY;
 use super::types::{self, Codec, SqlType};
 use crate::debezium::column_ids::ColumnIds;
-use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
+use crate::debezium::envelopes::{Envelopes, field_name, has_optional_defaults, row_schema, schema_name};
 use crate::debezium::selection::Mask;
 use crate::debezium::topics::topic;
 
@@ -127,6 +127,11 @@ impl Table {
     /// Whether a key or value contains the column at `index`.
     pub(super) fn uses(&self, index: usize) -> bool {
         self.key.iter().chain([&self.row]).flat_map(|fields| &fields.conversions).any(|it| it.index == index)
+    }
+
+    /// Whether its records have keys.
+    pub(super) fn is_keyed(&self) -> bool {
+        self.key.is_some()
     }
 
     pub(super) fn key(&self, cells: &[Cell]) -> Result<Data> {
@@ -291,7 +296,9 @@ impl Conversion {
             }
             schema = mask.describe(schema, length);
         }
-        let default = column.default.as_ref().and_then(|text| codec.default_value(&column.sql, text, &schema));
+        let default =
+            column.default.as_ref().filter(|_| !column.is_optional || has_optional_defaults(&settings.config));
+        let default = default.and_then(|text| codec.default_value(&column.sql, text, &schema));
         let schema = schema.with(|parts| {
             parts.optional |= column.is_optional;
             parts.default = default.clone();

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::capture::{Capture, Start};
 use super::catalog::Catalog;
 use super::config::Settings;
-use super::drift::Drift;
+use super::drift::{self, Watcher};
 use super::incarnation::{self, Incarnation};
 use super::offset::{self, Lsn, Offset, Progress};
 use super::slot;
@@ -54,16 +54,17 @@ impl PostgresTask {
             capture.previous = host.offset(&offset::partition(settings.prefix())).await?;
         }
         if has_slot {
-            let mut drift = Drift::new(settings.clone(), catalog.clone()).await?;
+            let mut watcher = Watcher::new(settings.clone(), catalog.clone());
             if let Some(previous) = capture.previous.clone() {
-                drift.check_stored(&previous);
-                *capture.queue_mut() = Queue::read(&previous)?;
+                *capture.queue_mut() = Queue::resume(&previous, &settings.config)?;
             }
-            // The capture may add tables to the publication, so this comes first.
             if let (Some(previous), Start::Continue(_)) = (&capture.previous, &start) {
                 capture.last_commit =
                     previous.get(incarnation::COMMIT_KEY).and_then(serde_json::Value::as_u64).map(Lsn);
-                drift.check_published(&catalog.tables().await?).await?;
+                // The capture may add tables to the publication. Without fingerprints, it cannot tell that they were missing.
+                if !previous.contains_key(drift::OFFSET_KEY) {
+                    watcher.check_published(&catalog.tables().await?).await?;
+                }
             }
             if let Some(position) = topic::start(&context.connector, capture.queue().topic.clone()) {
                 let (sender, signals) = mpsc::channel(1);
@@ -71,8 +72,7 @@ impl PostgresTask {
                 capture.signals = Some(signals);
                 background.spawn(topic::read(context.connector, host.clone(), position, sender));
             }
-            capture.fingerprint = Some(drift.subscribe());
-            background.spawn(drift.run());
+            background.spawn(watcher.run(capture.drift.sender()));
             background.spawn(monitor(settings.clone(), catalog.clone(), host.clone()));
         }
         background.spawn(capture.run(start));

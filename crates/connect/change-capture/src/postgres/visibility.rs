@@ -8,6 +8,8 @@ use connect_api::{Error, Result};
 use tokio::time::Instant;
 
 use super::catalog::Catalog;
+use super::config::Settings;
+use super::wire::literal;
 
 /// The text for [`Visibility::parse`].
 pub(super) const CURRENT: &str = "pg_is_in_recovery() || ':' || pg_current_snapshot()";
@@ -18,13 +20,15 @@ const COMMITTING: &str = "SELECT ARRAY(
     WHERE backend_xid IS NOT NULL AND datname = current_database() AND coalesce(state NOT LIKE 'idle%', true)
     UNION SELECT transaction::text::oid FROM pg_prepared_xacts WHERE database = current_database())";
 
+const DDL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_STREAMED: usize = 1 << 16;
 /// Far less than the time in which transaction ids wrap around.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// An MVCC snapshot, with the 32-bit ids that the stream has.
+#[derive(Clone)]
 pub(super) struct Visibility {
-    is_standby: bool,
+    pub is_standby: bool,
     end: u32,
     running: Vec<u32>,
 }
@@ -44,6 +48,35 @@ impl Visibility {
     /// Whether the transaction had certainly ended.
     pub(super) fn sees(&self, xid: u32) -> bool {
         (xid.wrapping_sub(self.end) as i32) < 0 && !self.running.contains(&xid)
+    }
+}
+
+/// Waits until the catalog shows the DDL that a streamed transaction may have run on a table. Returns false if the commit
+/// waits for this connector, as its synchronous standby.
+pub(super) async fn wait_for_ddl(catalog: &Catalog, settings: &Settings, table: u32, xid: u32) -> Result<bool> {
+    // DDL keeps this lock until its transaction is visible.
+    let is_locked = format!(
+        "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = {table}::oid AND mode = 'AccessExclusiveLock' AND granted
+            AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))"
+    );
+    let is_synchronous = format!(
+        "SELECT EXISTS (SELECT FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid
+            WHERE slot_name = {} AND sync_state IN ('sync', 'quorum'))",
+        literal(settings.slot())
+    );
+
+    let mut retrying = settings.config.warnings().retrying("read the definition of a table");
+    loop {
+        let now = Visibility::parse(&catalog.value::<String>(&format!("SELECT {CURRENT}")).await?)?;
+        if now.is_standby || now.sees(xid) || !catalog.value::<bool>(&is_locked).await? {
+            return Ok(true);
+        }
+        if catalog.value(&is_synchronous).await? {
+            return Ok(false);
+        }
+        retrying
+            .failed(format_args!("the commit of transaction {xid} is not visible yet; check the synchronous standbys"));
+        tokio::time::sleep(DDL_POLL_INTERVAL).await;
     }
 }
 

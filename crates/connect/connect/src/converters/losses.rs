@@ -1,8 +1,10 @@
 //! Reports the changes that a converter makes to values, in the log and in the task's status.
 
+use std::collections::HashSet;
+
 use async_trait::async_trait;
 use bytes::Bytes;
-use connect_api::{Config, Converter, Data, Encoded, RawHeader, Result, Step, Warnings};
+use connect_api::{Config, Converter, Data, Encoded, RawHeader, Result, Step, Value, Warnings};
 use formats::data::{Loss, Losses};
 
 /// The converter, with a warning for the first change of each kind. `null_setting` keeps nulls that have a default.
@@ -11,8 +13,12 @@ pub(super) fn reporting(
     null_setting: Option<Setting>,
     inner: impl Converter + 'static,
 ) -> Box<dyn Converter> {
-    Box::new(Reporting { inner, null_setting, warnings: config.warnings().clone(), reported: Losses::default() })
+    let warnings = config.warnings().clone();
+    Box::new(Reporting { inner, null_setting, warnings, reported: Losses::default(), differing: HashSet::new() })
 }
+
+/// The worker merges the differences of further topics anyway.
+const MAX_DIFFERING_TOPICS: usize = 1024;
 
 /// A key, and the value that avoids a change.
 type Setting = (&'static str, bool);
@@ -22,15 +28,45 @@ struct Reporting<C> {
     null_setting: Option<Setting>,
     warnings: Warnings,
     reported: Losses,
+    /// The topics in which a default has replaced a null of a captured row.
+    differing: HashSet<String>,
 }
 
 impl<C> Reporting<C> {
-    fn convert<T>(&mut self, topic: &str, convert: impl FnOnce(&mut C) -> Result<T>) -> Result<T> {
+    /// Also returns whether a default has replaced a null.
+    fn convert<T>(&mut self, topic: &str, convert: impl FnOnce(&mut C) -> Result<T>) -> Result<(T, bool)> {
         let (result, losses) = Losses::of(|| convert(&mut self.inner));
-        if result.is_ok() {
-            self.reported.merge(losses).for_each(|loss| self.report(topic, loss));
+        let converted = result?;
+        let has_replaced_null = !losses.is_empty() && losses.clone().any(|loss| matches!(loss, Loss::NullToDefault));
+        self.reported.merge(losses).for_each(|loss| self.report(topic, loss));
+        Ok((converted, has_replaced_null))
+    }
+
+    /// Stores a difference if the null was in a captured row. The old row of a delete has nulls that stand for nothing.
+    #[cold]
+    fn check_captured_row(&mut self, topic: &str, data: &Data, headers: &[RawHeader]) {
+        let Some((key, value)) = self.null_setting else { return };
+        if self.differing.contains(topic) || self.differing.len() >= MAX_DIFFERING_TOPICS {
+            return;
         }
-        result
+
+        let is_envelope =
+            data.schema.as_ref().and_then(|it| it.name.as_deref()).is_some_and(|it| it.ends_with(".Envelope"));
+        let is_flattened = || headers.iter().any(|header| header.key.starts_with(b"__debezium."));
+        let row = if is_envelope { data.value.get("after") } else { is_flattened().then_some(&data.value) };
+        let Some(Value::Struct(row)) = row else { return };
+        let mut fields = row.schema.fields().iter().zip(&row.values);
+        let Some((field, _)) = fields.find(|(field, value)| value.is_null() && field.schema.default.is_some()) else {
+            return;
+        };
+
+        self.differing.insert(topic.to_owned());
+        let message = format_args!(
+            "the converter has replaced a NULL in the column {} by its default; set `{key}={value}` on the value \
+             converters of this connector and of its sinks, and take a snapshot of the table",
+            field.name
+        );
+        self.warnings.copy_differs(&format!("{topic} (null)"), None, message);
     }
 
     fn report(&self, topic: &str, loss: Loss) {
@@ -61,11 +97,15 @@ impl<C: Converter> Converter for Reporting<C> {
         out: &mut Vec<u8>,
         headers: &mut Vec<RawHeader>,
     ) -> Result<Step<Encoded<'a>>> {
-        self.convert(topic, |inner| inner.encode(topic, data, out, headers))
+        let (step, has_replaced_null) = self.convert(topic, |inner| inner.encode(topic, data, out, headers))?;
+        if has_replaced_null {
+            self.check_captured_row(topic, data, headers);
+        }
+        Ok(step)
     }
 
     fn decode(&mut self, topic: &str, bytes: Option<&Bytes>, headers: &[RawHeader]) -> Result<Step<Data>> {
-        self.convert(topic, |inner| inner.decode(topic, bytes, headers))
+        self.convert(topic, |inner| inner.decode(topic, bytes, headers)).map(|(step, _)| step)
     }
 
     async fn fetch(&mut self) -> Result<()> {

@@ -3,7 +3,7 @@
 //! They are source offsets of a connector that does not exist, named after the real one. So they need no further topic or
 //! file, they travel with the offsets in a restore or a mirror, and every other kind of worker reads past them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::{Result, SourcePartition};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,8 @@ pub(crate) struct Updates {
     pub added: BTreeMap<String, Difference>,
     /// The tables that were read again, with the times at which their snapshots were requested.
     pub copied: BTreeMap<String, i64>,
+    /// The keys of the differences that the task has repaired.
+    pub resolved: BTreeSet<String>,
 }
 
 /// Adds a difference. One that is there already keeps its message and its start.
@@ -75,11 +77,12 @@ impl Differences {
 
     pub async fn update(&self, updates: Updates) -> Result<()> {
         // A removal must see the latest events. An addition need not wait for the open transactions of other sources.
-        if !updates.copied.is_empty() {
+        if !updates.copied.is_empty() || !updates.resolved.is_empty() {
             self.0.refresh().await?;
         }
         let before = self.all();
         let mut after = before.clone();
+        after.retain(|key, _| !updates.resolved.contains(key));
         updates.added.into_iter().for_each(|(key, new)| add(&mut after, key, new));
         after.retain(|_, it| {
             let requested_ms = it.table.as_ref().and_then(|table| updates.copied.get(table));

@@ -146,7 +146,38 @@ impl TaskHost for Host {
         partitions.iter().map(|partition| committed.remove(partition).unwrap_or(Ok(None)).map_err(failed)).collect()
     }
 
+    async fn all_committed(&self) -> Result<SinkOffsets> {
+        let Services::Sink { admin, group, .. } = &self.services else { return Ok(SinkOffsets::new()) };
+        offsets_of(admin, group).await
+    }
+
+    async fn committed_by_other_sinks(&self) -> Result<Vec<(String, SinkOffsets)>> {
+        let Services::Sink { admin, group, .. } = &self.services else { return Ok(Vec::new()) };
+        let failed = |error| Error::retriable(error).context("cannot list the groups");
+        let listed = admin.list_groups(&Default::default()).await.map_err(failed)?;
+        if let Some(error) = listed.failed.into_values().next() {
+            return Err(failed(error));
+        }
+
+        let mut others = Vec::new();
+        let names = listed.found.into_iter().map(|listing| listing.group_id);
+        for name in names.filter(|name| name.starts_with("connect-") && name != group) {
+            // Describe on the cluster lists groups whose offsets the sink may not read.
+            others.extend(offsets_of(admin, &name).await.ok().map(|offsets| (name, offsets)));
+        }
+        Ok(others)
+    }
+
     fn set_detail(&self, name: &str, value: serde_json::Value) {
         self.control.set_detail(name, value);
     }
+}
+
+async fn offsets_of(admin: &vltava_client::Admin, group: &str) -> Result<SinkOffsets> {
+    let failed = |error| Error::retriable(error).context("cannot read the committed offsets");
+    let mut all = SinkOffsets::new();
+    for (partition, offset) in admin.list_group_offsets(group, None).await.map_err(failed)? {
+        all.extend(offset.map_err(failed)?.map(|offset| (partition, offset)));
+    }
+    Ok(all)
 }

@@ -95,6 +95,7 @@ impl Monitor {
         stored.map_err(|error| error.context("cannot store that the copy differs"))?;
         let mut left = self.updates.lock();
         left.added.retain(|key, it| updates.added.get(key) != Some(it));
+        left.resolved.retain(|key| !updates.resolved.contains(key));
         left.copied.retain(|table, it| updates.copied.get(table) != Some(it));
         Ok(())
     }

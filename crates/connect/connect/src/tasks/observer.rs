@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use conditions::table::services::TASK_DEGRADED;
+use conditions::table::services::{COPY_DIFFERS, TASK_DEGRADED};
 use connect_api::{Observer, RetryListener};
 use vltava_client::environment::clock;
 
@@ -69,7 +69,21 @@ impl Observer for Control {
             tracing::warn!(connector, task, key, warning = message, left_out, "the copy differs from its source");
         });
         let new = Difference { table: table.map(shorten), message, task, since_ms: now_ms, last_ms: now_ms };
-        self.monitor.update_differences(|updates| differences::add(&mut updates.added, key, new));
+        self.monitor.update_differences(|updates| {
+            updates.resolved.remove(&key);
+            differences::add(&mut updates.added, key, new);
+        });
+    }
+
+    fn resolve(&self, key: &str) {
+        self.monitor.update_differences(|updates| {
+            updates.added.remove(key);
+            updates.resolved.insert(key.to_owned());
+        });
+    }
+
+    fn repaired(&self, what: &str) {
+        self.monitor.conditions.repaired(&COPY_DIFFERS, format_args!("connector {} {what}", self.monitor.connector));
     }
 
     fn withdraw(&self, key: &str) {

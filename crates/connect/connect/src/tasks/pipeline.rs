@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use connect_api::{
     Config, ConfigError, ConsumerRecord, Converter, Data, Encoded, Error, Header, Key, KeyType, Predicate, Properties,
-    RawHeader, Record, Role, Step, Text, Transform, Value, Verdict,
+    RawHeader, Record, Role, Step, Text, Transform, Value, Verdict, read,
 };
 
 use super::TaskSettings;
@@ -279,6 +279,16 @@ impl Pipeline {
         Ok(Verdict::Keep)
     }
 
+    /// Decodes the end of a read. Of the transforms, only those that rename its topic apply, because it is no row.
+    #[cold]
+    pub async fn decode_read_end(&mut self, origin: &ConsumerRecord) -> Result<Record, Failure> {
+        let mut record = self.decode(&ConsumerRecord { key: None, ..origin.clone() }).await?;
+        for router in self.transformers.iter_mut().filter(|it| it.class.ends_with("RegexRouter")) {
+            router.apply(&mut record)?;
+        }
+        Ok(record)
+    }
+
     /// Encodes a record into buffers that the next call reuses. [`Pipeline::bytes`] returns them.
     pub async fn encode<'a>(&mut self, record: &'a Record) -> Result<EncodedRecord<'a>, Failure> {
         self.headers.clear();
@@ -287,7 +297,12 @@ impl Pipeline {
             let value = self.header.bytes(encoded).map(Bytes::copy_from_slice);
             self.headers.push(RawHeader { key: key.clone().into_bytes(), value });
         }
-        let key = self.key.encode(&record.topic, &record.key, &mut self.headers).await?;
+        let key = if ends_read(record) {
+            // The key is no row's, so its schema must not join the topic's subject. Not every converter can write a string.
+            Box::pin(self.key.encode(read::END_KEY, &record.key, &mut self.headers)).await.unwrap_or(Encoded::Null)
+        } else {
+            self.key.encode(&record.topic, &record.key, &mut self.headers).await?
+        };
         let value = self.value.encode(&record.topic, &record.value, &mut self.headers).await?;
         Ok(EncodedRecord(key, value))
     }
@@ -318,6 +333,11 @@ impl Pipeline {
             headers,
         })
     }
+}
+
+/// Whether a record is the tombstone that ends a new read of a captured table.
+pub(crate) fn ends_read(record: &Record) -> bool {
+    record.value.value.is_null() && record.headers.iter().any(|header| *header.key == *read::END_HEADER)
 }
 
 /// A value as JSON for people to read. It needs no schema and cannot fail. Bytes are base64, and decimals are strings.

@@ -10,7 +10,7 @@ use super::control::Control;
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::Start;
 use super::keys::check_topic;
-use super::pipeline::{Failure, Pipeline, Stage};
+use super::pipeline::{Failure, Pipeline, Stage, ends_read};
 use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
 use crate::stores::log::send_error;
@@ -128,7 +128,8 @@ impl Sender {
     }
 
     async fn send_record(&mut self, record: &mut Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
-        if self.pipeline.transform(record)? == Verdict::Drop {
+        // The source has named the topic of a read's end as the transforms would. They expect rows.
+        if !ends_read(record) && self.pipeline.transform(record)? == Verdict::Drop {
             return Ok(None);
         }
         if record.partition == Some(Record::ALL_PARTITIONS) {

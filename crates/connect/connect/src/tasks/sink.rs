@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use connect_api::{
     CommittedOffset, ConsumerRecord, Error, ErrorKind, Record, Result, SinkOffsets, SinkRecord, SinkTask, Task,
-    TopicPartition, Verdict, Warnings,
+    TopicPartition, Verdict, Warnings, read,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -142,6 +142,7 @@ impl Member {
 
 pub(super) struct Sink {
     task: Box<dyn SinkTask>,
+    takes_read_ends: bool,
     member: Member,
     events: mpsc::UnboundedReceiver<Event>,
     pipeline: Pipeline,
@@ -211,6 +212,7 @@ impl Sink {
             watches.spawn(watch.run());
         }
         Ok(Sink {
+            takes_read_ends: task.takes_read_ends(),
             task,
             member: Member { consumer, open: BTreeMap::new(), requests, control: control.clone() },
             events,
@@ -454,7 +456,7 @@ impl Sink {
         let outcome = loop {
             let Some(origin) = records.next() else { break Ok(()) };
             self.active.note(&origin.partition.topic);
-            let outcome = match convert(&mut self.pipeline, &origin).await {
+            let outcome = match convert(&mut self.pipeline, &origin, self.takes_read_ends).await {
                 Ok(Some(record)) => {
                     self.batch.push(SinkRecord { record, origin });
                     continue;
@@ -489,7 +491,7 @@ impl Sink {
     async fn recover(&mut self, mut failure: Failure, origin: &ConsumerRecord) -> Result<Option<Record>> {
         let mut attempts = Attempts::default();
         while self.errors.handle(failure, BadRecord::Consumed(origin), &mut attempts).await? == Remedy::Retry {
-            match convert(&mut self.pipeline, origin).await {
+            match convert(&mut self.pipeline, origin, self.takes_read_ends).await {
                 Ok(record) => return Ok(record),
                 Err(next) => failure = next,
             }
@@ -620,7 +622,14 @@ async fn watch_cluster(admin: vltava_client::Admin, control: Arc<Control>) {
 }
 
 /// The record after converters and transforms, unless a transform has dropped it.
-async fn convert(pipeline: &mut Pipeline, origin: &ConsumerRecord) -> Result<Option<Record>, Failure> {
+async fn convert(
+    pipeline: &mut Pipeline,
+    origin: &ConsumerRecord,
+    takes_read_ends: bool,
+) -> Result<Option<Record>, Failure> {
+    if origin.value.is_none() && origin.headers.iter().any(|header| header.key == read::END_HEADER) {
+        return if takes_read_ends { Box::pin(pipeline.decode_read_end(origin)).await.map(Some) } else { Ok(None) };
+    }
     let mut record = pipeline.decode(origin).await?;
     Ok((pipeline.transform(&mut record)? == Verdict::Keep).then_some(record))
 }

@@ -36,7 +36,7 @@ async fn difference_outlasts_a_restart_until_it_is_dismissed() {
         let status = api.until(STATUS, |status| status["tasks"][0]["details"]["first"] == 3).await;
         assert_eq!(status["tasks"][0]["details"]["warnings"]["a.t (truncate)"], "a TRUNCATE was skipped");
         assert_eq!(names(&status["connector"]), ["copy-differs", "copy-unverified"]);
-        let command = format!("vltava connect snapshot c a.t --wait --url {}", api.worker.url());
+        let command = format!("vltava connect snapshot c a.t --replace --wait --url {}", api.worker.url());
         assert_eq!(status["connector"]["conditions"][0]["command"], command);
         until_metric(&api, "copy-differs", 1).await;
 

@@ -60,11 +60,13 @@ pub(super) struct Column {
     pub nullable: bool,
     /// Whether it is part of the primary key.
     pub is_key: bool,
+    /// Whether the database fills it in a row that lacks it. Only a sink's table in PostgreSQL or MySQL shows that.
+    pub has_default: bool,
 }
 
 impl Column {
     pub(super) fn new(name: &str, kind: Kind) -> Column {
-        Column { name: name.to_owned(), kind, limit: None, nullable: true, is_key: false }
+        Column { name: name.to_owned(), kind, limit: None, nullable: true, is_key: false, has_default: false }
     }
 }
 

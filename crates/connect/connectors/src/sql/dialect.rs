@@ -164,7 +164,7 @@ impl Dialect {
         format!("{} {}{constraint}", self.quote(&column.name), self.type_name(&column.kind, column.is_key))
     }
 
-    fn type_name(self, kind: &Kind, is_key: bool) -> String {
+    pub(super) fn type_name(self, kind: &Kind, is_key: bool) -> String {
         let [postgres, mysql, sqlite] = match (kind, self) {
             (Kind::Array(item), Dialect::Postgres) => return self.type_name(item, false) + "[]",
             (Kind::Decimal(Some((_, scale))), Dialect::MySql) => {

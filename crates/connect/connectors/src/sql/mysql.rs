@@ -204,6 +204,7 @@ fn column(column: &mysql_async::Column) -> Column {
         limit: limit(column),
         nullable: !column.flags().contains(ColumnFlags::NOT_NULL_FLAG),
         is_key: column.flags().contains(ColumnFlags::PRI_KEY_FLAG),
+        has_default: !column.flags().contains(ColumnFlags::NO_DEFAULT_VALUE_FLAG),
         ..Column::new(&column.name_str(), kind(column))
     }
 }

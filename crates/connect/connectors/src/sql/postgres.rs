@@ -109,7 +109,8 @@ impl Database for Postgres {
 
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
         const CONSTRAINTS: &str = "SELECT attname::text, attnotnull, EXISTS (SELECT FROM pg_catalog.pg_index
-                WHERE indrelid = attrelid AND indisprimary AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]))
+                WHERE indrelid = attrelid AND indisprimary AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])),
+                atthasdef OR attidentity <> '' OR (SELECT typdefault IS NOT NULL FROM pg_catalog.pg_type WHERE oid = atttypid) IS TRUE
             FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0";
         let table = Dialect::Postgres.table(name);
         let mut columns = match self.columns(&format!("SELECT * FROM {table}")).await {
@@ -120,6 +121,7 @@ impl Database for Postgres {
         for row in rows.map_err(|error| self.error(&error))? {
             if let Some(column) = columns.iter_mut().find(|column| column.name == row.get::<_, &str>(0)) {
                 (column.nullable, column.is_key) = (!row.get::<_, bool>(1), row.get(2));
+                column.has_default = row.get(3);
             }
         }
         for column in &mut columns {

@@ -158,7 +158,7 @@ impl Database for Sqlite {
             let column = |row: &rusqlite::Row<'_>| {
                 let (is_required, is_key): (bool, bool) = (row.get(2)?, row.get(3)?);
                 let kind = kind(&row.get::<_, String>(1)?);
-                Ok(Column { name: row.get(0)?, kind, limit: None, nullable: !is_required && !is_key, is_key })
+                Ok(Column { nullable: !is_required && !is_key, is_key, ..Column::new(&row.get::<_, String>(0)?, kind) })
             };
             connection.prepare(COLUMNS)?.query_map([name], column)?.collect::<Result<Vec<_>, _>>()
         };

@@ -135,6 +135,9 @@ impl Stored {
         fields["state"] = state.into();
         fields["cause"] = cause.into();
         fields["lag"] = lag.into();
+        if let Some(report) = self.progress.as_ref().and_then(|progress| progress.last_read.as_ref()) {
+            fields["last_read"] = json!(report);
+        }
         Some(fields)
     }
 }

@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use conditions::table::tables::{TABLE_DIFFERS, TABLE_STALLED, TABLE_STOPPED};
-use conditions::{Raiser, Retry};
+use conditions::{Condition, Raiser, Retry};
 use futures_util::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -235,7 +235,7 @@ impl Engine {
         {
             slot.recover();
         }
-        let difference = writer.committed.difference.iter().map(|cause| TABLE_DIFFERS.because(cause).topic(name));
+        let difference = writer.committed.difference.iter().map(|cause| differs(name, cause, &self.shared.url));
         slot.difference.set(difference.chain(writer.committed.errors.iter().map(|it| it.condition(&writer.topic))));
         self.shared.writing.lock().insert(name.to_owned(), writer.topic.options.retention_ms);
         slot.phase = Phase::Reading(writer);
@@ -304,6 +304,26 @@ impl Engine {
             || Consumer::new(self.shared.config.consumer.clone()).expect("the configuration was checked at the start");
         self.consumer.get_or_insert_with(new).assign(partitions).expect("the consumer has no subscription");
     }
+}
+
+/// The condition for a difference. Its cause shows what repairs it.
+fn differs(topic: &str, cause: &str, url: &str) -> Condition {
+    let repair = if cause.contains("snapshot of the source")
+        || cause.contains("new snapshot")
+        || cause.contains("of a snapshot")
+    {
+        // The topic's own records are wrong. Only the connector knows its name and that of the source table.
+        "read the source table again, with the subcommand connect snapshot and its flag --replace. Other connectors than \
+         Vltava's remove no rows, so they need the subcommand tables empty before their snapshot"
+            .to_owned()
+    } else if cause.contains("`vltava tables rebuild") {
+        format!("write the rows again with `vltava tables rebuild {topic} --url {url}`")
+    } else {
+        format!(
+            "discard the rows and rebuild the table from the topic with `vltava tables drop {topic} --discard-rows --url {url}`"
+        )
+    };
+    TABLE_DIFFERS.because(cause).topic(topic).with("repair", repair)
 }
 
 impl Slot {

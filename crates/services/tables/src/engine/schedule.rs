@@ -160,7 +160,9 @@ impl Slot {
             );
         }
         Some(match self.committed {
-            _ if writer.has_old_files() || writer.progress.difference != writer.committed.difference => now,
+            _ if writer.has_old_files() || writer.has_ended_read() => now,
+            _ if writer.progress.difference != writer.committed.difference => now,
+            _ if writer.defers_commit() => return None,
             Some(committed) => committed + interval,
             None => self.opened + FIRST_COMMIT_DELAY,
         })

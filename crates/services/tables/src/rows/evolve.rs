@@ -1,5 +1,7 @@
 //! Changes the schema under the buffered rows.
 
+use std::collections::BTreeSet;
+
 use iceberg::{Field, Kind, Schema};
 use types::SharedSort;
 
@@ -29,6 +31,8 @@ pub(super) enum SchemaChange {
     Unlink(Vec<String>),
     /// The top-level column with this id keeps its name, and belongs to this field.
     Link(i32, String),
+    /// The further column with this id becomes the first of its top-level field, and takes the plain name.
+    Promote(i32),
     /// Adds a field to the struct with this id.
     Add(i32, Field),
     /// Adds a further column for a field, in which the part with this id has this type.
@@ -55,6 +59,25 @@ impl Rows {
         self.evolve_within(changes, MAX_COLUMNS)
     }
 
+    /// Promotes each further column that is the only `used` one of its field, unless a user has chosen the first.
+    pub(crate) fn promote(&mut self, used: &BTreeSet<i32>) {
+        let root = self.schema.root();
+        let is_sole = |column: &&Field| {
+            let columns = Vec::from_iter(
+                sources::named(root, &sources::source_name(column)).into_iter().map(|it| root.children[it].id),
+            );
+            let is_alone = columns.iter().filter(|id| used.contains(id)).eq([&column.id]);
+            is_alone && columns[0] != column.id && !self.layout.is_chosen(columns[0])
+        };
+        let changes = self
+            .data_fields()
+            .filter(|it| sources::is_linked(it))
+            .filter(is_sole)
+            .map(|it| SchemaChange::Promote(it.id))
+            .collect();
+        self.evolve(changes).expect("it adds no column");
+    }
+
     pub(super) fn evolve_within(&mut self, mut changes: Vec<SchemaChange>, max_columns: usize) -> Result<bool, Full> {
         if changes.is_empty() {
             return Ok(false);
@@ -78,6 +101,7 @@ impl Rows {
                 SchemaChange::RenameAll(renames) => draft.rename_all(0, &renames),
                 SchemaChange::Unlink(names) => draft.unlink(&names),
                 SchemaChange::Link(id, field) => draft.link(id, &field),
+                SchemaChange::Promote(id) => draft.promote(id),
                 SchemaChange::Add(parent, field) => draft.add(parent, field)?,
                 SchemaChange::Split(id, field) => draft.split(id, field)?,
                 SchemaChange::Widen(id, kind) => draft.widen(id, kind)?,
@@ -227,6 +251,14 @@ impl Draft<'_> {
             }
             sources::link(column, to, &former);
         }
+    }
+
+    fn promote(&mut self, id: i32) {
+        let Some(position) = self.root.children.iter().position(|column| column.id == id) else { return };
+        let field = sources::source_name(&self.root.children[position]).into_owned();
+        let first = sources::named(&self.root, &field)[0];
+        self.root.children.swap(first, position);
+        self.rename_all(0, &[(field.clone(), field)]);
     }
 
     fn link(&mut self, id: i32, field: &str) {

@@ -11,6 +11,7 @@ mod keys;
 mod limits;
 mod migrations;
 mod neighbors;
+mod reads;
 mod renames;
 mod repairs;
 mod resets;

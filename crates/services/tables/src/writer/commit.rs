@@ -36,6 +36,7 @@ impl Writer {
             self.create(self.plain_mode()).await?;
         }
         self.flush().await?;
+        self.promote_columns();
         self.progress.commit = self.lake.new_commit_id();
         if let Some(target) = &mut self.target {
             self.progress.errors = target.rows.errors.reports();
@@ -72,6 +73,12 @@ impl Writer {
         };
         let stored = Progress::of(&table)?;
         self.progress.is_edited = stored.as_ref().and_then(|progress| progress.is_edited);
+        let has_ended_read = self.has_ended_read();
+        self.progress.read = stored.as_ref().and_then(|progress| progress.read.clone());
+        self.progress.last_read = stored.as_ref().and_then(|progress| progress.last_read.clone());
+        if let Some(report) = self.progress.last_read.as_ref().filter(|_| has_ended_read) {
+            tracing::info!(topic = self.topic.name, result = %serde_json::json!(report), "applied a new read of the source");
+        }
         self.progress.difference = stored.and_then(|progress| progress.difference);
         self.committed = self.progress.clone();
         self.log_keys.take_if(|_| reconciles);
@@ -124,12 +131,13 @@ impl Writer {
             ));
         }
         let log = self.due_log_keys();
-        let has_deletes = target.mode != Mode::Append && (target.upserts.memory() > 0 || log.is_some());
+        let has_deletes =
+            target.mode != Mode::Append && (target.upserts.memory() > 0 || log.is_some() || self.has_ended_read());
         let timestamp_id = kafka_field(&target.rows.schema, KafkaColumn::Timestamp).id;
         let live = if has_deletes { table.live_files(timestamp_id).await? } else { LiveFiles::default() };
         // The deletes name rows by file and position, so each attempt computes them for the version that it has loaded.
         let (mut change, findings) = match has_deletes {
-            true => target.with_deletes(&live, &mut index, log).await?,
+            true => target.with_deletes(&live, &mut index, log, self.progress.read.as_ref()).await?,
             false => (Change { added: target.pending.clone(), ..Change::default() }, Findings::default()),
         };
         if table.metadata.schema()? != target.rows.schema {
@@ -152,6 +160,7 @@ impl Writer {
         if findings.is_undecided && findings.is_loss_likely {
             progress.difference.get_or_insert_with(|| UNDECIDED.to_owned());
         }
+        progress.count_read(&findings.read);
         let table = self.lake.commit(&table, change, Some(&progress)).await?;
         if findings.stale_rows > 0 {
             tracing::info!(topic = self.topic.name, rows = findings.stale_rows, "removed the rows of deleted keys");

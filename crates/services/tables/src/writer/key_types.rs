@@ -253,7 +253,7 @@ impl Writer {
             None => KeySchema::inferred(key).filter(|_| mode.has_change_events()),
         };
         if let Some(schema) = schema.filter(|it| !self.progress.key_types.schemas.contains(it)) {
-            self.add_key_schema(schema, record.timestamp_ms)?;
+            self.add_key_schema(schema, record)?;
         }
 
         let forms = &mut self.target.as_mut().expect("the caller has its mode").key_forms;
@@ -262,7 +262,8 @@ impl Writer {
         Ok(())
     }
 
-    fn add_key_schema(&mut self, schema: KeySchema, time_ms: i64) -> Result<(), Need> {
+    fn add_key_schema(&mut self, schema: KeySchema, record: &ConsumerRecord) -> Result<(), Need> {
+        let time_ms = record.timestamp_ms;
         let target = self.target.as_mut().expect("the caller has its mode");
         let types = &mut self.progress.key_types;
         let relatives = || types.schemas.iter().filter(|earlier| earlier.family == schema.family);
@@ -285,12 +286,11 @@ impl Writer {
         types.schemas.insert(0, schema);
         types.changed_ms = types.changed_ms.max(Some(time_ms));
 
-        if !keeps_rows {
-            self.differ(format!(
-                "the schema of the keys has changed, so later records may not replace or delete the earlier rows; run \
-                 `vltava tables empty {}`, and take a new snapshot of the source",
-                self.topic.name
-            ));
+        // With this header, the connector reads the table again or has raised a condition.
+        if !keeps_rows && super::reads::part_of(record).is_none() {
+            let cause = "the schema of the keys has changed, so later records may not replace or delete the earlier rows; \
+                it needs a new snapshot of the source";
+            self.differ(cause.to_owned());
         }
         Ok(())
     }

@@ -15,7 +15,9 @@ mod key_names;
 mod key_types;
 mod new_files;
 mod order;
+mod reads;
 mod reconcile;
+mod tally;
 mod unchanged;
 mod unproven;
 mod upserts;
@@ -24,6 +26,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use data::read::Part;
 use formats::wire::SchemaId;
 use iceberg::{DataFile, Files, Table};
 use vltava_client::ConsumerRecord;
@@ -36,6 +39,7 @@ pub(crate) use self::key_names::KeyNames;
 use self::key_types::KeyForm;
 pub(crate) use self::key_types::KeyTypes;
 use self::new_files::NewFiles;
+pub(crate) use self::reads::{Read, ReadReport};
 pub(crate) use self::reconcile::{LogKeys, LogScan};
 use self::unproven::Doubt;
 pub(crate) use self::unproven::{UNPROVEN, Unproven};
@@ -59,7 +63,8 @@ const MAX_PENDING_FILES: usize = 256;
 /// The memory of a pending file's statistics, for each column.
 const PENDING_COLUMN_BYTES: usize = 200;
 const MAX_UNDECIDED_BYTES: usize = 64 << 10;
-const KEYLESS_REMEDY: &str = "give the source table a primary key, or set the connector's `message.key.columns`";
+const KEYLESS_REMEDY: &str =
+    "give the source table a primary key or set the connector's `message.key.columns`, and take a new snapshot";
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
 const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
 
@@ -104,6 +109,8 @@ pub(crate) struct Writer {
     recent_gaps: BTreeSet<i32>,
     /// The result of that scan, until a commit has applied it.
     log_keys: Option<LogKeys>,
+    /// The record that is being appended has made the table differ.
+    has_differed: bool,
 }
 
 /// An existing table, and what is on its way into it.
@@ -168,6 +175,7 @@ impl Writer {
             new_doubts: Doubts::default(),
             recent_gaps: BTreeSet::new(),
             log_keys: None,
+            has_differed: false,
         };
         writer.observe(topic);
         Ok(writer)
@@ -220,6 +228,7 @@ impl Writer {
             || now.difference != before.difference
             || now.doubts != before.doubts
             || now.unproven != before.unproven
+            || now.read != before.read
             || now.topic_id != before.topic_id
             || target.has_rows()
             || target.rows.last_id != target.last_column_id
@@ -239,6 +248,12 @@ impl Writer {
         if let Some(need) = self.target.as_ref().and_then(Target::need) {
             return Err(need);
         }
+        if self.has_ended_read() {
+            return Err(Need::Commit);
+        }
+        if let Some(end) = reads::end_of(record) {
+            return self.end_read(record, end);
+        }
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
@@ -246,10 +261,14 @@ impl Writer {
         if self.target.as_ref().is_some_and(|it| it.needs_id_search) && debezium::ids_header(record).is_some() {
             return Err(Need::IdSearch);
         }
+        let part = reads::part_of(record);
+        self.follow_read(part.and_then(Part::id))?;
+        self.has_differed = false;
         self.follow_key_names(record)?;
         self.follow_key_types(record)?;
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         let mut has_placeholder = false;
+        let mut is_row = false;
         match &mut self.target {
             Some(target) => {
                 let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
@@ -259,7 +278,7 @@ impl Writer {
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
                 self.state.count_record(is_exact);
                 let may_move = !matches!(target.mode, Mode::Append | Mode::UpsertByPartition) && record.key.is_some();
-                let is_row = target.rows.batch.rows > rows_before;
+                is_row = target.rows.batch.rows > rows_before;
                 has_placeholder = target.upserts.unchanged.len() > placeholders_before;
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
@@ -310,6 +329,7 @@ impl Writer {
         if has_placeholder {
             self.doubt_placeholder(record);
         }
+        self.note_in_read(record, part, is_row, self.has_differed);
         Ok(())
     }
 
@@ -345,6 +365,7 @@ impl Writer {
     }
 
     fn differ(&mut self, cause: String) {
+        self.has_differed = true;
         self.progress.difference.get_or_insert(cause);
     }
 

@@ -1,6 +1,6 @@
-//! Stops a table at a change of its source after which the connector cannot prove which column is which.
+//! Stops a table at events in which a connector of an earlier release has guessed which column is which.
 //!
-//! All later events name that change in their header of column ids. A table accepts one such change: the one that was the
+//! They name the change of the source in their header of column ids. A table accepts one such change: the one that was the
 //! last when it was emptied for a new snapshot, or the one at which it was resumed.
 
 use bytes::Bytes;

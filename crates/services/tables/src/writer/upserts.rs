@@ -12,7 +12,9 @@ use vltava_client::ConsumerRecord;
 use super::key_index::{Entry, KeyHasher, KeyIndex, hash_of, number_of, partition_of, with_number};
 use super::new_files::NewFiles;
 use super::order::{KeyEvent, NO_TIME_MS, by_key, earliest, events_of, put_in_order, time_of};
+use super::reads::{Counts, Read};
 use super::reconcile::LogKeys;
+use super::tally::Tally;
 use super::unchanged::Unchanged;
 use super::{Target, Writer};
 use crate::error::Result;
@@ -55,6 +57,7 @@ pub(super) struct Findings {
     pub(super) is_undecided: bool,
     /// Whether tombstones have expired unread, or the topic's keys allow it. Otherwise those rows are no sign of a fault.
     pub(super) is_loss_likely: bool,
+    pub(super) read: Counts,
 }
 
 pub(super) struct Upserts {
@@ -65,6 +68,8 @@ pub(super) struct Upserts {
     pub(super) flushed: Vec<KeyEvent>,
     /// By their row in the buffer.
     pub(super) unchanged: BTreeMap<usize, Unchanged>,
+    /// While a read is open, the hashes of the keys with other events than its rows.
+    pub(super) changed_keys: BTreeSet<Entry>,
     /// For each truncated partition of the topic, the number of buffered rows before its last truncate.
     buffered_truncates: BTreeMap<i32, usize>,
     /// The same with the number of pending files.
@@ -82,6 +87,7 @@ impl Upserts {
             buffered: Vec::new(),
             flushed: Vec::new(),
             unchanged: BTreeMap::new(),
+            changed_keys: BTreeSet::new(),
             buffered_truncates: BTreeMap::new(),
             flushed_truncates: BTreeMap::new(),
             has_truncate_mark: false,
@@ -97,7 +103,7 @@ impl Upserts {
     /// It is 0 only if there is nothing to delete.
     pub(super) fn memory(&self) -> usize {
         let truncates = self.buffered_truncates.len() + self.flushed_truncates.len();
-        size_of::<KeyEvent>() * (self.buffered.len() + self.flushed.len() + truncates)
+        size_of::<KeyEvent>() * (self.buffered.len() + self.flushed.len() + self.changed_keys.len() + truncates)
     }
 
     pub(super) fn needs_commit(&self) -> bool {
@@ -251,23 +257,30 @@ impl Target {
     ///
     /// A data file has at most one delete file, which is replaced as it grows. One without a live row leaves the table.
     ///
-    /// With `log`, it also deletes the rows of keys that the log shows to be deleted. `live` has the timestamps' bounds.
+    /// With `log`, it also deletes the rows of keys that the log shows to be deleted, and at the end of a `read` those that
+    /// it lacks. `live` has the timestamps' bounds.
     pub(super) async fn with_deletes<'a>(
         &self,
         live: &'a LiveFiles,
         index: &mut KeyIndex,
         log: Option<&LogKeys>,
+        read: Option<&Read>,
     ) -> Result<(Change<'a>, Findings)> {
         index.follow(live, self).await?;
         let (mut change, flushed) = (Change::default(), &self.upserts.flushed);
         let mut findings = Findings { late_ms: self.upserts.late_ms, ..Findings::default() };
         // The keys whose committed row is newer than all their pending events.
         let mut outdated = BTreeSet::new();
+        let mut tally = read.map(|read| Tally::new(read, self));
         for data in &live.data {
             let mut found = index.find(&data.file, flushed)?;
             let mut positions = self.truncated_rows(&data.file, None).await?;
             let log = log.filter(|log| log.concerns(data));
-            if found.is_empty() && positions.is_empty() && log.is_none() {
+            if found.is_empty()
+                && positions.is_empty()
+                && log.is_none()
+                && !tally.as_ref().is_some_and(Tally::needs_all_files)
+            {
                 continue;
             }
             let deleted = live.deleted_positions(&self.files, data).await?;
@@ -280,8 +293,13 @@ impl Target {
             positions.sort_unstable();
             found.retain(|row| positions.binary_search(&number_of(*row)).is_err());
             outdated.extend(self.newer_rows(data, &found, &mut findings).await?);
-            positions.extend(found.into_iter().filter(|row| !outdated.contains(&hash_of(*row))).map(number_of));
+            positions.extend(found.iter().filter(|row| !outdated.contains(&hash_of(**row))).map(|row| number_of(*row)));
             positions.sort_unstable();
+            if let Some(tally) = &mut tally {
+                tally.add_replaced(&data.file, &found).await?;
+                positions.extend(tally.sweep(&data.file, &positions).await?);
+                positions.sort_unstable();
+            }
             positions.dedup();
             if positions.len() == deleted.len() {
                 continue;
@@ -303,6 +321,10 @@ impl Target {
         for (index, (file, mut positions)) in self.pending.iter().zip(replaced).enumerate() {
             positions.extend(self.truncated_rows(file, Some(index)).await?);
             positions.sort_unstable();
+            if let Some(tally) = &mut tally {
+                positions.extend(tally.sweep(file, &positions).await?);
+                positions.sort_unstable();
+            }
             positions.dedup();
             if (positions.len() as i64) < file.rows {
                 change.added.push(file.clone());
@@ -310,6 +332,9 @@ impl Target {
                     change.added.push(write_deleted_positions(&self.files, file, &positions).await?);
                 }
             }
+        }
+        if let Some(tally) = tally {
+            findings.read = tally.finish().await?;
         }
         Ok((change, findings))
     }

@@ -121,11 +121,16 @@ impl Encoding {
             let cell_type = match (field.schema.logical(), &field.schema.kind) {
                 // A number such as 20260304 would be taken as days since 1970.
                 (Some(Logical::Date | Logical::Time), _) | (None, Type::String | Type::Bytes) => CellType::Text,
+                (Some(Logical::Timestamp), _) => CellType::Timestamp,
                 (_, Type::Boolean) => CellType::Boolean,
                 (_, Type::Array(_) | Type::Map(..) | Type::Struct(_)) => CellType::Nested,
                 _ => CellType::Number,
             };
-            kinds.insert(field.name.to_string(), CellKind { cell_type, is_optional: field.schema.optional });
+            let has_default = field.schema.default.as_ref().is_some_and(|default| !default.is_null());
+            kinds.insert(
+                field.name.to_string(),
+                CellKind { cell_type, is_optional: field.schema.optional, has_default },
+            );
         }
         kinds
     }

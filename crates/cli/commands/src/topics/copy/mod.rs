@@ -37,8 +37,8 @@ const BATCH_BYTES: usize = 64 << 10;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Each record keeps its partition, key, value, headers and timestamp. The command copies the committed
-records that exist at its start. After an interruption, run it again: it continues without
-duplicates. Nothing else may write to the target until the copy is complete.
+records that exist at its start, and waits for open transactions. After an interruption, run
+it again: it continues without duplicates. Nothing else may write to the target meanwhile.
 
 Examples:
   vltava topics copy orders orders-test
@@ -47,7 +47,7 @@ Examples:
 pub(super) struct CopyTopic {
     /// The topic to read.
     source: String,
-    /// The topic to create. An existing one must be empty, and keeps its own configuration.
+    /// The topic to create. An existing one must never have had records.
     target: String,
 }
 

@@ -114,7 +114,7 @@ impl<'a> Progress<'a> {
         resumed.collect::<Option<_>>().ok_or_else(|| match is_resumed {
             true => diverged(self.target),
             false => Failure::new(format!(
-                "{0} already has records, and no copy from this source to it is unfinished; choose another name, or \
+                "{0} already has records or has had some, and no copy from this source to it is unfinished; choose another name, or \
                  delete it with `vltava topics delete {0}`",
                 self.target
             )),

@@ -36,7 +36,10 @@ impl Reader {
         })?;
         let log_starts = consumer.beginning_offsets(starts.keys().cloned()).await?;
         let mut unread = BTreeMap::new();
-        for (partition, end) in consumer.end_offsets(starts.keys().cloned()).await? {
+        // An open transaction hides the later records too, so the copy waits until it has ended.
+        let specs = starts.keys().map(|partition| (partition.clone(), OffsetSpec::Latest));
+        for (partition, listed) in consumer.admin().list_offsets(specs, IsolationLevel::ReadUncommitted).await {
+            let end = listed.map_err(|error| Failure::from(error).about(&partition))?.offset.unwrap_or(0);
             let start = starts[&partition].max(log_starts[&partition]);
             if start < end {
                 unread.insert(partition, (start, end));
@@ -46,25 +49,6 @@ impl Reader {
         consumer.assign(unread.keys().cloned())?;
         unread.iter().try_for_each(|(partition, (start, _))| consumer.seek(partition, *start))?;
         Ok(Reader { consumer, unread, stalled: Duration::ZERO })
-    }
-
-    /// Warns if a transaction that is still open hides records of these partitions.
-    pub(super) async fn warn_of_open_transactions(&self, partitions: &[TopicPartition]) {
-        let latest = async |isolation| {
-            let specs = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest));
-            self.consumer.admin().list_offsets(specs, isolation).await.into_values().map(|it| it.ok()?.offset)
-        };
-        // In this order, a record that is written between the two requests does not look hidden.
-        let high_watermarks = latest(IsolationLevel::ReadUncommitted).await;
-        let hidden =
-            high_watermarks.zip(latest(IsolationLevel::ReadCommitted).await).filter(|(all, stable)| stable < all);
-        match hidden.count() {
-            0 => {}
-            count => terminal::warn(&format!(
-                "a transaction is open in {}; its records and later ones are not copied",
-                counted(count, "partition")
-            )),
-        }
     }
 
     /// The number of offsets that are still to be read.
@@ -103,10 +87,12 @@ impl Reader {
     fn check_stall(&self) -> Result<(), Failure> {
         let Some(partition) = self.unread.keys().next() else { return Ok(()) };
         if self.stalled > STALL_TIMEOUT {
-            return Err(Failure::new(format!("cannot read {partition}; check that it has a leader, and copy again")));
+            return Err(Failure::new(format!(
+                "cannot read {partition}; check that it has a leader and no open transaction, and copy again"
+            )));
         }
         if self.stalled > waiting::SILENCE {
-            waiting::report_silence(&format!("no records arrive from {partition}"));
+            waiting::report_silence(&format!("no records arrive from {partition}, where a transaction may be open"));
         }
         Ok(())
     }

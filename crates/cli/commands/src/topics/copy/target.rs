@@ -35,10 +35,14 @@ impl Target {
         let relaxed = strict_keys(source);
         let request = relaxed.iter().fold(source.new_topic(name), |topic, (key, value)| topic.config(*key, *value));
         for outcome in admin.create_topics([request], Execution::Apply).await.into_values() {
-            if let Err(error) = outcome
-                && error.code() != Some(ErrorCode::TopicAlreadyExists)
-            {
-                return Err(Failure::from(error).about(name));
+            match outcome {
+                Ok(_) => {}
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                    for (key, _) in &relaxed {
+                        terminal::warn(&format!("{name} gets the source's {key} when the copy is complete"));
+                    }
+                }
+                Err(error) => return Err(Failure::from(error).about(name)),
             }
         }
 

@@ -41,7 +41,6 @@ impl Transfer<'_> {
         let partitions: Vec<_> = (0..resumed.len() as i32).map(|it| TopicPartition::new(self.source, it)).collect();
         let starts = partitions.iter().cloned().zip(resumed.iter().map(|partition| partition.read_from));
         let mut reader = Reader::new(self.config.client.clone(), starts.collect()).await?;
-        reader.warn_of_open_transactions(&partitions).await;
         let producer = Producer::new(self.config.clone())?;
 
         let total = reader.remaining().max(1) as f64;

@@ -56,11 +56,6 @@ impl Numeric {
 
     pub(super) fn loss(&self, text: &str) -> Option<&'static str> {
         let is_exact = match (self.form, self.money_digits) {
-            (Form::Variable, _) if text.ends_with('0') && text.contains('.') => {
-                return Some(
-                    "only its trailing zeros; declare the column's scale, or set `decimal.handling.mode=string`",
-                );
-            }
             (Form::Double, None) => digits::fits::<f64>(text),
             (Form::Double, Some(scale)) => digits::fits::<f64>(&self.plain_money(text, scale)?),
             (Form::Fixed(wanted), Some(scale)) => {

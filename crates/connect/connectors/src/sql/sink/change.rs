@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use connect_api::read::{END_HEADER, End, PART_HEADER, Part};
 use connect_api::{ConfigError, Error, Record, Result, Schema, SinkRecord, Value};
 use md5::{Digest, Md5};
 
@@ -30,6 +31,9 @@ pub(super) struct Change<'a> {
     pub is_event: bool,
     /// Whether no field was left out for its TOAST placeholder.
     pub is_complete: bool,
+    /// Whether it comes from change capture, and the sink may alter its table.
+    pub may_evolve: bool,
+    pub part: Option<Part>,
     pub record: &'a Record,
 }
 
@@ -74,7 +78,19 @@ impl<'a> Change<'a> {
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
         }
         let table = settings.naming.table(&record.record.topic, value.get("source"))?;
-        Ok(Some(Change { table, action, fields, key_count, is_event, is_complete, record: &record.record }))
+        let may_evolve = settings.adds_columns && (is_event || is_captured(&record.record));
+        let part = part_of(record);
+        Ok(Some(Change {
+            table,
+            action,
+            fields,
+            key_count,
+            is_event,
+            is_complete,
+            may_evolve,
+            part,
+            record: &record.record,
+        }))
     }
 }
 
@@ -90,6 +106,20 @@ pub(super) fn is_uniform(record: &Record) -> bool {
 
 pub(super) fn is_truncate(record: &Record) -> bool {
     operation(&record.value.value) == Some("t")
+}
+
+fn raw_header<'a>(record: &'a SinkRecord, name: &str) -> Option<&'a [u8]> {
+    record.origin.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
+}
+
+/// How a record relates to a new read of its source table.
+pub(super) fn part_of(record: &SinkRecord) -> Option<Part> {
+    Part::parse(raw_header(record, PART_HEADER)?)
+}
+
+/// The end of a read, if the record is that tombstone.
+pub(super) fn end_of(record: &SinkRecord) -> Option<End> {
+    End::parse(record.origin.value.is_none().then(|| raw_header(record, END_HEADER))??)
 }
 
 /// The `op` of a change event.
@@ -325,7 +355,7 @@ impl Naming {
     }
 
     /// A placeholder's value stays within one name, whatever it contains.
-    fn table(&self, topic: &str, source: Option<&Value>) -> Result<TableName> {
+    pub(super) fn table(&self, topic: &str, source: Option<&Value>) -> Result<TableName> {
         let expand = |format: &String| {
             let mut pieces = format.split("${");
             let mut name = pieces.next().unwrap_or_default().to_owned();

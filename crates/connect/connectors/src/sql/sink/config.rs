@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use connect_api::KeyType::{Boolean, Int, List, String as Text};
-use connect_api::{Config, ConfigError, Key, Warnings};
+use connect_api::{Config, ConfigError, Key, Pattern, Warnings};
 use connector_support::reused_offsets;
 use jiff::tz::TimeZone;
 
 use super::DEBEZIUM_CLASS;
 use super::change::{PLACEHOLDERS, Unavailable};
+use super::evolve::digest;
 use crate::sql::address::Address;
 use crate::sql::dialect::Dialect;
 
@@ -35,7 +36,12 @@ pub(super) fn keys() -> Vec<Key> {
         Key::new("delete.enabled", Boolean, "Whether tombstones and delete events delete rows or are skipped."),
         Key::new("truncate.enabled", Boolean, "Whether truncate events delete all rows.").default("false"),
         Key::new("auto.create", Boolean, "Whether to create missing tables.").default("false"),
-        Key::new("auto.evolve", Boolean, "Whether to add missing columns.").default("false"),
+        Key::new(
+            "auto.evolve",
+            Boolean,
+            "Whether to add missing columns, and to follow a captured table's migrations.",
+        )
+        .default("false"),
         Key::new("schema.evolution", Text, "`basic` sets auto.create and auto.evolve.").one_of(&["none", "basic"]),
         Key::new("table.name.format", Text, "The table, as `NAME` or `SCHEMA.NAME`, with placeholders.")
             .alias("collection.name.format")
@@ -105,6 +111,8 @@ pub(super) enum Action {
     Patch,
     Delete,
     Truncate,
+    /// An insert that leaves a row with the same key as it is.
+    Note,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -171,6 +179,12 @@ pub(super) struct Settings {
     /// Whether rows are named by offsets, and must not replace other rows.
     pub checks_reuse: bool,
     pub routes_by_content: bool,
+    /// The patterns and replacements of the transforms `RegexRouter`.
+    pub routers: Vec<(Pattern, String)>,
+    /// Whether another transform may rename topics.
+    pub has_other_router: bool,
+    /// A hash of the connection's URL, without its parameters.
+    pub database: String,
     pub warnings: Warnings,
 }
 
@@ -189,6 +203,11 @@ impl Settings {
         let is_debezium = config.text("connector.class") == DEBEZIUM_CLASS;
         let list = |key| config.list(key).into_iter().map(Into::into).collect();
         let evolves = config.text("schema.evolution") == "basic";
+        let transform = |alias: &str, key: &str| config.text(&format!("transforms.{alias}.{key}")).trim();
+        let transforms = || config.list("transforms").into_iter().map(|alias| (alias, transform(alias, "type")));
+        let router = |(alias, _)| {
+            Some((Pattern::new(transform(alias, "regex")).ok()?, transform(alias, "replacement").to_owned()))
+        };
         let mut settings = Settings {
             time_unit: match config.text("integer.time.unit") {
                 "seconds" => TimeUnit::Nanos(1_000_000_000),
@@ -240,6 +259,10 @@ impl Settings {
             max_rows: config.count("batch.size").max(1),
             checks_reuse: config.text("pk.mode") == "kafka" && !reused_offsets::overwrites(config),
             routes_by_content: config.routes_by_content(),
+            routers: transforms().filter(|(_, class)| class.ends_with("RegexRouter")).filter_map(router).collect(),
+            has_other_router: transforms()
+                .any(|(_, class)| class.contains("Router") && !class.ends_with("RegexRouter")),
+            database: digest(config.text("connection.url").split('?').next().unwrap_or_default()),
             warnings: config.warnings().clone(),
         };
         if settings.key_mode == KeyMode::Kafka && settings.key_fields.is_empty() {
@@ -251,6 +274,23 @@ impl Settings {
             settings.naming.check_topics(&config.list("topics"), dialect)?;
         }
         Ok(settings)
+    }
+
+    /// Whether the table of such records is meant to equal their source. Others keep a history, or deleted rows.
+    pub(super) fn mirrors_source(&self, has_key: bool) -> bool {
+        !self.routes_by_content
+            && match self.key_mode {
+                KeyMode::None => !has_key,
+                KeyMode::Kafka => false,
+                KeyMode::RecordKey | KeyMode::RecordValue => {
+                    self.action == Action::Upsert && self.deletes == Deletes::Apply
+                }
+            }
+    }
+
+    /// Whether the sink notes the rows of a new read, and waits at its end.
+    pub(super) fn follows_reads(&self, has_key: bool) -> bool {
+        self.mirrors_source(has_key) && !self.has_other_router
     }
 
     fn check(&self) -> Result<(), ConfigError> {

@@ -15,7 +15,7 @@ use super::statement::Table;
 use crate::sql::database::{Database, Kind, Version, available_rows, table_oid};
 use crate::sql::dialect::Dialect;
 
-/// `OID:NAME` or `VERSION,ROWS,LARGEST_KEY:NAME` follows this text.
+/// `MARK@DATABASE:NAME` follows this text, or `MARK:NAME`. A mark is `OID` or `VERSION,ROWS,LARGEST_KEY`.
 const PREFIX: &str = "vltava:table:";
 /// The shortest time between the queries for a table's OID, or for its extent while that only grows.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,6 +80,12 @@ impl Mark {
     }
 }
 
+/// The database's hash and the quoted name of the table in the metadata of a committed offset.
+pub(super) fn table_in(metadata: &str) -> Option<(Option<&str>, &str)> {
+    let (mark, name) = metadata.split_once(PREFIX)?.1.split_once(':')?;
+    Some((mark.split_once('@').map(|(_, database)| database), name))
+}
+
 struct Identity {
     quoted_name: String,
     mark: Option<Mark>,
@@ -93,6 +99,7 @@ pub(super) struct Identities(HashMap<Arc<str>, Identity>);
 impl Identities {
     pub(super) fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
         if let Some((mark, name)) = committed.metadata.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
+            let mark = mark.split_once('@').map_or(mark, |(mark, _)| mark);
             let stored = Identity { quoted_name: name.to_owned(), mark: Mark::parse(mark), next_check: Instant::now() };
             self.0.entry(partition.topic.clone()).or_insert(stored);
         }
@@ -185,11 +192,14 @@ impl Identities {
     }
 
     /// Adds the metadata to the offsets that have no other.
-    pub(super) fn stamp(&self, offsets: &mut SinkOffsets) {
+    pub(super) fn stamp(&self, offsets: &mut SinkOffsets, settings: &Settings) {
         for (partition, offset) in offsets.iter_mut().filter(|(_, offset)| offset.metadata.is_empty()) {
-            if let Some(Identity { quoted_name, mark: Some(mark), .. }) = self.0.get(&partition.topic) {
-                offset.metadata = format!("{PREFIX}{}:{quoted_name}", mark.encode());
-            }
+            offset.metadata = self.metadata(&partition.topic, settings).unwrap_or_default();
         }
+    }
+
+    pub(super) fn metadata(&self, topic: &str, settings: &Settings) -> Option<String> {
+        let Identity { quoted_name, mark, .. } = self.0.get(topic)?;
+        Some(format!("{PREFIX}{}@{}:{quoted_name}", mark.as_ref()?.encode(), settings.database))
     }
 }

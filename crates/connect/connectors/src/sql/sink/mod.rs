@@ -5,17 +5,21 @@
 //! [`session`], or in several if it has [`moves`].
 //!
 //! Partitions do not keep the source's order between rows. [`conflicts`] and [`truncates`] restore it where it matters.
+//! After a migration of a captured table, [`evolve`] alters its copy, and [`reads`] and [`sweep`] remove the stale rows.
 
 pub(crate) mod change;
 mod config;
 mod conflicts;
 mod convert;
+mod evolve;
 mod identity;
 mod literals;
 mod moves;
+mod reads;
 mod reuse;
 mod session;
 mod statement;
+mod sweep;
 mod tables;
 mod task;
 mod truncates;

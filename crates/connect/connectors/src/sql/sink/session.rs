@@ -9,6 +9,7 @@ use super::change::{Change, is_captured, is_uniform};
 use super::config::{Action, Settings};
 use super::conflicts::Conflicts;
 use super::moves::{Moves, has_similar_keys, is_move};
+use super::reads::Sides;
 use super::statement::{self, OldRow, Operation};
 use super::tables::{Owners, Tables};
 use crate::sql::connect;
@@ -29,6 +30,7 @@ pub(super) struct Topics {
 pub(super) struct Session {
     pub database: Box<dyn Database>,
     pub tables: Tables,
+    pub sides: Sides,
 }
 
 /// Replaces the `deletes` of a key update by the old key in its create, which then moves the row.
@@ -90,7 +92,11 @@ fn judge(
 
 impl Session {
     pub(super) async fn open(context: &ConnectorContext) -> Result<Session> {
-        Ok(Session { database: connect(context, Access::Write).await?, tables: Tables::default() })
+        Ok(Session {
+            database: connect(context, Access::Write).await?,
+            tables: Tables::default(),
+            sides: Sides::default(),
+        })
     }
 
     pub(super) async fn run(&mut self, sql: &str) -> Result<()> {

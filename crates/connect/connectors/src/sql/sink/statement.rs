@@ -121,7 +121,7 @@ pub(super) fn runs<'a>(mut operations: &'a [Operation], settings: &Settings) -> 
     let mut runs = Vec::new();
     while let Some(first) = operations.first() {
         let max_rows = match first.action {
-            Action::Insert | Action::Upsert => settings.max_rows,
+            Action::Insert | Action::Upsert | Action::Note => settings.max_rows,
             Action::Delete if first.has_partial_key() => 1,
             Action::Delete => settings.max_rows.min(MAX_DELETE_ROWS),
             Action::Update | Action::Patch | Action::Truncate => 1,
@@ -156,7 +156,7 @@ pub(super) async fn apply(database: &mut dyn Database, run: &[Operation], dialec
             Action::Delete => {
                 _ = first.check_matched(database.execute(&delete(first, run.len(), dialect), parameters()).await?)?
             }
-            Action::Insert | Action::Upsert => {
+            Action::Insert | Action::Upsert | Action::Note => {
                 _ = database.execute(&insert(first, run.len(), dialect), parameters()).await?
             }
         }
@@ -236,6 +236,7 @@ fn insert(operation: &Operation, rows: usize, dialect: Dialect) -> String {
     }
     if operation.action != Action::Insert {
         let (keys, others) = names.split_at(operation.key_count);
+        let others = if operation.action == Action::Note { &[] } else { others };
         sql.text += &dialect.on_conflict(keys, others, operation.has_primary_key());
     }
     sql.text

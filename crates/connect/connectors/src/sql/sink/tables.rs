@@ -4,12 +4,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use connect_api::read::Part;
 use connect_api::{Error, ErrorKind, Result, Text};
 use connector_support::hex::hex;
 
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
 use super::convert::{Converter, column_kind};
+use super::evolve;
 use super::statement::{OldRow, Operation, Table};
 use crate::sql::database::{
     Column, Database, Kind, TableName, all_rows, available_rows, find_column, postgres_literal,
@@ -60,6 +62,8 @@ pub(super) struct Tables {
     misfits: HashMap<TableName, usize>,
     /// The tables that [`check_cascades`] has seen. Its query is too slow to repeat after [`Tables::forget`].
     checked: HashSet<TableName>,
+    /// For each table whose primary key is not its records', their last key and the result of [`evolve::follow_key`].
+    keys: HashMap<TableName, (Vec<String>, Option<Part>, bool)>,
     /// Set when [`Tables::prepare`] has created a table.
     pub has_created: bool,
 }
@@ -68,6 +72,39 @@ impl Tables {
     /// Makes the next changes read their tables again.
     pub(super) fn forget(&mut self) {
         self.known.clear();
+        self.keys.clear();
+    }
+
+    /// Returns false if the change has a key that its table no longer has.
+    async fn check_key(
+        &mut self,
+        database: &mut dyn Database,
+        change: &Change<'_>,
+        settings: &Settings,
+    ) -> Result<bool> {
+        let known = self.known.get(&change.table);
+        if !change.may_evolve || known.is_some_and(|table| !evolve::may_have_new_key(&table.columns, change, settings))
+        {
+            return Ok(true);
+        }
+        let key = Vec::from_iter(change.fields[..change.key_count].iter().map(|field| field.name.to_owned()));
+        let part = change.part.map(|part| part.id().map_or(part, Part::Row));
+        if let Some((.., fits)) = self.keys.get(&change.table).filter(|it| it.0 == key && it.1 == part) {
+            return Ok(*fits);
+        }
+
+        // `load` reports an invalid name.
+        let is_valid =
+            change.table.schema.iter().chain([&change.table.name]).all(|it| settings.dialect.check_name(it).is_ok());
+        let columns = if is_valid { database.table(&change.table).await? } else { None };
+        self.known.remove(&change.table);
+        let Some(columns) = columns.filter(|columns| evolve::may_have_new_key(columns, change, settings)) else {
+            return Ok(true);
+        };
+        report_rename(&columns, change, settings);
+        let fits = evolve::follow_key(database, &columns, change, settings).await?;
+        self.keys.insert(change.table.clone(), (key, part, fits));
+        Ok(fits)
     }
 
     /// The operation for the change of the record at `index`. It is `None` if there is nothing to do.
@@ -80,7 +117,13 @@ impl Tables {
         index: usize,
         settings: &Settings,
     ) -> Result<Option<Operation>> {
-        let is_complete = |table: &&Arc<Table>| missing_columns(&table.columns, change, settings).next().is_none();
+        if !self.check_key(database, change, settings).await? {
+            return Ok(None);
+        }
+        let is_complete = |table: &&Arc<Table>| {
+            missing_columns(&table.columns, change, settings).next().is_none()
+                && evolve::alteration(&table.columns, change, settings).is_none()
+        };
         let table = match self.known.get(&change.table).filter(is_complete) {
             Some(table) => table.clone(),
             None => {
@@ -193,13 +236,10 @@ fn missing_columns(columns: &[Column], change: &Change<'_>, settings: &Settings)
     let fields = change.fields.iter().enumerate();
     fields.filter(|(index, field)| position(columns, *index, field).is_none()).filter_map(|(index, field)| {
         let is_key = index < change.key_count;
-        Some(Column {
-            kind: column_kind(field.schema, &field.value)?,
-            limit: None,
-            name: settings.naming.fold_case(field.name),
-            nullable: !is_key && field.schema.is_none_or(|schema| schema.optional),
-            is_key,
-        })
+        // The source has checked its constraints, and a migration can remove them.
+        let nullable = !is_key && (change.may_evolve || field.schema.is_none_or(|schema| schema.optional));
+        let kind = column_kind(field.schema, &field.value)?;
+        Some(Column { nullable, is_key, ..Column::new(&settings.naming.fold_case(field.name), kind) })
     })
 }
 
@@ -220,7 +260,19 @@ async fn load(
     if columns.is_none() && settings.creates_tables && matches!(change.action, Action::Delete | Action::Truncate) {
         return Ok(None);
     }
-    while let Some(sql) = next_alteration(columns.as_deref(), change, settings)? {
+    if let Some(columns) = &columns {
+        report_rename(columns, change, settings);
+    }
+    loop {
+        let sql = match (next_alteration(columns.as_deref(), change, settings)?, columns.as_deref()) {
+            (Some(sql), _) => sql,
+            (None, Some(columns)) if let Some(alteration) = evolve::alteration(columns, change, settings) => {
+                let sql = alteration.statement(database, name, dialect).await?;
+                tracing::info!(sql, "following a change of a captured table");
+                sql
+            }
+            (None, _) => break,
+        };
         let outcome = database.execute(&sql, Vec::new()).await;
         let before = std::mem::replace(&mut columns, database.table(name).await?);
         *has_created |= before.is_none() && outcome.is_ok();
@@ -231,6 +283,22 @@ async fn load(
         }
     }
     Ok(columns)
+}
+
+/// A renamed field gets a new column, which is null in the earlier rows until the connector reads the table again.
+fn report_rename(columns: &[Column], change: &Change<'_>, settings: &Settings) {
+    if !change.may_evolve || !matches!(change.part, None | Some(Part::Reported)) {
+        return;
+    }
+    let is_new = |field: &&Field<'_>| find_column(columns, field.name).is_none();
+    if let Some(field) = change.fields.iter().filter(is_new).find(|field| evolve::is_renamed(change, field.name)) {
+        let message = format_args!(
+            "the source has renamed a column to {}, which is null in the earlier rows; take a snapshot of the source table \
+             with --replace",
+            field.name
+        );
+        settings.warnings.copy_differs(&format!("{} (renamed)", change.table), None, message);
+    }
 }
 
 /// The statement that creates the table or adds one column, unless the table has all columns.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use connect_api::read::End;
 use connect_api::{
     CommittedOffset, Result, Retrying, SinkOffsets, SinkRecord, SinkTask, TaskContext, TopicPartition, async_trait,
 };
 use tokio::time::Instant;
 
-use super::change::is_truncate;
+use super::change::{end_of, is_truncate, part_of};
 use super::config::{Action, Deletes, Settings};
 use super::conflicts::Conflicts;
 use super::identity::Identities;
@@ -16,6 +17,7 @@ use super::moves;
 use super::reuse::Reuse;
 use super::session::{Rejected, Session, Topics};
 use super::statement::Operation;
+use super::sweep::Sweep;
 use super::truncates::{SKIP_REMEDY, Step, Truncates};
 use crate::sql::dialect::Violation;
 
@@ -30,6 +32,10 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 3;
 /// A longer wait for other partitions is reported.
 const ROUTINE_WAIT: Duration = Duration::from_secs(12);
+/// The metadata of an offset before which the topic has had only the reads of an empty table.
+const NO_ROWS: &str = "vltava:no-rows";
+/// The status has the results of this many reads.
+const MAX_LAST_READS: usize = 32;
 
 pub(super) struct SqlSinkTask {
     context: TaskContext,
@@ -49,6 +55,8 @@ pub(super) struct SqlSinkTask {
     truncates: Truncates,
     reuse: Reuse,
     identities: Identities,
+    /// By topic, what the last reads have done.
+    last_reads: serde_json::Map<String, serde_json::Value>,
     last_batch: Instant,
     next_check: Instant,
     stall: Retrying,
@@ -64,7 +72,8 @@ impl SinkTask for SqlSinkTask {
             }
             self.truncates.open(partition, committed);
             self.identities.open(partition, committed);
-            self.topics.written.extend((committed.offset > 0).then(|| partition.topic.clone()));
+            let has_rows = committed.offset > 0 && !committed.metadata.ends_with(NO_ROWS);
+            self.topics.written.extend(has_rows.then(|| partition.topic.clone()));
         }
         Ok(())
     }
@@ -123,6 +132,10 @@ impl SinkTask for SqlSinkTask {
         self.truncates.held.keys().cloned().chain(self.conflicts.full_partitions()).collect()
     }
 
+    fn takes_read_ends(&self) -> bool {
+        true
+    }
+
     fn wake_after(&self) -> Option<Duration> {
         if self.is_waiting() {
             return Some(self.next_check.saturating_duration_since(Instant::now()));
@@ -148,6 +161,7 @@ impl SqlSinkTask {
             truncates: Truncates::default(),
             reuse: Reuse::default(),
             identities: Identities::default(),
+            last_reads: serde_json::Map::new(),
             last_batch: Instant::now(),
             next_check: Instant::now(),
         }
@@ -162,14 +176,14 @@ impl SqlSinkTask {
     fn limit(&self, offsets: SinkOffsets) -> SinkOffsets {
         let mut offsets = self.limit_by_conflicts(offsets);
         self.truncates.limit(&mut offsets);
-        self.identities.stamp(&mut offsets);
+        self.identities.stamp(&mut offsets, &self.settings);
         offsets
     }
 
     /// The records that a truncate has released can be among the applied ones, so they do not limit these.
     fn limit_applied(&self) -> SinkOffsets {
         let mut offsets = self.limit_by_conflicts(self.applied.clone());
-        self.identities.stamp(&mut offsets);
+        self.identities.stamp(&mut offsets, &self.settings);
         offsets
     }
 
@@ -195,12 +209,10 @@ impl SqlSinkTask {
 
     /// Writes the records of each partition up to a truncate that the other partitions have too, and holds the rest.
     async fn accept(&mut self, records: &[SinkRecord], move_timeout: Duration) -> Result<()> {
-        if !self.settings.truncates {
-            return self.write(&Vec::from_iter(records), &[], move_timeout).await;
-        }
-        let [now, later] = self.truncates.split(records, &*self.context.host).await?;
+        let [now, later] = self.truncates.split(records, &self.settings, &*self.context.host).await?;
         self.write(&now, &later, move_timeout).await?;
-        for record in later.iter().filter(|it| is_truncate(&it.record)) {
+        for record in later.iter().filter(|it| is_truncate(&it.record) || end_of(it).is_some()) {
+            self.session.iter_mut().for_each(|session| session.sides.forget());
             self.identities.expect_truncate(&record.origin.partition.topic);
         }
         self.truncates.hold(&later);
@@ -230,8 +242,12 @@ impl SqlSinkTask {
         });
         let mut session = self.take_session().await?;
         let mut rejected = Rejected::new();
-        let (operations, skipped) =
+        let (mut operations, skipped) =
             session.prepare(&records, &moves, &self.settings, &mut self.topics, &mut rejected).await?;
+        if records.iter().any(|record| part_of(record).is_some()) {
+            let Session { database, sides, .. } = &mut session;
+            Box::pin(sides.note(&mut **database, &mut operations, &records, &self.settings, &mut rejected)).await?;
+        }
         if self.settings.checks_reuse {
             self.reuse.check(&mut *session.database, &operations, &records, self.settings.dialect).await?;
         }
@@ -325,6 +341,11 @@ impl SqlSinkTask {
                  correct that row in the copy, or remove the constraint there",
                 origin.partition, origin.offset
             )),
+            Some((_, record @ SinkRecord { origin, .. }, None)) if end_of(record).is_some() => self.stall.failed(format_args!(
+                "the end of a new read in {} at offset {} waits until each partition has reached it; check the other tasks. \
+                 If a partition has lost it, as to retention, take another snapshot of the source table with --replace",
+                origin.partition, origin.offset
+            )),
             Some((_, SinkRecord { origin, .. }, None)) => self.stall.failed(format_args!(
                 "the truncate in {} at offset {} waits until each partition has reached it; check the other tasks. If \
                  partitions were added, it continues when the sink finds them, within `metadata.max.age.ms` or at a \
@@ -386,6 +407,17 @@ impl SqlSinkTask {
                     Step::Skip => {
                         host.skip(&truncate, "only some partitions have this truncate, and a later one follows")
                     }
+                    Step::Apply if let Some(end) = end_of(&truncate) => {
+                        let has_new_partitions = committed.iter().skip(count).any(Option::is_some);
+                        match Box::pin(self.end_read(&truncate, &end, has_new_partitions)).await {
+                            // The stale rows of the referencing table may go next.
+                            Err(error) if Violation::of(&error) == Some(Violation::ForeignKey) => {
+                                self.truncates.held.entry(partition.clone()).and_modify(|it| it.error = Some(error));
+                                continue;
+                            }
+                            outcome => outcome?,
+                        }
+                    }
                     Step::Apply => {
                         if committed.iter().skip(count).any(Option::is_some) {
                             let message = "the topic has got further partitions since a truncate, which may have deleted \
@@ -407,11 +439,58 @@ impl SqlSinkTask {
                     }
                     Step::Announce | Step::Continue => {}
                 }
-                committed[partition.partition as usize] = self.truncates.commit(partition, step, &*host).await?;
+                let no_rows = || (!self.topics.written.contains(&partition.topic)).then(|| NO_ROWS.to_owned());
+                let identity = self.identities.metadata(&partition.topic, &self.settings).or_else(no_rows);
+                committed[partition.partition as usize] =
+                    self.truncates.commit(partition, step, identity, &*host).await?;
                 has_advanced = true;
             }
         }
         Ok(has_advanced)
+    }
+
+    /// Removes the rows that a new read of the source lacks. All partitions that have its end wait there.
+    async fn end_read(&mut self, record: &SinkRecord, end: &End, has_new_partitions: bool) -> Result<()> {
+        let mut session = self.take_session().await?;
+        let Some(sweep) = Sweep::new(record, end, &self.settings) else {
+            self.session = Some(session);
+            return Ok(());
+        };
+
+        let host = &self.context.host;
+        let mut result = None;
+        if !self.settings.creates_tables {
+            sweep.refuse(
+                "the sink needs `auto.create=true` for its notes of the rows; set it, and take another snapshot",
+            );
+        } else if has_new_partitions {
+            sweep.refuse("the topic has got further partitions since; take another snapshot");
+        } else if let Some(topic) = sweep.other_topic(&host.all_committed().await?) {
+            sweep.refuse(&format!("the topic {topic} may go to the same table"));
+        } else if let Some((group, topic)) = sweep.other_sink(&host.committed_by_other_sinks().await?) {
+            sweep.refuse(&format!("the group {group} has written the topic {topic} to the same table"));
+        } else {
+            result = sweep.begin(&mut *session.database).await?;
+        }
+
+        if let Some(result) = &result {
+            // The rows are locked now, so this also stops a task that has lost its partitions.
+            host.commit(self.truncates.mark_of(&record.origin.partition)).await?;
+            session.commit().await?;
+            sweep.resolve();
+            tracing::info!(table = %sweep.table, %result, "applied a new read of the source");
+
+            let oldest = self.last_reads.iter().min_by_key(|(_, it)| it["id"].as_i64()).map(|(topic, _)| topic.clone());
+            oldest
+                .filter(|_| self.last_reads.len() >= MAX_LAST_READS)
+                .inspect(|topic| _ = self.last_reads.remove(topic));
+            self.last_reads.insert(record.origin.partition.topic.to_string(), result.clone());
+            host.set_detail("last_reads", self.last_reads.clone().into());
+        }
+        sweep.clean_up(&mut *session.database, result.is_some()).await?;
+        session.tables.forget();
+        self.session = Some(session);
+        Ok(())
     }
 
     fn warn_of_replay(&self, partition: &TopicPartition, mark: &CommittedOffset) {

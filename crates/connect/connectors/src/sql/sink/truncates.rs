@@ -1,4 +1,5 @@
-//! Applies a truncate after the older rows of all partitions, and before the newer ones.
+//! Applies a truncate after the older rows of all partitions, and before the newer ones. The end of a new read takes the
+//! same steps.
 //!
 //! The source writes the truncate to every partition. The tasks meet there through the metadata of their committed offsets:
 //!
@@ -15,7 +16,9 @@ use std::collections::BTreeMap;
 use connect_api::{CommittedOffset, Error, Record, Result, SinkOffsets, SinkRecord, TaskHost, TopicPartition};
 use tokio::time::Instant;
 
-use super::change::is_truncate;
+use super::change::{end_of, is_truncate};
+use super::config::{KeyMode, Settings};
+use super::sweep::refuse;
 
 /// The truncate's id follows these texts.
 const WAITING: &str = "vltava:truncate-waiting:";
@@ -73,10 +76,11 @@ impl Truncates {
     }
 
     /// Divides records into those to write now and those to [`hold`](Truncates::hold). It fails at a truncate that cannot
-    /// be ordered.
+    /// be ordered. Truncates count only with `truncate.enabled`.
     pub(super) async fn split<'a>(
         &self,
         records: &'a [SinkRecord],
+        settings: &Settings,
         host: &dyn TaskHost,
     ) -> Result<[Vec<&'a SinkRecord>; 2]> {
         let (mut now, mut later, mut reached) = (Vec::with_capacity(records.len()), Vec::new(), Vec::new());
@@ -85,7 +89,31 @@ impl Truncates {
             if self.held.contains_key(partition) || reached.contains(&partition) {
                 later.push(record);
                 continue;
-            } else if !is_truncate(&record.record) {
+            } else if let Some(end) = end_of(record) {
+                let count = copies(&record.record).map_or(1, |it| it.1);
+                let partitions = host.committed(&partition.topic).await?.len().max(1);
+                let obstacle = if settings.has_other_router {
+                    Some("a transform routes its records")
+                } else if count > partitions || count <= partition.partition as usize {
+                    Some("its end is not in each partition, as after a copy to another topic")
+                } else {
+                    None
+                };
+                match obstacle {
+                    _ if end.has_key && settings.key_mode == KeyMode::None => {
+                        let reason = "the source table has a key and the sink has none, so it has added each row again; \
+                            use `pk.mode=record_key`, unless the copy is a history";
+                        refuse(settings, &partition.topic, &end, reason);
+                    }
+                    _ if !settings.mirrors_source(end.has_key) => {}
+                    Some(reason) => refuse(settings, &partition.topic, &end, reason),
+                    None => {
+                        reached.push(partition);
+                        later.push(record);
+                    }
+                }
+                continue;
+            } else if !settings.truncates || !is_truncate(&record.record) {
                 now.push(record);
                 continue;
             }
@@ -109,7 +137,7 @@ impl Truncates {
 
     pub(super) fn hold(&mut self, records: &[&SinkRecord]) {
         for record in records {
-            let (id, count) = copies(&record.record).unwrap_or_default();
+            let (id, count) = copies(&record.record).or_else(|| Some((end_of(record)?.id, 1))).unwrap_or_default();
             let new = || Held { records: Vec::new(), since: Instant::now(), count, error: None, id };
             self.held.entry(record.origin.partition.clone()).or_insert_with(new).records.push((*record).clone());
         }
@@ -119,7 +147,7 @@ impl Truncates {
     pub(super) fn step(&self, partition: &TopicPartition, committed: &[Option<CommittedOffset>]) -> Step {
         let Some(Held { id, count, .. }) = self.held.get(partition) else { return Step::Wait };
         let id_in = |state: &str, index: usize| -> Option<i64> {
-            committed.get(index)?.as_ref()?.metadata.strip_prefix(state)?.parse().ok()
+            committed.get(index)?.as_ref()?.metadata.strip_prefix(state)?.split(' ').next()?.parse().ok()
         };
         let (own, waits) = (partition.partition as usize, |index| id_in(WAITING, index) == Some(*id));
         if id_in(APPLIED, 0) == Some(*id) {
@@ -135,25 +163,40 @@ impl Truncates {
         }
     }
 
-    /// Commits that a partition has taken a step, and returns the offset.
+    /// Commits that a partition has taken a step, and returns the offset. At the end of a read, the metadata keeps the
+    /// table's `identity`, because the sweeps of other topics look for it.
     pub(super) async fn commit(
         &mut self,
         partition: &TopicPartition,
         step: Step,
+        identity: Option<String>,
         host: &dyn TaskHost,
     ) -> Result<Option<CommittedOffset>> {
         let Some(held) = self.held.get(partition) else { return Ok(None) };
         let mut offset = CommittedOffset::new(held.records[0].origin.offset);
+        let identity = identity.filter(|_| end_of(&held.records[0]).is_some());
         if let Step::Continue | Step::Skip = step {
             offset.offset += 1;
             self.released.extend(self.held.remove(partition).into_iter().flat_map(|it| it.records).skip(1));
         } else {
             offset.metadata = format!("{}{}", if step == Step::Apply { APPLIED } else { WAITING }, held.id);
         }
+        if let Some(identity) = identity {
+            offset.metadata = format!("{} {identity}", offset.metadata).trim_start().to_owned();
+        }
         // A commit that reports a failure may have succeeded, so later ones must not go back behind it.
         self.marks.insert(partition.clone(), offset.clone());
         host.commit([(partition.clone(), offset.clone())].into()).await?;
         Ok(Some(offset))
+    }
+
+    /// The offset that a held partition has last committed.
+    pub(super) fn mark_of(&self, partition: &TopicPartition) -> SinkOffsets {
+        self.marks
+            .get_key_value(partition)
+            .map(|(partition, mark)| (partition.clone(), mark.clone()))
+            .into_iter()
+            .collect()
     }
 
     /// Keeps offsets before the unwritten records, and keeps their metadata.

@@ -35,6 +35,7 @@ async fn table_that_had_rows_before_it_was_published_is_reported() {
     fixture.crash().await;
     fixture.db.execute("CREATE TABLE late (id int PRIMARY KEY); INSERT INTO late VALUES (1)").await;
     fixture.start().await.unwrap();
+    fixture.drain().await;
     assert!(warnings(&fixture).contains(&"public.late (unpublished)".to_owned()));
 }
 

@@ -3,6 +3,7 @@
 mod changes;
 mod coverage;
 mod incremental;
+mod repairs;
 mod resume;
 mod setup;
 mod types;

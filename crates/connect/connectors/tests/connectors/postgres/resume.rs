@@ -252,13 +252,15 @@ async fn memory_stays_flat_through_a_large_table_and_transaction() {
 async fn ddl_while_the_task_is_stopped_is_reported() {
     let Some(mut fixture) = Fixture::new(TABLE, &[]).await else { return };
     fixture.stream().await;
-    for (ddl, is_reported) in
-        [("CREATE TABLE u (id int PRIMARY KEY)", false), ("ALTER TABLE t ADD n int DEFAULT 1", true)]
-    {
+    for (ddl, is_reported) in [
+        ("CREATE TABLE u (id int PRIMARY KEY)", false),
+        ("INSERT INTO t (id) VALUES (-1); ALTER TABLE t ADD n int DEFAULT 1", true),
+    ] {
         fixture.task = None;
         fixture.db.execute(ddl).await;
         fixture.start().await.unwrap();
-        assert_eq!(fixture.host.warnings().messages().contains_key("database (DDL)"), is_reported, "{ddl}");
+        fixture.drain().await;
+        assert_eq!(fixture.host.warnings().messages().contains_key("public.t.n (DDL)"), is_reported, "{ddl}");
     }
 }
 
@@ -276,12 +278,12 @@ async fn rewrite_with_the_same_type_is_reported_but_maintenance_is_not() {
         fixture.db.execute(sql).await;
     }
     fixture.start().await.unwrap();
+    fixture.db.execute("INSERT INTO t VALUES (1, 1); INSERT INTO p VALUES (1, 1)").await;
     fixture.db.execute("ALTER TABLE t ALTER d TYPE int USING d + 1; ALTER TABLE p ALTER n TYPE int USING n + 1").await;
-    testkit::wait_until("all are reported", async || reported(&fixture).len(), |it| *it >= 3).await;
-    assert_eq!(reported(&fixture), ["public.p.n (DDL)", "public.p1.n (DDL)", "public.t.d (DDL)"]);
-    // The stored offset is from before the rewrite.
+    // The stored offset is from before the rewrite, so the restarted task finds the same.
     fixture.start().await.unwrap();
-    assert!(fixture.host.warnings().messages()["database (DDL)"].contains("may have rewritten"));
+    fixture.drain().await;
+    assert_eq!(reported(&fixture), ["public.p.n (DDL)", "public.t.d (DDL)"]);
 }
 
 #[tokio::test]
@@ -289,12 +291,15 @@ async fn fingerprint_with_one_hash_is_still_compared() {
     let Some(mut fixture) = Fixture::new(REWRITTEN, &[]).await else { return };
     fixture.start().await.unwrap();
     let mut batch = fixture.poll().await.unwrap();
-    let stored = batch.offsets[0].1.as_mut().unwrap().get_mut("ddl_fingerprint").unwrap();
+    let offset = batch.offsets[0].1.as_mut().unwrap();
+    offset.remove("vltava_tables").unwrap();
+    let stored = offset.get_mut("ddl_fingerprint").unwrap();
     *stored = Vec::from_iter(stored.as_str().unwrap().split(':').take(2)).join(":").into();
-    fixture.host.store(&batch);
     for (sql, is_reported) in [("VACUUM FULL t", false), ("ALTER TABLE t ALTER n TYPE int8", true)] {
+        fixture.host.store(&batch);
         fixture.db.execute(sql).await;
         fixture.start().await.unwrap();
+        fixture.poll().await.unwrap();
         assert_eq!(fixture.host.warnings().messages().contains_key("database (DDL)"), is_reported, "{sql}");
     }
 }

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use connect_api::read::{END_HEADER, END_KEY, End, PART_HEADER, Part};
 use connect_api::testing::TestHost;
 use connect_api::{
     CommittedOffset, Config, ConnectorContext, Data, Error, ErrorKind, Header, Record, Result, SinkOffsets, SinkRecord,
@@ -18,9 +19,9 @@ use crate::sinks::{self, plain, record};
 const PARTITIONS: usize = 3;
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, code INT UNIQUE, big VARCHAR(40))";
 
-/// The offsets of one consumer group.
+/// The offsets of one consumer group, and those of other sinks.
 #[derive(Default)]
-struct Group(Arc<TestHost>);
+struct Group(Arc<TestHost>, Vec<(String, SinkOffsets)>);
 
 #[async_trait]
 impl TaskHost for Group {
@@ -42,11 +43,19 @@ impl TaskHost for Group {
         Ok((0..PARTITIONS).map(|index| self.0.stored().committed.get(&partition(index)).cloned()).collect())
     }
 
+    async fn committed_by_other_sinks(&self) -> Result<Vec<(String, SinkOffsets)>> {
+        Ok(self.1.clone())
+    }
+
     fn set_detail(&self, _: &str, _: serde_json::Value) {}
 }
 
 fn partition(index: usize) -> TopicPartition {
     TopicPartition::new("t", index as i32)
+}
+
+fn raw_header(key: &'static str, value: &impl ToString) -> vltava_client::Header {
+    vltava_client::Header { key: key.into(), value: Some(value.to_string().into()) }
 }
 
 fn random(mut seed: u64) -> impl FnMut(usize) -> usize {
@@ -62,12 +71,16 @@ struct Topic {
     rows: BTreeMap<usize, (usize, String)>,
     logs: [Vec<SinkRecord>; PARTITIONS],
     truncates: i64,
+    /// The header of the next records.
+    part: Option<Part>,
 }
 
 impl Topic {
     fn push(&mut self, index: usize, key: Data, value: &str) -> &mut Record {
         let mut next = record("t", self.logs[index].len() as i64, key, plain(value));
         next.origin.partition = partition(index);
+        next.origin.key = (!next.record.key.value.is_null()).then(Default::default);
+        next.origin.headers.extend(self.part.map(|part| raw_header(PART_HEADER, &part)));
         self.logs[index].push(next);
         &mut self.logs[index].last_mut().unwrap().record
     }
@@ -94,6 +107,36 @@ impl Topic {
             self.push(index, Data::NULL, &event("t", "null")).headers.extend(headers);
         }
         self.rows.clear();
+    }
+
+    /// A migration removes and changes rows without events. The connector then reads the table while it changes.
+    fn migrate_and_read(&mut self, id: i64, below: &mut impl FnMut(usize) -> usize) {
+        self.rows.retain(|_, _| below(4) > 0);
+        self.rows.values_mut().for_each(|(_, big)| *big = format!("m{}", below(2)));
+
+        let mut rows = 0;
+        for key in 0..12 {
+            if let Some((code, big)) = self.rows.get(&key).cloned() {
+                self.part = Some(Part::Row(id));
+                self.set(key, code, Some(big));
+                rows += 1;
+            }
+            self.part = Some(Part::Change(id));
+            match (below(4), below(12)) {
+                (0, changed) => self.set(changed, changed, Some(format!("c{key}"))),
+                (1, changed) => self.delete(changed),
+                _ => {}
+            }
+        }
+
+        self.part = None;
+        let end = End { id, rows, has_key: true, ..End::default() };
+        let numbers = [(Record::BROADCAST_ID, id), (Record::BROADCAST_PARTITIONS, PARTITIONS as i64)];
+        for index in 0..PARTITIONS {
+            let headers = numbers.map(|(key, number)| Header { key: key.into(), data: Data::schemaless(number) });
+            self.push(index, Data::schemaless(END_KEY), "null").headers.extend(headers);
+            self.logs[index].last_mut().unwrap().origin.headers.push(raw_header(END_HEADER, &end));
+        }
     }
 
     fn generate(below: &mut impl FnMut(usize) -> usize) -> Topic {
@@ -129,7 +172,11 @@ struct Member {
 impl Member {
     async fn start(group: &Arc<Group>, database: &Database, own: &[usize]) -> Member {
         let (connector, url) = (crate::connector("sql-sink"), database.url());
-        let pairs = UPSERT.into_iter().chain([("connection.url", &*url), ("truncate.enabled", "true")]);
+        let pairs = UPSERT.into_iter().chain([
+            ("connection.url", &*url),
+            ("truncate.enabled", "true"),
+            ("auto.create", "true"),
+        ]);
         let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let config = Config::parse(&connector.description().keys, &properties).unwrap();
         let context = TaskContext::new(ConnectorContext::new("c", config, group.0.clone()), 0, group.clone());
@@ -192,6 +239,66 @@ async fn generated_truncates_and_exchanged_values_give_the_sources_rows() {
             copy(&mut database, &Topic::generate(&mut below), &mut below).await;
         }
     }
+}
+
+#[tokio::test]
+async fn new_reads_give_the_sources_rows_and_leave_no_side_table() {
+    for mut database in Database::each().await {
+        for seed in 0..if matches!(database, Database::Sqlite(..)) { 20 } else { 4 } {
+            database.execute(TABLE).await;
+            let (mut below, mut topic) = (random(seed << 32), Topic::default());
+            for round in 1..=2 {
+                (0..12).filter(|id| id % 3 != round).for_each(|id| topic.set(id, id, Some("old".to_owned())));
+                topic.migrate_and_read(10 * seed as i64 + round as i64, &mut below);
+            }
+            topic.set(20, 20, Some("later".to_owned()));
+            copy(&mut database, &topic, &mut below).await;
+        }
+        let tables = match database {
+            Database::Sqlite(..) => "(SELECT name FROM sqlite_master)",
+            Database::Postgres(_) => "(SELECT tablename AS name FROM pg_tables)",
+            Database::MariaDb(_) => {
+                "(SELECT table_name AS name FROM information_schema.tables WHERE table_schema = database())"
+            }
+        };
+        let sides = format!("SELECT name FROM {tables} q WHERE name LIKE 'vltava!_read!_%' ESCAPE '!'");
+        assert_eq!(database.rows(&sides).await, [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn read_removes_nothing_from_a_table_that_another_sink_writes() {
+    let mut database = Database::sqlite();
+    database.execute(TABLE).await;
+    let (other, mut topic) = (Arc::<Group>::default(), Topic::default());
+    topic.set(21, 21, Some("of another shard".to_owned()));
+    Member::start(&other, &database, &[0]).await.step(&other, &topic, 0, 1).await;
+    let offsets = [(TopicPartition::new("other", 0), other.0.stored().committed[&partition(0)].clone())];
+
+    let group = Arc::new(Group(Arc::default(), vec![("connect-other".to_owned(), offsets.into())]));
+    let mut topic = Topic::default();
+    topic.migrate_and_read(1, &mut |bound| bound - 1);
+    let mut member = Member::start(&group, &database, &[0, 1, 2]).await;
+    for round in 0..2 * PARTITIONS {
+        member.step(&group, &topic, round % PARTITIONS, 2).await;
+    }
+    assert_eq!(database.rows("SELECT id FROM t").await, ["21"]);
+    assert!(group.0.warnings().messages()["t (read)"].contains("connect-other"));
+}
+
+#[tokio::test]
+async fn first_row_after_the_read_of_an_empty_table_is_no_sign_of_a_lost_table() {
+    let (mut database, group, mut topic) = (Database::sqlite(), Arc::<Group>::default(), Topic::default());
+    for _ in 0..2 {
+        topic.migrate_and_read(topic.logs[0].len() as i64 + 1, &mut |bound| bound - 1);
+        let mut member = Member::start(&group, &database, &[0, 1, 2]).await;
+        for round in 0..2 * PARTITIONS {
+            member.step(&group, &topic, round % PARTITIONS, 9).await;
+        }
+        topic.set(0, 0, Some("first".to_owned()));
+    }
+    assert_eq!(database.rows("SELECT big FROM t").await, ["m1"]);
+    assert_eq!(group.0.warnings().messages(), BTreeMap::new());
 }
 
 #[tokio::test]

@@ -47,6 +47,33 @@ async fn upserts_and_deletes_keep_their_order_while_the_table_evolves() {
 }
 
 #[tokio::test]
+async fn captured_row_with_a_dropped_or_relaxed_column_does_not_stop_the_task() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY, dropped INT NOT NULL, relaxed INT NOT NULL)").await;
+        let (host, mut task) = start(&database, &[&UPSERT[..], &[("auto.evolve", "true")]].concat()).await;
+        let rows = [r#"{"id":1,"dropped":1,"relaxed":1}"#, r#"{"id":2,"relaxed":null}"#].map(|row| event("c", row));
+        task.put(&keyed(&[("1", &rows[0]), ("2", &rows[1])])).await.unwrap();
+        assert_eq!(database.rows("SELECT * FROM t ORDER BY id").await, ["1|1|1", "2||"]);
+        assert_eq!(host.stored().rejected.len(), 0);
+    }
+}
+
+#[tokio::test]
+async fn renamed_key_is_reported_and_does_not_stop_the_task() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY)").await;
+        let own = [("insert.mode", "upsert"), ("pk.mode", "record_key"), ("auto.evolve", "true")];
+        let (host, mut task) = start(&database, &own).await;
+        let mut records = keyed(&[(r#"{"n":1}"#, &event("c", r#"{"n":1}"#))]);
+        let header = connect_api::Header { key: "__vltava.former.names".into(), data: plain(r#"{"n":["id"]}"#) };
+        records[0].record.headers.push(header);
+        task.put(&records).await.unwrap();
+        assert_eq!(database.rows("SELECT n FROM t").await, ["1"]);
+        assert!(host.warnings().messages().contains_key("t (renamed)"));
+    }
+}
+
+#[tokio::test]
 async fn single_bad_rows_are_rejected_and_the_others_written_once() {
     for mut database in Database::each().await {
         database.execute("CREATE TABLE t (id INT PRIMARY KEY, n INT NOT NULL CHECK (n < 100))").await;

@@ -1,0 +1,129 @@
+//! What the copies of a table have corrected at a snapshot that replaces their rows.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+use tokio::time::Instant;
+
+use super::rest::Rest;
+use super::show::cell;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A copy that is further behind shows its result later, in its own status.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+enum Copy {
+    /// The Iceberg table of a topic.
+    Table(String),
+    /// A SQL sink, and one of its topics.
+    Sink(String, String),
+}
+
+impl Copy {
+    /// The result of its last read, if that is the signal's.
+    async fn result(&self, rest: &Rest, signal: &Value) -> Option<Value> {
+        let results = match self {
+            Copy::Table(topic) => vec![describe_table(topic).await?["last_read"].take()],
+            Copy::Sink(name, topic) => {
+                let status = rest.get(&["connectors", name, "status"], "").await.ok()?;
+                status["tasks"].as_array()?.iter().map(|task| task["details"]["last_reads"][topic].clone()).collect()
+            }
+        };
+        results.into_iter().find(|result| result["signal"] == *signal)
+    }
+
+    /// The sink's name, if it has a failed task.
+    async fn failed_sink(&self, rest: &Rest) -> Option<&str> {
+        let Copy::Sink(name, _) = self else { return None };
+        let status = rest.get(&["connectors", name, "status"], "").await.ok()?;
+        status["tasks"].as_array()?.iter().any(|task| task["state"] == "FAILED").then_some(name)
+    }
+
+    fn line(&self, result: Option<&Value>) -> String {
+        let (name, command) = match self {
+            Copy::Table(topic) => (format!("The Iceberg table of {topic}"), format!("tables describe {topic}")),
+            Copy::Sink(name, topic) => (format!("The sink {name} for {topic}"), format!("connect status {name}")),
+        };
+        match result {
+            Some(result) => {
+                format!("{name}: {} corrected, {} removed.", cell(&result["corrected"]), cell(&result["removed"]))
+            }
+            None => format!("{name} has no result yet. `vltava {command}` will show it."),
+        }
+    }
+}
+
+#[cfg(feature = "tables")]
+use crate::tables::describe_without_login as describe_table;
+
+#[cfg(not(feature = "tables"))]
+async fn describe_table(_: &str) -> Option<Value> {
+    None
+}
+
+/// The copies that the caller can see. A failure only leaves some out, because the snapshot itself has succeeded.
+async fn find(rest: &Rest, topics: &[String]) -> Vec<Copy> {
+    let mut copies = Vec::new();
+    for topic in topics {
+        let is_upsert =
+            describe_table(topic).await.is_some_and(|table| table["mode"] == "upsert" && table["state"] == "running");
+        copies.extend(is_upsert.then(|| Copy::Table(topic.clone())));
+    }
+
+    let connectors = rest.get(&["connectors"], "expand=info&expand=status").await.unwrap_or_default();
+    for (name, connector) in connectors.as_object().into_iter().flatten() {
+        let config =
+            |keys: &[&str]| keys.iter().find_map(|key| connector["info"]["config"][key].as_str()).unwrap_or_default();
+        let class = config(&["connector.class"]);
+        let may_remove =
+            config(&["delete.enabled"]) == "true" || matches!(config(&["pk.mode", "primary.key.mode"]), "" | "none");
+        if (class == "sql-sink" || class.contains("JdbcSink"))
+            && may_remove
+            && connector["status"]["connector"]["state"] == "RUNNING"
+        {
+            let active = rest.get(&["connectors", name, "topics"], "").await.unwrap_or_default();
+            let is_read =
+                |topic: &&String| active[name]["topics"].as_array().is_some_and(|it| it.contains(&json!(topic)));
+            copies.extend(topics.iter().filter(is_read).map(|topic| Copy::Sink(name.clone(), topic.clone())));
+        }
+    }
+    copies
+}
+
+/// Waits for the copies of these topics, and adds their results to the report.
+pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, report: &mut Report) -> Result<(), Failure> {
+    let copies = find(rest, topics).await;
+    if !copies.is_empty() {
+        terminal::note("waiting for the copies");
+    }
+
+    let deadline = Instant::now() + TIMEOUT;
+    let mut entries = Vec::new();
+    for copy in copies {
+        let mut result = copy.result(rest, signal).await;
+        while result.is_none() && Instant::now() < deadline {
+            if let Some(name) = copy.failed_sink(rest).await {
+                return Err(Failure::new(format!(
+                    "the snapshot is complete, but the sink {name} has failed and has not applied it; `vltava connect \
+                     status {name}` shows why, and `vltava connect restart {name}` continues"
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            result = copy.result(rest, signal).await;
+        }
+        report.line(format_args!("{}", copy.line(result.as_ref())));
+
+        let result = result.unwrap_or_default();
+        let (topic, sink) = match &copy {
+            Copy::Table(topic) => (topic, None),
+            Copy::Sink(name, topic) => (topic, Some(name)),
+        };
+        entries.push(
+            json!({"topic": topic, "sink": sink, "corrected": result["corrected"], "removed": result["removed"]}),
+        );
+    }
+    report.set("copies", entries);
+    Ok(())
+}

@@ -1,0 +1,268 @@
+//! Decides what follows when a table's rows may have changed without events: a new read, a condition, or nothing.
+//!
+//! With `auto.repair`, the table becomes due. That is stored with the source offset, so no restart loses it. The read
+//! starts when the database has been without DDL for a moment, so that a series of migrations causes one read.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use connect_api::{Config, Error, Result};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::queue::{Queue, shorten};
+use super::routes::{Route, Routes, route};
+use super::{AUTO_REPAIR, MAX_BYTES};
+use crate::debezium::selection::Selection;
+
+/// A read starts after this time without DDL, or at the latest after [`MAX_DELAY`].
+const QUIET_TIME: Duration = Duration::from_secs(6);
+const MAX_DELAY: Duration = Duration::from_secs(120);
+/// A table can be read this often in a row, and then once in each [`READ_INTERVAL`].
+const MAX_BURST: u32 = 30;
+const READ_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What a change has done to the copies of a table.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Effect {
+    /// The table has new files, as after VACUUM FULL. Only `auto.repair` acts, because it may also have been unlogged.
+    Rewritten,
+    /// A copy that follows column ids and types is equal. Only `auto.repair` acts, for the sake of other copies.
+    Followed,
+    /// Copies are equal unless the change was an unusual one. It gets a warning.
+    Unsure,
+    /// It gets a condition.
+    Differs,
+}
+
+/// Why a table needs a new read.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub(crate) struct Cause {
+    /// The key of its warning or difference.
+    key: String,
+    pub message: String,
+    pub effect: Effect,
+}
+
+impl Cause {
+    pub(crate) fn new(effect: Effect, subject: impl Display, kind: &str, message: impl Display) -> Cause {
+        Cause { key: format!("{subject} ({kind})"), message: shorten(&message.to_string()), effect }
+    }
+
+    /// Leaves the read to a user. `obstacle` says why `auto.repair` has not made it.
+    pub(super) fn raise(&self, config: &Config, table: &str, obstacle: Option<&str>) {
+        let is_refused = obstacle.is_some();
+        let obstacle = obstacle.map(|why| format!("; `{AUTO_REPAIR}` has not read the table, because {why}"));
+        let message = format!("{}{}", self.message, obstacle.unwrap_or_default());
+        let may_read = route(config, table) != Route::Outbox;
+        match self.effect {
+            // The events have announced a read, so a copy that needs one raises no condition of its own.
+            Effect::Followed | Effect::Unsure if is_refused && may_read => {
+                config.warnings().copy_differs(&self.key, Some(table), message);
+            }
+            Effect::Rewritten | Effect::Followed => {}
+            Effect::Unsure => config.warnings().warn(&self.key, message),
+            Effect::Differs => config.warnings().copy_differs(&self.key, may_read.then_some(table), message),
+        }
+    }
+}
+
+/// When the due tables are read. A restarted task begins with no history.
+pub(crate) struct Repairs {
+    config: Config,
+    last_ddl: Instant,
+    last_schedule: Instant,
+    /// The time from which the due tables have waited.
+    waiting_since: Option<Instant>,
+    /// For each table, when its earlier reads no longer count against the rate limit.
+    rested_at: HashMap<String, Instant>,
+}
+
+impl Repairs {
+    pub(crate) fn new(config: &Config) -> Repairs {
+        let now = Instant::now();
+        Repairs {
+            config: config.clone(),
+            last_ddl: now,
+            last_schedule: now,
+            waiting_since: None,
+            rested_at: HashMap::new(),
+        }
+    }
+
+    pub(crate) fn is_automatic(&self) -> bool {
+        self.config.flag(AUTO_REPAIR)
+    }
+
+    /// Notes that a migration may still be running.
+    pub(crate) fn note_ddl(&mut self) {
+        self.last_ddl = Instant::now();
+    }
+
+    pub(crate) fn report(&mut self, queue: &mut Queue, table: &str, cause: Cause) {
+        if !self.is_automatic() {
+            return cause.raise(&self.config, table, None);
+        }
+        self.note_ddl();
+        if let Err(cause) = queue.make_due(table, cause) {
+            cause.raise(&self.config, table, Some("too many tables wait for a read"));
+        }
+    }
+
+    /// Reports a table that was dropped or renamed. Its copies keep their rows until another table takes the name.
+    pub(crate) fn report_gone(&mut self, queue: &mut Queue, table: &str, cause: &Cause) {
+        if self.is_automatic() {
+            tracing::info!(table, "a captured table is gone; its copies keep their rows");
+            queue.note_gone(table);
+        } else if cause.effect == Effect::Differs {
+            self.config.warnings().copy_differs(&cause.key, None, &cause.message);
+        }
+    }
+
+    /// Reports a table that has appeared. Copies may have the rows of an earlier one with its name.
+    pub(crate) fn report_new(&mut self, queue: &mut Queue, table: &str) {
+        if queue.take_gone(table) {
+            self.report(
+                queue,
+                table,
+                Cause::new(Effect::Differs, table, "DDL", "the table was dropped and created again"),
+            );
+        }
+    }
+
+    /// Whether it is time for [`Repairs::schedule`].
+    pub(crate) fn is_ready(&mut self, queue: &Queue) -> bool {
+        if queue.due.is_empty() {
+            self.waiting_since = None;
+            return false;
+        }
+        let waited = self.waiting_since.get_or_insert_with(Instant::now).elapsed();
+        (self.last_ddl.elapsed() >= QUIET_TIME || waited >= MAX_DELAY) && self.last_schedule.elapsed() >= QUIET_TIME
+    }
+
+    /// Gives each due table a job, unless it is gone, must wait, or needs a user. `captured` lists the tables.
+    pub(crate) fn schedule(&mut self, queue: &mut Queue, selection: &Selection, captured: &[String]) -> Result<()> {
+        let now = Instant::now();
+        self.last_schedule = now;
+        self.waiting_since = None;
+        self.rested_at.retain(|_, time| *time > now);
+
+        let routes = Routes::new(&self.config, captured);
+        for (table, cause) in std::mem::take(&mut queue.due) {
+            let obstacle = match routes.obstacle(&table) {
+                _ if !self.is_automatic() => Some("it has been turned off"),
+                None if !selection.snapshots(&table)? => Some("`snapshot.include.collection.list` leaves it out"),
+                obstacle => obstacle,
+            };
+            let rested_at = self.rested_at.get(&table).copied().unwrap_or(now);
+
+            if !captured.contains(&table) {
+                queue.note_gone(&table);
+            } else if obstacle.is_some() {
+                cause.raise(&self.config, &table, obstacle);
+            } else if rested_at >= now + READ_INTERVAL * MAX_BURST {
+                queue.due.insert(table, cause);
+            } else {
+                self.rested_at.insert(table.clone(), rested_at + READ_INTERVAL);
+                queue.add_repair(table, cause);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Fails if a table is too large for a read that no user has requested.
+pub(crate) fn check_size(config: &Config, bytes: u64) -> Result<()> {
+    if bytes > config.count(MAX_BYTES) as u64 {
+        return Err(Error::data(format!("its {bytes} bytes exceed `{MAX_BYTES}`")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Connector {
+        config: Config,
+        repairs: Repairs,
+        queue: Queue,
+    }
+
+    impl Connector {
+        fn new(keys: &[(&str, &str)]) -> Connector {
+            let properties = keys.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let config = Config::parse(&crate::incremental::keys(), &properties).unwrap();
+            Connector { repairs: Repairs::new(&config), queue: Queue::default(), config }
+        }
+
+        fn migrate(&mut self, table: &str) {
+            self.repairs.report(&mut self.queue, table, Cause::new(Effect::Differs, table, "DDL", "changed"));
+        }
+
+        /// Lets time pass, and returns the tables that were read meanwhile.
+        async fn run(&mut self, seconds: u32) -> Vec<String> {
+            let selection = Selection::new(&self.config, "schema").unwrap();
+            let mut read = Vec::new();
+            for _ in 0..seconds {
+                tokio::time::advance(Duration::from_secs(1)).await;
+                if self.repairs.is_ready(&self.queue) {
+                    self.repairs.schedule(&mut self.queue, &selection, &["s.a".to_owned()]).unwrap();
+                }
+                while let Some(job) = self.queue.current() {
+                    read.push(job.table.clone());
+                    self.queue.finish(None, &self.config);
+                }
+            }
+            read
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn migrations_that_follow_each_other_cause_one_read() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true")]);
+        for _ in 0..10 {
+            connector.migrate("s.a");
+            assert_eq!(connector.run(3).await, [""; 0]);
+        }
+        assert_eq!(connector.run(60).await, ["s.a"]);
+        assert_eq!(connector.config.warnings().messages().len(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn table_that_keeps_changing_is_read_at_a_limited_rate_and_after_its_last_change() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true")]);
+        let mut reads = 0;
+        for _ in 0..360 {
+            connector.migrate("s.a");
+            reads += connector.run(10).await.len();
+        }
+        assert!((35..=37).contains(&reads), "{reads}");
+        connector.migrate("s.a");
+        assert_eq!(connector.run(620).await, ["s.a"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn table_that_is_gone_is_read_when_its_name_returns() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true")]);
+        connector.migrate("s.b");
+        assert_eq!(connector.run(10).await, [""; 0]);
+        connector.repairs.report_new(&mut connector.queue, "s.a");
+        assert!(connector.queue.due.is_empty());
+        connector.repairs.report_new(&mut connector.queue, "s.b");
+        assert!(connector.queue.due.contains_key("s.b"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn user_decides_without_the_key_and_for_an_outbox() {
+        let outbox = [(AUTO_REPAIR, "true"), ("transforms", "o"), ("transforms.o.type", "EventRouter")];
+        for keys in [&outbox[..], &[]] {
+            let mut connector = Connector::new(keys);
+            connector.migrate("s.a");
+            assert_eq!(connector.run(10).await, [""; 0]);
+            assert!(connector.config.warnings().messages().contains_key("s.a (DDL)"));
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! Alters the copy of a captured table when a migration has changed its source, if `auto.evolve` is set.
+//!
+//! A column loses NOT NULL when the records need that. Types and keys change only at the events of a table that the connector
+//! reads again or has reported, because only that read makes the earlier rows right. A type only becomes wider, so that late events from
+//! other partitions still fit. SQLite cannot alter columns or keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use connect_api::read::Part;
+use connect_api::{Decimal, Error, Result, Value};
+use connector_support::hex::hex;
+use md5::{Digest, Md5};
+
+use super::change::{Change, Field};
+use super::config::{Action, KeyMode, Settings};
+use super::convert::column_kind;
+use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column, postgres_literal};
+use crate::sql::dialect::Dialect;
+
+/// The name of the unique index that stands for a new key, until a read has given all rows its columns.
+const INDEX_PREFIX: &str = "vltava_key_";
+const FORMER_NAMES: &str = "__vltava.former.names";
+/// MySQL's limit.
+const MAX_SCALE: i32 = 30;
+
+/// What a column needs.
+pub(super) enum Alteration<'a> {
+    AllowNull(&'a Column),
+    Widen(&'a Column, Kind),
+}
+
+/// A short name for an object that belongs to this text.
+pub(super) fn digest(text: &str) -> String {
+    hex(&Md5::digest(text)[..8])
+}
+
+fn is_repaired(change: &Change<'_>) -> bool {
+    change.may_evolve && matches!(change.part, Some(Part::Due | Part::Row(_) | Part::Change(_)))
+}
+
+/// Whether a captured column has had another name.
+pub(super) fn is_renamed(change: &Change<'_>, name: &str) -> bool {
+    let header = change.record.headers.iter().find(|it| *it.key == *FORMER_NAMES).map(|it| &it.data.value);
+    // Header converters return either the JSON text or its content.
+    header
+        .is_some_and(|it| it.get(name).is_some() || it.as_str().is_some_and(|it| it.contains(&format!("\"{name}\":"))))
+}
+
+/// The first column that cannot take the change.
+pub(super) fn alteration<'a>(
+    columns: &'a [Column],
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Option<Alteration<'a>> {
+    if !change.may_evolve
+        || settings.dialect == Dialect::Sqlite
+        || matches!(change.action, Action::Delete | Action::Truncate)
+    {
+        return None;
+    }
+
+    let needs_null = |column: &&Column| match change.fields.iter().find(|it| it.name.eq_ignore_ascii_case(&column.name))
+    {
+        Some(field) => field.value.is_null(),
+        None => !column.has_default && change.is_complete && change.action != Action::Update,
+    };
+    if let Some(column) = columns.iter().filter(|it| !it.nullable && !it.is_key).find(needs_null) {
+        return Some(Alteration::AllowNull(column));
+    }
+
+    let widen = |field: &Field<'_>| {
+        let column = &columns[find_column(columns, field.name)?];
+        Some(Alteration::Widen(column, wider(&column.kind, field, settings.dialect)?))
+    };
+    (is_repaired(change) && settings.creates_tables).then(|| change.fields.iter().find_map(widen))?
+}
+
+/// A type for the values of both the column and the field, unless the column has one. Without a schema, a value says too
+/// little about its type.
+fn wider(column: &Kind, field: &Field<'_>, dialect: Dialect) -> Option<Kind> {
+    use Kind::*;
+    let wanted = column_kind(Some(field.schema?), &field.value)?;
+    let is_postgres = dialect == Dialect::Postgres;
+    let has_fewer_digits = |scale: i32, wanted: i32| scale < if is_postgres { wanted } else { wanted.min(MAX_SCALE) };
+
+    match (column, &wanted) {
+        (Integer(bits), Integer(more)) if more > bits => Some(wanted),
+        (Integer(_) | Float | Double, Decimal(_)) | (Float, Double) | (Date, Timestamp { .. }) => Some(wanted),
+        (Integer(..=32), Float | Double) | (Float, Integer(..=32)) => Some(Double),
+        (Integer(_), Float | Double) | (Float | Double, Integer(33..)) => Some(Decimal(None)),
+        (Decimal(Some((_, scale))), Decimal(Some((_, more)))) => has_fewer_digits(*scale, *more).then_some(wanted),
+        (Decimal(Some((_, scale))), Decimal(None) | Float | Double) => {
+            has_fewer_digits(*scale, i32::MAX).then_some(Decimal(None))
+        }
+        (Timestamp { has_zone: false, .. }, Timestamp { has_zone: true, .. }) => is_postgres.then_some(wanted),
+        (Boolean, Boolean | Integer(..=16)) => None,
+        (Boolean, _) | (Integer(_) | Float | Double, Text | Json | Uuid) | (Uuid, Integer(_)) => Some(Text),
+        // A user may have chosen such a column for a string.
+        (Decimal(_) | Date | Timestamp { .. } | Uuid, Text) => (!is_like(&field.value, column)).then_some(Text),
+        _ => None,
+    }
+}
+
+fn is_like(value: &Value, kind: &Kind) -> bool {
+    let Some(text) = value.as_str() else { return true };
+    match kind {
+        Kind::Decimal(_) => text.parse::<Decimal>().is_ok() || text.parse::<f64>().is_ok(),
+        Kind::Uuid => text.bytes().filter(u8::is_ascii_hexdigit).count() == 32,
+        _ => text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok()) || text.ends_with("infinity"),
+    }
+}
+
+impl Alteration<'_> {
+    pub(super) async fn statement(
+        &self,
+        database: &mut dyn Database,
+        table: &TableName,
+        dialect: Dialect,
+    ) -> Result<String> {
+        let (Alteration::AllowNull(column) | Alteration::Widen(column, _)) = self;
+        let (table, name) = (dialect.table(table), dialect.quote(&column.name));
+        let action = match (self, dialect) {
+            (Alteration::AllowNull(_), Dialect::Postgres) => format!("ALTER COLUMN {name} DROP NOT NULL"),
+            // MySQL needs the whole definition again.
+            (Alteration::AllowNull(_), _) => {
+                let definition = all_rows(database, &format!("SHOW CREATE TABLE {table}")).await?.concat();
+                let lines = definition.iter().filter_map(Value::as_str).flat_map(str::lines);
+                let line = lines.map(str::trim).find(|line| line.starts_with(&format!("{name} ")));
+                let line =
+                    line.ok_or_else(|| Error::failed(format!("cannot find the definition of the column {name}")))?;
+                format!("MODIFY {name}{}", line[name.len()..].trim_end_matches(',').replacen(" NOT NULL", " NULL", 1))
+            }
+            (Alteration::Widen(_, kind), Dialect::Postgres) => {
+                let kind = dialect.type_name(kind, column.is_key);
+                format!("ALTER COLUMN {name} TYPE {kind} USING {name}::{kind}")
+            }
+            (Alteration::Widen(_, kind), _) => {
+                format!("MODIFY {}", dialect.column_definition(&Column { kind: kind.clone(), ..(*column).clone() }))
+            }
+        };
+        Ok(format!("ALTER TABLE {table} {action}"))
+    }
+}
+
+/// Whether the change's key may be another one than its table's, so that [`follow_key`] must decide.
+pub(super) fn may_have_new_key(columns: &[Column], change: &Change<'_>, settings: &Settings) -> bool {
+    let is_own_key = settings.key_mode == KeyMode::RecordKey && settings.key_fields.is_empty();
+    let is_key = |field: &Field<'_>| columns.iter().any(|it| it.is_key && it.name.eq_ignore_ascii_case(field.name));
+    change.may_evolve
+        && is_own_key
+        && settings.action == Action::Upsert
+        && settings.dialect != Dialect::Sqlite
+        && change.key_count > 0
+        && !(change.fields[..change.key_count].iter().all(is_key)
+            && columns.iter().filter(|it| it.is_key).count() == change.key_count)
+}
+
+#[derive(Default)]
+struct UniqueIndex {
+    is_primary: bool,
+    columns: Vec<String>,
+}
+
+/// By name.
+async fn unique_indexes(
+    database: &mut dyn Database,
+    table: &TableName,
+    dialect: Dialect,
+) -> Result<BTreeMap<String, UniqueIndex>> {
+    let text = |name: &str| format!("_utf8mb4 x'{}'", hex(name.as_bytes()));
+    let sql = match dialect {
+        Dialect::Postgres => format!(
+            "SELECT relname, indisprimary::int, attname FROM pg_catalog.pg_index JOIN pg_catalog.pg_class c ON c.oid = indexrelid
+             JOIN pg_catalog.pg_attribute ON attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])
+             WHERE indrelid = to_regclass({}) AND indisunique",
+            postgres_literal(&dialect.table(table))
+        ),
+        Dialect::MySql => format!(
+            "SELECT index_name, index_name = 'PRIMARY', column_name FROM information_schema.statistics
+             WHERE table_schema = {} AND table_name = {} AND non_unique = 0 ORDER BY seq_in_index",
+            table.schema.as_deref().map_or("DATABASE()".to_owned(), text),
+            text(&table.name)
+        ),
+        Dialect::Sqlite => return Ok(BTreeMap::new()),
+    };
+
+    let mut indexes: BTreeMap<String, UniqueIndex> = BTreeMap::new();
+    for row in all_rows(database, &sql).await? {
+        let [name, is_primary, column] = &row[..] else { continue };
+        let index = indexes.entry(name.to_string()).or_default();
+        index.is_primary = is_primary.to_string() == "1";
+        index.columns.push(column.to_string());
+    }
+    Ok(indexes)
+}
+
+fn drop_index(table: &TableName, name: &str, index: &UniqueIndex, dialect: Dialect) -> String {
+    let quoted = dialect.table(table);
+    match (dialect, index.is_primary) {
+        (Dialect::Postgres, true) => format!("ALTER TABLE {quoted} DROP CONSTRAINT {}", dialect.quote(name)),
+        (Dialect::Postgres, false) => {
+            format!("DROP INDEX {}", dialect.table(&TableName { name: name.to_owned(), ..table.clone() }))
+        }
+        _ => format!("ALTER TABLE {quoted} DROP INDEX {}", dialect.quote(name)),
+    }
+}
+
+/// Gives the table the change's key if a read follows or is requested. Returns false for a late change with the previous key, whose row
+/// that read brings.
+pub(super) async fn follow_key(
+    database: &mut dyn Database,
+    columns: &[Column],
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Result<bool> {
+    let dialect = settings.dialect;
+    let key = &change.fields[..change.key_count];
+    let wanted = BTreeSet::from_iter(key.iter().map(|field| field.name.to_lowercase()));
+    let is_wanted =
+        |index: &UniqueIndex| BTreeSet::from_iter(index.columns.iter().map(|it| it.to_lowercase())) == wanted;
+    let is_interim = |name: &str, index: &UniqueIndex| name.starts_with(INDEX_PREFIX) && !index.is_primary;
+
+    let indexes = unique_indexes(database, &change.table, dialect).await?;
+    let has_interim = indexes.iter().any(|(name, index)| is_interim(name, index));
+    let is_usable = indexes.values().any(is_wanted);
+    let is_in_read = change.part.and_then(Part::id).is_some();
+    // Without `auto.repair`, a condition requests the read. A task that stopped here would never reach it.
+    let is_reported = change.part == Some(Part::Reported) || key.iter().any(|field| is_renamed(change, field.name));
+    if !(is_repaired(change) || is_reported)
+        || (has_interim && !is_usable && !is_in_read)
+        || (is_usable && !has_interim)
+    {
+        return Ok(is_usable || !has_interim);
+    }
+
+    // The new index comes first, so that a failure leaves the table with its old key. The earlier rows may lack its columns.
+    let table = dialect.table(&change.table);
+    let mut statements = Vec::new();
+    let mut names = Vec::new();
+    for field in key {
+        let name = match find_column(columns, field.name) {
+            Some(position) => dialect.quote(&columns[position].name),
+            None => {
+                let name = dialect.quote(&settings.naming.fold_case(field.name));
+                let kind = column_kind(field.schema, &field.value).unwrap_or(Kind::Text);
+                statements.push(format!("ALTER TABLE {table} ADD COLUMN {name} {}", dialect.type_name(&kind, true)));
+                name
+            }
+        };
+        names.push(name);
+    }
+    if !is_usable {
+        let names = names.join(", ");
+        statements.push(format!(
+            "CREATE UNIQUE INDEX {INDEX_PREFIX}{} ON {table} ({names})",
+            digest(&format!("{table} {names}"))
+        ));
+    }
+    let old = indexes.iter().filter(|(name, index)| (index.is_primary || is_interim(name, index)) && !is_wanted(index));
+    statements.extend(old.map(|(name, index)| drop_index(&change.table, name, index, dialect)));
+
+    for sql in statements {
+        // Another task may have done the same. The restarted task sees that.
+        database
+            .execute(&sql, Vec::new())
+            .await
+            .map_err(|error| Error::failed(error).context("cannot change the table's key"))?;
+        tracing::info!(sql, "changed the key of a table");
+    }
+    Ok(true)
+}
+
+/// Makes the new key the primary one, once a read has removed the rows that lack it.
+pub(super) async fn finish_key(database: &mut dyn Database, table: &TableName, dialect: Dialect) -> Result<()> {
+    let indexes = unique_indexes(database, table, dialect).await?;
+    let interim = indexes.iter().find(|(name, _)| name.starts_with(INDEX_PREFIX));
+    let Some((name, index)) = interim.filter(|_| indexes.values().all(|index| !index.is_primary)) else {
+        return Ok(());
+    };
+
+    let columns = Vec::from_iter(index.columns.iter().map(|column| dialect.quote(column))).join(", ");
+    let action = match dialect {
+        Dialect::Postgres => format!("ADD PRIMARY KEY USING INDEX {name}"),
+        _ => format!("ADD PRIMARY KEY ({columns}), DROP INDEX {name}"),
+    };
+    database.execute(&format!("ALTER TABLE {} {action}", dialect.table(table)), Vec::new()).await.map(drop)
+}

@@ -1,0 +1,299 @@
+//! Notes which rows a connector's [new read](connect_api::read) of a source table has had, so that [`super::sweep`] can
+//! remove the others.
+//!
+//! The notes are in the database, because several tasks write one table, and any of them can be killed. Each read has a
+//! row in the table [`LOG`], and a side table with a row for each of its records. A record is noted before it is applied,
+//! and under its partition and offset, so noting it again changes nothing.
+//!
+//! Rows without a key go only to the side table. They replace the table's rows at the read's end.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use connect_api::read::Part;
+use connect_api::{Error, ErrorKind, Result, SinkRecord, Value};
+
+use super::change::part_of;
+use super::config::{Action, Settings};
+use super::evolve::{Alteration, digest};
+use super::session::Rejected;
+use super::statement::{self, OldRow, Operation, Table};
+use crate::sql::database::{Column, Database, TableName, find_column};
+use crate::sql::dialect::Dialect;
+
+/// The table with the open reads of each table in its schema, and with the last one that has ended.
+pub(super) const LOG: &str = "vltava_reads";
+/// The first columns of a side table. The records' own columns follow.
+pub(super) const PARTITION: &str = "vltava_partition";
+pub(super) const OFFSET: &str = "vltava_offset";
+/// It is 1 for a row of the read, and 0 for a change.
+pub(super) const IS_ROW: &str = "vltava_is_row";
+/// It is 1 if the table had no such row, and 2 if the database has rejected the record.
+pub(super) const STATE: &str = "vltava_state";
+pub(super) const OWN_COLUMNS: usize = 4;
+const MAX_SIDES: usize = 1000;
+
+/// The names for one read of one table. They are in the table's schema.
+pub(super) struct Names {
+    /// Identifies the table in the log.
+    pub target: String,
+    pub log: TableName,
+    pub side: TableName,
+}
+
+impl Names {
+    pub(super) fn new(table: &TableName, id: i64, dialect: Dialect) -> Names {
+        let target = digest(&dialect.table_identity(table));
+        let beside = |name: String| TableName { name, ..table.clone() };
+        Names {
+            log: beside(LOG.to_owned()),
+            side: beside(format!("vltava_read_{target}_{}", id.unsigned_abs())),
+            target,
+        }
+    }
+
+    /// Adds the read to the log, unless it is there. `key` has the quoted names of the key's columns.
+    pub(super) async fn log(&self, database: &mut dyn Database, id: i64, key: &[&str], dialect: Dialect) -> Result<()> {
+        let log = dialect.table(&self.log);
+        let create = format!(
+            "CREATE TABLE {log} (target CHAR(16) NOT NULL, read_id BIGINT NOT NULL, key_columns TEXT, end_offset BIGINT,
+             PRIMARY KEY (target, read_id))"
+        );
+        ensure(database, &self.log, &create).await?;
+
+        let mut sql = format!("INSERT INTO {log} (target, read_id, key_columns) VALUES ('{}', {id}, ", self.target);
+        dialect.placeholder(1, &mut sql);
+        sql += &format!("){}", dialect.on_conflict(&["target", "read_id"], &[], false));
+        database.execute(&sql, vec![serde_json::json!(key).to_string().into()]).await.map(drop)
+    }
+}
+
+/// Creates a table unless it exists, and returns its columns. Another task may create it at the same time.
+async fn ensure(database: &mut dyn Database, name: &TableName, create: &str) -> Result<Vec<Column>> {
+    if let Some(columns) = database.table(name).await? {
+        return Ok(columns);
+    }
+    let outcome = database.execute(create, Vec::new()).await;
+    database.table(name).await?.ok_or_else(|| {
+        let cause = outcome.err().map(|error| error.message).unwrap_or_default();
+        Error::failed(format!(
+            "cannot create the table {name} for a new read of the source: {cause}; let the user create tables"
+        ))
+    })
+}
+
+/// The side tables that a session has seen, each with the definition of its table at that time.
+#[derive(Default)]
+pub(super) struct Sides(HashMap<TableName, (Arc<Table>, Arc<Table>)>);
+
+impl Sides {
+    /// The sweep drops side tables, and a repeated record must create its own again.
+    pub(super) fn forget(&mut self) {
+        self.0.clear();
+    }
+
+    /// Notes the operations that belong to a read, and removes those that must wait for its end. Call this outside of a
+    /// transaction.
+    pub(super) async fn note(
+        &mut self,
+        database: &mut dyn Database,
+        operations: &mut Vec<Operation>,
+        records: &[&SinkRecord],
+        settings: &Settings,
+        rejected: &mut Rejected,
+    ) -> Result<()> {
+        let part = |operation: &Operation| {
+            let record = records[operation.index];
+            let is_row = !matches!(operation.action, Action::Delete | Action::Truncate);
+            part_of(record).filter(|_| is_row && settings.follows_reads(record.origin.key.is_some()))
+        };
+
+        let mut notes = Vec::new();
+        for operation in operations.iter().filter(|_| settings.creates_tables) {
+            let Some(part @ (Part::Row(id) | Part::Change(id))) = part(operation) else { continue };
+            let side = self.side(database, operation, id, settings.dialect).await?;
+            notes.push((note_of(operation, records[operation.index], side, part), operation));
+        }
+        let is_same_run = |first: &(Operation, &Operation), second: &(Operation, &Operation)| {
+            Arc::ptr_eq(&first.0.table, &second.0.table) && first.0.parameters[0] == second.0.parameters[0]
+        };
+        for group in notes.chunk_by(is_same_run) {
+            write(database, group, settings, rejected).await?;
+        }
+
+        operations.retain(|operation| operation.key_count > 0 || !matches!(part(operation), Some(Part::Row(_))));
+        Ok(())
+    }
+
+    /// The side table of a read, with all columns of the operation.
+    async fn side(
+        &mut self,
+        database: &mut dyn Database,
+        operation: &Operation,
+        id: i64,
+        dialect: Dialect,
+    ) -> Result<Arc<Table>> {
+        let table = &operation.table;
+        let missing = |side: &[Column]| {
+            operation.columns.iter().map(|it| &table.columns[*it]).find(|it| find_column(side, &it.name).is_none())
+        };
+        let names = Names::new(&table.full_name, id, dialect);
+        if let Some((side, known)) = self.0.get(&names.side)
+            && Arc::ptr_eq(known, table)
+            && missing(&side.columns).is_none()
+        {
+            return Ok(side.clone());
+        }
+
+        let own = operation.names();
+        names.log(database, id, &own[..operation.key_count], dialect).await?;
+
+        // The columns get the table's types and collations. The outer join frees them of NOT NULL in MySQL.
+        let side = dialect.table(&names.side);
+        let large = if dialect == Dialect::MySql { "SIGNED" } else { "BIGINT" };
+        let create = format!(
+            "CREATE TABLE {side} AS SELECT 0 AS {PARTITION}, CAST({} AS {large}) AS {OFFSET}, 0 AS {IS_ROW}, 0 AS {STATE}, {}
+             FROM (SELECT 1 AS vltava_one) one LEFT JOIN {} t ON 1 = 0 WHERE 1 = 0",
+            i64::MAX,
+            Vec::from_iter(own.iter().map(|name| format!("t.{name}"))).join(", "),
+            table.quoted_name
+        );
+        let mut columns = ensure(database, &names.side, &create).await?;
+        while let Some(column) = missing(&columns) {
+            let definition = dialect.column_definition(&Column { nullable: true, ..column.clone() });
+            let outcome = database.execute(&format!("ALTER TABLE {side} ADD COLUMN {definition}"), Vec::new()).await;
+            columns = ensure(database, &names.side, &create).await?;
+            if find_column(&columns, &column.name).is_none() {
+                return Err(Error::failed(outcome.err().map(|error| error.message).unwrap_or_default()));
+            }
+        }
+        // The sink may have widened the table's column since.
+        for column in columns.iter_mut().skip(OWN_COLUMNS).filter(|_| dialect != Dialect::Sqlite) {
+            let own = find_column(&table.columns, &column.name).map(|position| &table.columns[position].kind);
+            if let Some(kind) = own.filter(|kind| **kind != column.kind) {
+                let sql = Alteration::Widen(column, kind.clone()).statement(database, &names.side, dialect).await?;
+                database.execute(&sql, Vec::new()).await?;
+                column.kind = kind.clone();
+            }
+        }
+        create_index(database, &names.side, "UNIQUE", "n", &format!("{PARTITION}, {OFFSET}"), dialect).await?;
+
+        if self.0.len() >= MAX_SIDES {
+            self.0.clear();
+        }
+        let side = Arc::new(Table::new(&names.side, columns, dialect));
+        self.0.insert(names.side, (side.clone(), table.clone()));
+        Ok(side)
+    }
+}
+
+/// Creates an index of a side table, unless it exists.
+pub(super) async fn create_index(
+    database: &mut dyn Database,
+    side: &TableName,
+    kind: &str,
+    suffix: &str,
+    columns: &str,
+    dialect: Dialect,
+) -> Result<()> {
+    let sql = format!("CREATE {kind} INDEX {}_{suffix} ON {} ({columns})", side.name, dialect.table(side));
+    let exists =
+        |error: &Error| ["42P07)", "23505)", "1061)", "already exists"].iter().any(|it| error.message.contains(it));
+    database.execute(&sql, Vec::new()).await.map(drop).or_else(|error| if exists(&error) { Ok(()) } else { Err(error) })
+}
+
+/// The row of the side table for an operation. That of a change needs only the key.
+fn note_of(operation: &Operation, record: &SinkRecord, side: Arc<Table>, part: Part) -> Operation {
+    let is_row = matches!(part, Part::Row(_));
+    let count = if is_row || operation.key_count == 0 { operation.columns.len() } else { operation.key_count };
+    let position =
+        |column: &usize| find_column(&side.columns, &operation.table.columns[*column].name).expect("it has them all");
+
+    let own = [record.origin.partition.partition.into(), record.origin.offset, is_row.into(), 0].map(Value::Int64);
+    Operation {
+        index: operation.index,
+        action: Action::Note,
+        columns: (0..OWN_COLUMNS).chain(operation.columns[..count].iter().map(position)).collect(),
+        key_count: 2,
+        parameters: own.into_iter().chain(operation.parameters[..count].iter().cloned()).collect(),
+        is_complete: true,
+        old_row: OldRow::SameKey,
+        table: side,
+    }
+}
+
+/// Writes the notes of one partition and one read, each with its operation.
+async fn write(
+    database: &mut dyn Database,
+    group: &[(Operation, &Operation)],
+    settings: &Settings,
+    rejected: &mut Rejected,
+) -> Result<()> {
+    let dialect = settings.dialect;
+    let notes = Vec::from_iter(group.iter().map(|(note, _)| note.clone()));
+    let key_count = group[0].1.key_count;
+
+    let mut pending = statement::runs(&notes, settings);
+    while let Some(run) = pending.pop() {
+        match (statement::apply(database, run, dialect).await, run) {
+            (Err(error), [note]) if error.kind == ErrorKind::Data => {
+                // The old row stays. A keyed record meets the same error in its table.
+                rejected
+                    .extend((key_count == 0 && note.parameters[2] == Value::Int64(1)).then_some((note.index, error)));
+                let mut note = note.clone();
+                note.parameters[3] = Value::Int64(2);
+                for count in [key_count, 0] {
+                    note.columns.truncate(OWN_COLUMNS + count);
+                    note.parameters.truncate(OWN_COLUMNS + count);
+                    match statement::apply(database, std::slice::from_ref(&note), dialect).await {
+                        Err(error) if error.kind == ErrorKind::Data => {}
+                        Err(error) => return Err(error),
+                        Ok(_) => break,
+                    }
+                }
+            }
+            (Err(error), _) if error.kind == ErrorKind::Data => pending.extend(run.chunks(run.len().div_ceil(2))),
+            (outcome, _) => drop(outcome?),
+        }
+    }
+
+    match group.iter().find(|(note, _)| note.parameters[2] == Value::Int64(1)) {
+        Some((_, row)) if key_count > 0 => mark_corrected(database, &notes, row, dialect).await,
+        _ => Ok(()),
+    }
+}
+
+/// Marks those of the read's rows that the table does not have as they are. `row` is the operation for one of them.
+async fn mark_corrected(
+    database: &mut dyn Database,
+    notes: &[Operation],
+    row: &Operation,
+    dialect: Dialect,
+) -> Result<()> {
+    let (first, last) = (&notes[0], &notes[notes.len() - 1]);
+    let side = &first.table.quoted_name;
+    let names = row.names();
+
+    let same_key = names[..row.key_count].iter().map(|name| format!("t.{name} = {side}.{name}"));
+    // Not every type has an equality, and a collation may ignore differences.
+    let same_value = names[row.key_count..].iter().map(|name| match dialect {
+        Dialect::Postgres => format!("t.{name}::text IS NOT DISTINCT FROM {side}.{name}::text"),
+        Dialect::MySql => format!("CAST(t.{name} AS BINARY) <=> CAST({side}.{name} AS BINARY)"),
+        Dialect::Sqlite => format!("t.{name} IS {side}.{name}"),
+    });
+    let sql = format!(
+        "UPDATE {side} SET {STATE} = 1 WHERE {PARTITION} = {} AND {OFFSET} BETWEEN {} AND {} AND {IS_ROW} = 1 AND {STATE} = 0
+         AND NOT EXISTS (SELECT 1 FROM {} t WHERE {})",
+        first.parameters[0],
+        first.parameters[1],
+        last.parameters[1],
+        row.table.quoted_name,
+        Vec::from_iter(same_key.chain(same_value)).join(" AND ")
+    );
+    match database.execute(&sql, Vec::new()).await {
+        // A key's type may have changed since the side table was created. That must not stop the records.
+        Err(error) if error.kind != ErrorKind::Retriable => tracing::warn!(%error, "cannot count the corrected rows"),
+        outcome => drop(outcome?),
+    }
+    Ok(())
+}

@@ -1,0 +1,207 @@
+//! Applies the end of a new read: it removes the rows that the read lacks, in one transaction.
+//!
+//! All partitions wait at the end meanwhile, as at a [truncate](super::truncates). [`super::reads`] has noted the rows.
+
+use std::fmt::Display;
+
+use connect_api::read::End;
+use connect_api::{Error, Pattern, Result, SinkOffsets, SinkRecord, TopicPartition, Value};
+use serde_json::json;
+
+use super::config::Settings;
+use super::evolve;
+use super::identity;
+use super::reads::{IS_ROW, Names, OFFSET, OWN_COLUMNS, PARTITION, STATE, create_index};
+use crate::sql::database::{Database, TableName, all_rows, available_rows};
+use crate::sql::dialect::Dialect;
+
+/// The kinds of the differences of a table, and of a topic, that a whole read ends.
+const TABLE_KINDS: [&str; 5] = ["read", "renamed", "created", "replaced", "incomplete"];
+const TOPIC_KINDS: [&str; 4] = ["read", "truncate", "key update", "gap"];
+
+/// One read of one table.
+pub(super) struct Sweep<'a> {
+    pub settings: &'a Settings,
+    pub record: &'a SinkRecord,
+    pub end: &'a End,
+    pub table: TableName,
+}
+
+/// The members of `source` for [`Naming::table`](super::config::Naming::table).
+fn source_of<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
+    Value::Map(members.map(|(name, value)| (Value::from(name), Value::from(value))).collect())
+}
+
+/// Reports that a read of a table or a topic has not been applied.
+pub(super) fn refuse(settings: &Settings, subject: &dyn Display, end: &End, reason: &str) {
+    let effect = if end.has_key { "may keep rows that the source lacks" } else { "may not have taken its rows" };
+    let message = format_args!("the source table was read again, but the copy {effect}, because {reason}");
+    settings.warnings.copy_differs(&format!("{subject} (read)"), None, message);
+}
+
+impl<'a> Sweep<'a> {
+    /// `None` if the sink's table is not meant to equal its source.
+    pub(super) fn new(record: &'a SinkRecord, end: &'a End, settings: &'a Settings) -> Option<Sweep<'a>> {
+        let source = source_of(end.source.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let table = settings.naming.table(&record.record.topic, Some(&source)).ok()?;
+        settings.mirrors_source(end.has_key).then_some(Sweep { settings, record, end, table })
+    }
+
+    /// Another topic of the sink whose records may go to the same table. `committed` has the group's offsets.
+    pub(super) fn other_topic<'b>(&self, committed: &'b SinkOffsets) -> Option<&'b str> {
+        let dialect = self.settings.dialect;
+        let may_reach_table = |topic: &str| {
+            // Change capture names a topic after its table. PostgreSQL's name lacks the database.
+            let mut parts = topic.rsplit('.');
+            let (table, namespace) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+            let has_schema = self.end.source.iter().any(|(name, _)| name == "schema");
+            let own_db = self.end.source.iter().find(|(name, _)| has_schema && name == "db").map(|(_, db)| db.as_str());
+            let source =
+                source_of([("table", table), ("schema", namespace), ("db", own_db.unwrap_or(namespace))].into_iter());
+
+            let route = |topic: String, (pattern, replacement): &(Pattern, String)| {
+                pattern.replace(&topic, replacement).ok().flatten().unwrap_or(topic)
+            };
+            let routed = self.settings.routers.iter().fold(topic.to_owned(), route);
+            self.settings.naming.table(&routed, Some(&source)).is_ok_and(|other| other == self.table)
+        };
+        let is_shared = |topic: &str, metadata: &str| match identity::table_in(metadata) {
+            Some((_, name)) => name == dialect.table(&self.table),
+            None => may_reach_table(topic),
+        };
+        let others = committed.iter().filter(|(it, offset)| !self.is_own(it) && offset.offset > 0);
+        others.into_iter().find(|(it, offset)| is_shared(&it.topic, &offset.metadata)).map(|(it, _)| &*it.topic)
+    }
+
+    /// The group of another sink that has written another topic to the same table, and that topic.
+    pub(super) fn other_sink<'b>(&self, groups: &'b [(String, SinkOffsets)]) -> Option<(&'b str, &'b str)> {
+        let table = self.settings.dialect.table(&self.table);
+        let own = Some((Some(self.settings.database.as_str()), table.as_str()));
+        groups.iter().find_map(|(group, offsets)| {
+            let mut others = offsets.iter().filter(|(partition, _)| !self.is_own(partition));
+            let (partition, _) = others.find(|(_, offset)| identity::table_in(&offset.metadata) == own)?;
+            Some((group.as_str(), &*partition.topic))
+        })
+    }
+
+    fn is_own(&self, partition: &TopicPartition) -> bool {
+        partition.topic == self.record.origin.partition.topic
+    }
+
+    pub(super) fn refuse(&self, reason: &str) {
+        refuse(self.settings, &self.table, self.end, reason);
+    }
+
+    /// Runs the sweep's statements, and leaves their transaction open. Returns the result for the task's status, or
+    /// `None` without a transaction.
+    pub(super) async fn begin(&self, database: &mut dyn Database) -> Result<Option<serde_json::Value>> {
+        let (End { id, rows, .. }, dialect) = (self.end, self.settings.dialect);
+        let names = Names::new(&self.table, *id, dialect);
+        let [table, side, log] = [&self.table, &names.side, &names.log].map(|name| dialect.table(name));
+        if database.table(&self.table).await?.is_none() {
+            if *rows > 0 {
+                self.refuse("the table does not exist");
+            }
+            return Ok(None);
+        }
+
+        names.log(database, *id, &[], dialect).await?;
+        let entry = format!("target = '{}' AND read_id = {id}", names.target);
+        let logged =
+            all_rows(database, &format!("SELECT key_columns, end_offset FROM {log} WHERE {entry}")).await?.concat();
+        let key: Vec<String> =
+            logged.first().and_then(|it| serde_json::from_str(it.as_str()?).ok()).unwrap_or_default();
+        let columns = database.table(&names.side).await?;
+
+        // After its own restart the sink has dropped the side table already, and a restarted source repeats only a part.
+        let ended_at = logged.get(1).and_then(|it| it.to_string().parse::<i64>().ok());
+        if ended_at.is_some_and(|offset| offset < self.record.origin.offset || columns.is_none()) {
+            return Ok(None);
+        }
+        let noted =
+            if columns.is_some() { count(database, &format!("{side} WHERE {IS_ROW} = 1")).await? } else { Some(0) };
+        if noted < Some(*rows) {
+            self.refuse(&format!(
+                "the sink has had only {} of its {rows} rows; take another snapshot",
+                noted.unwrap_or(0)
+            ));
+            return Ok(None);
+        }
+
+        let own = columns.iter().flat_map(|columns| columns.iter().skip(OWN_COLUMNS));
+        let own = Vec::from_iter(own.map(|column| dialect.quote(&column.name)));
+        let (corrected, removed, mut statements) = if own.is_empty() {
+            (Some(0), count(database, &table).await?, vec![format!("DELETE FROM {table}")])
+        } else if key.is_empty() {
+            let list = own.join(", ");
+            let texts = if dialect == Dialect::Postgres { format!("ROW({list})::text") } else { list.clone() };
+            let (old, new) =
+                (format!("SELECT {texts} FROM {table}"), format!("SELECT {texts} FROM {side} WHERE {STATE} = 0"));
+            let refill = format!(
+                "INSERT INTO {table} ({list}) SELECT {list} FROM {side} WHERE {STATE} = 0 ORDER BY {PARTITION}, {OFFSET}"
+            );
+            let corrected = count(database, &format!("({new} EXCEPT {old}) q")).await?;
+            (
+                corrected,
+                count(database, &format!("({old} EXCEPT {new}) q")).await?,
+                vec![format!("DELETE FROM {table}"), refill],
+            )
+        } else {
+            create_index(database, &names.side, "", "k", &key.join(", "), dialect).await?;
+            let same_key =
+                |other: &str| Vec::from_iter(key.iter().map(|name| format!("s.{name} = {other}.{name}"))).join(" AND ");
+            // A row with a change may have been right until then.
+            let unchanged = format!("NOT EXISTS (SELECT 1 FROM {side} s WHERE {} AND s.{IS_ROW} = 0)", same_key("r"));
+            let corrected = count(database, &format!("{side} r WHERE r.{STATE} = 1 AND {unchanged}")).await?;
+            let stale = format!("{table} WHERE NOT EXISTS (SELECT 1 FROM {side} s WHERE {})", same_key(&table));
+            (corrected, count(database, &stale).await?, vec![format!("DELETE FROM {stale}")])
+        };
+
+        statements.insert(0, dialect.begin_write().to_owned());
+        statements.push(format!("UPDATE {log} SET end_offset = {} WHERE {entry}", self.record.origin.offset));
+        for sql in statements {
+            let failed =
+                |error| Error::failed(error).context(format_args!("cannot remove the stale rows of {}", self.table));
+            database.execute(&sql, Vec::new()).await.map_err(failed)?;
+        }
+        Ok(Some(json!({"id": id, "signal": self.end.signal, "rows": rows, "corrected": corrected, "removed": removed})))
+    }
+
+    /// Ends the differences that the committed sweep has repaired.
+    pub(super) fn resolve(&self) {
+        let Sweep { settings, table, record, .. } = self;
+        // The keys have three spellings of the table.
+        for subject in [table.to_string(), table.name.clone(), settings.dialect.table(table)] {
+            TABLE_KINDS.iter().for_each(|kind| settings.warnings.resolve(&format!("{subject} ({kind})")));
+        }
+        TOPIC_KINDS
+            .iter()
+            .for_each(|kind| settings.warnings.resolve(&format!("{} ({kind})", record.origin.partition.topic)));
+    }
+
+    /// Drops the side tables of this read and of earlier ones. With `has_swept`, a new key becomes the primary one.
+    pub(super) async fn clean_up(&self, database: &mut dyn Database, has_swept: bool) -> Result<()> {
+        let (id, dialect) = (self.end.id, self.settings.dialect);
+        if has_swept {
+            evolve::finish_key(database, &self.table, dialect).await?;
+        }
+
+        let names = Names::new(&self.table, id, dialect);
+        let entries = format!("{} WHERE target = '{}' AND read_id", dialect.table(&names.log), names.target);
+        let ids = available_rows(database, &format!("SELECT read_id FROM {entries} <= {id}")).await?.concat();
+        for earlier in ids.iter().filter_map(|it| it.to_string().parse().ok()) {
+            let side = dialect.table(&Names::new(&self.table, earlier, dialect).side);
+            database.execute(&format!("DROP TABLE IF EXISTS {side}"), Vec::new()).await?;
+        }
+        if !ids.is_empty() {
+            database.execute(&format!("DELETE FROM {entries} < {id}"), Vec::new()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// `None` if the database cannot run the query, as MySQL before 8.0.31 cannot run EXCEPT.
+async fn count(database: &mut dyn Database, from: &str) -> Result<Option<u64>> {
+    let rows = available_rows(database, &format!("SELECT COUNT(*) FROM {from}")).await?;
+    Ok(rows.concat().first().and_then(|count| count.to_string().parse().ok()))
+}

@@ -1,0 +1,157 @@
+//! DDL that changes rows without events: `auto.repair` reads the table again, and otherwise a warning names it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use connect_api::read::{END_HEADER, End, PART_HEADER};
+
+use super::*;
+
+/// For each table: its definition beyond the key, and a migration after which its copies differ.
+const MIGRATIONS: [(&str, &str, &str); 9] = [
+    ("filled", "", "ALTER TABLE filled ADD v int DEFAULT 1; ALTER TABLE filled ALTER v DROP DEFAULT"),
+    ("volatile", "", "ALTER TABLE volatile ADD v float8 DEFAULT random(); ALTER TABLE volatile ALTER v DROP DEFAULT"),
+    ("rewritten", ", v int DEFAULT 1", "ALTER TABLE rewritten ALTER v TYPE int USING v + 1"),
+    ("labeled", ", v mood DEFAULT 'sad'", "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'"),
+    ("rekeyed", ", v serial", "ALTER TABLE rekeyed DROP CONSTRAINT rekeyed_pkey, ADD PRIMARY KEY (v, id)"),
+    ("truncated", "", "TRUNCATE truncated"),
+    ("parted", ") PARTITION BY RANGE (id", "TRUNCATE parted_low"),
+    ("renamed", "", "DROP TABLE renamed; ALTER TABLE other RENAME TO renamed"),
+    (
+        "logged",
+        "",
+        "DROP TABLE logged; CREATE UNLOGGED TABLE logged (id int PRIMARY KEY); INSERT INTO logged VALUES (5);
+         ALTER TABLE logged SET LOGGED",
+    ),
+];
+const HARMLESS: &str =
+    "ALTER TABLE calm ADD empty int, DROP dropped; ALTER TABLE calm ALTER text TYPE text; ANALYZE calm";
+
+/// A connector that has read all tables, each with two rows.
+async fn capture(config: &[(&str, &str)]) -> Option<Fixture> {
+    let mut sql = "CREATE TYPE mood AS ENUM ('sad');".to_owned();
+    let others = [("calm", ", dropped int, text varchar(5)", ""), ("other", "", "")];
+    for (table, columns, _) in MIGRATIONS.iter().chain(&others) {
+        sql += &format!("CREATE TABLE {table} (id int PRIMARY KEY{columns});");
+        if *table == "parted" {
+            sql += "CREATE TABLE parted_low PARTITION OF parted FOR VALUES FROM (0) TO (2);
+                CREATE TABLE parted_high PARTITION OF parted DEFAULT;";
+        }
+        sql += &format!("INSERT INTO {table} VALUES (1), (2);");
+    }
+
+    let own = [("publish.via.partition.root", "true"), ("table.exclude.list", "public.other")];
+    let mut fixture = Fixture::new(&sql, &[&own, config].concat()).await?;
+    fixture.start().await.unwrap();
+    fixture.take(2 * MIGRATIONS.len() + 2).await;
+    fixture.drain().await;
+    Some(fixture)
+}
+
+async fn migrate(fixture: &mut Fixture, is_stopped: bool) {
+    if is_stopped {
+        fixture.crash().await;
+    }
+    for sql in MIGRATIONS.iter().map(|(.., sql)| *sql).chain([HARMLESS]) {
+        fixture.db.execute(sql).await;
+    }
+    if is_stopped {
+        fixture.start().await.unwrap();
+    }
+}
+
+fn migrated_tables() -> BTreeSet<String> {
+    MIGRATIONS.iter().map(|(table, ..)| (*table).to_owned()).collect()
+}
+
+fn end_of(record: &Record) -> Option<End> {
+    let header = record.headers.iter().find(|header| *header.key == *END_HEADER)?;
+    End::parse(header.data.value.as_str()?.as_bytes())
+}
+
+async fn each_table_is_read_once(is_stopped: bool) {
+    let Some(mut fixture) = capture(&[("auto.repair", "true")]).await else { return };
+    migrate(&mut fixture, is_stopped).await;
+
+    let mut records = Vec::new();
+    while records.iter().filter_map(end_of).count() < MIGRATIONS.len() {
+        records.extend(fixture.take(1).await);
+    }
+    records.extend(fixture.drain().await);
+
+    let mut read = BTreeMap::new();
+    for (record, end) in records.iter().filter_map(|record| Some((record, end_of(record)?))) {
+        let table = record.topic.trim_start_matches("p.public.").to_owned();
+        let rows = fixture.db.rows(&format!("SELECT count(*) FROM {table}")).await.concat();
+        assert_eq!(end.rows.to_string(), rows, "{table}");
+        assert!(read.insert(table, end).is_none(), "{} was read twice", record.topic);
+    }
+    assert_eq!(BTreeSet::from_iter(read.into_keys()), migrated_tables());
+    assert_eq!(fixture.host.warnings().messages(), BTreeMap::new());
+}
+
+#[tokio::test]
+async fn running_connector_reads_each_migrated_table_once() {
+    each_table_is_read_once(false).await;
+}
+
+#[tokio::test]
+async fn stopped_connector_reads_each_migrated_table_once() {
+    each_table_is_read_once(true).await;
+}
+
+#[tokio::test]
+async fn without_the_key_each_migrated_table_is_named_and_none_is_read() {
+    let Some(mut fixture) = capture(&[]).await else { return };
+    fixture.db.execute("ALTER TABLE calm RENAME id TO number").await;
+    migrate(&mut fixture, true).await;
+    assert_eq!(fixture.drain().await.len(), 0);
+
+    let table = |key: String| key.split(['.', ' ']).nth(1).unwrap().to_owned();
+    let named = BTreeSet::from_iter(fixture.host.warnings().messages().into_keys().map(table));
+    assert_eq!(named, migrated_tables());
+}
+
+#[tokio::test]
+async fn user_decides_about_a_large_table() {
+    let Some(mut fixture) = capture(&[("auto.repair", "true"), ("auto.repair.max.bytes", "1")]).await else { return };
+    fixture.db.execute(MIGRATIONS[0].2).await;
+    while !fixture.host.warnings().messages().values().any(|message| message.contains("auto.repair.max.bytes")) {
+        assert_eq!(fixture.next().await.len(), 0);
+    }
+}
+
+#[tokio::test]
+async fn read_starts_again_after_a_full_snapshot() {
+    let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 40)";
+    let config = [("auto.repair", "true"), ("snapshot.mode", "always"), ("incremental.snapshot.chunk.size", "2")];
+    let Some(mut fixture) = Fixture::new(table, &config).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(40).await;
+    fixture.drain().await;
+    fixture.db.execute("ALTER TABLE t ADD v int DEFAULT 1").await;
+    fixture.take(4).await;
+
+    fixture.crash().await;
+    fixture.start().await.unwrap();
+    let mut records = Vec::new();
+    while !records.iter().any(|record| end_of(record).is_some()) {
+        records.extend(fixture.take(1).await);
+    }
+    // Copies remove each row whose last record has no mark.
+    let is_marked = |record: &Record| record.headers.iter().any(|header| *header.key == *PART_HEADER);
+    let rows = records.iter().filter(|record| end_of(record).is_none());
+    let last = BTreeMap::from_iter(rows.map(|record| (at(record, "after.id"), is_marked(record))));
+    assert_eq!(Vec::from_iter(last.into_values()), [true; 40]);
+}
+
+#[tokio::test]
+async fn only_debeziums_class_name_gives_a_nullable_field_its_default() {
+    let table = "CREATE TABLE t (id int PRIMARY KEY, v text DEFAULT 'new'); INSERT INTO t VALUES (1, NULL)";
+    for (class, has_default) in [("postgres", false), ("io.debezium.connector.postgresql.PostgresConnector", true)] {
+        let Some(mut fixture) = Fixture::new(table, &[("connector.class", class)]).await else { return };
+        fixture.start().await.unwrap();
+        let records = fixture.take(1).await;
+        let Value::Struct(row) = field(&records[0], "after") else { panic!("no row") };
+        assert_eq!(row.schema.fields()[1].schema.default.is_some(), has_default, "{class}");
+    }
+}

@@ -1,0 +1,178 @@
+//! A new read of the source makes a table equal to it, and never takes a row that the source still has.
+
+use std::collections::BTreeMap;
+
+use data::read::{END_HEADER, END_KEY, End, PART_HEADER, Part};
+use runtime::Random;
+use serde_json::{Value, json};
+use vltava_client::{ConsumerRecord, Header};
+
+use super::{World, append, record, seeds};
+
+const UPSERT: &[(&str, &str)] = &[("mode", "upsert"), ("partition.by", "none")];
+const PARTITIONS: i32 = 3;
+const ID: i64 = 1_800_000_000_000_007;
+
+/// The records of a connector, in the order in which it has written them.
+#[derive(Default)]
+struct Topic {
+    records: Vec<ConsumerRecord>,
+    has_keys: bool,
+}
+
+impl Topic {
+    fn push(&mut self, partition: i32, key: Option<String>, value: Option<Value>, headers: &[(&'static str, String)]) {
+        let offset = self.records.iter().filter(|it| it.partition.partition == partition).count() as i64;
+        let mut record = record(partition, offset, key, value.map(|it| it.to_string().into()));
+        let header =
+            |(key, value): &(&'static str, String)| Header { key: (*key).into(), value: Some(value.clone().into()) };
+        record.headers.extend(headers.iter().map(header));
+        self.records.push(record);
+    }
+
+    /// Without a value, it is a delete.
+    fn change(&mut self, id: i32, value: Option<Value>, part: Option<Part>) {
+        let op = if matches!(part, Some(Part::Row(_))) { "r" } else { "c" };
+        let event = value.map(|value| json!({"op": op, "source": {}, "after": {"id": id, "v": value}}));
+        let headers = Vec::from_iter(part.map(|part| (PART_HEADER, part.to_string())));
+        self.push(id % PARTITIONS, self.has_keys.then(|| id.to_string()), event, &headers);
+    }
+
+    fn end(&mut self, rows: usize) {
+        let source = vec![("name".to_owned(), "own".to_owned())];
+        let end = End { id: ID, rows: rows as u64, has_key: self.has_keys, source, ..End::default() };
+        let headers = [(END_HEADER, end.to_string()), ("__vltava.broadcast.partitions", PARTITIONS.to_string())];
+        for partition in 0..PARTITIONS {
+            self.push(partition, Some(END_KEY.to_owned()), None, &headers);
+        }
+    }
+}
+
+async fn sorted_rows(world: &World) -> Vec<Value> {
+    let mut rows = Vec::from_iter(world.rows().await.into_iter().map(|(row, _)| row));
+    rows.sort_by_key(|row| row["id"].as_i64());
+    rows
+}
+
+async fn report(world: &World) -> Value {
+    json!(world.progress().await.last_read)
+}
+
+/// Reads the partitions in a random order, with commits and kills. Each commit must keep the rows with these ids.
+async fn follow(world: &World, topic: &Topic, kept: &[i32], random: &Random) {
+    let mut writer = world.open(&world.process()).await.unwrap();
+    loop {
+        let is_next = |it: &&ConsumerRecord| writer.progress.positions[it.partition.partition as usize].0 == it.offset;
+        let next = Vec::from_iter(topic.records.iter().filter(is_next));
+        if next.is_empty() {
+            return writer.commit().await.map(drop).unwrap();
+        }
+        append(&mut writer, next[random.next_u64() as usize % next.len()]).await.unwrap();
+
+        match random.next_u64() % 12 {
+            0 | 1 => {
+                writer.commit().await.unwrap();
+                let rows = sorted_rows(world).await;
+                assert!(kept.iter().all(|id| rows.iter().any(|row| row["id"] == *id)), "{rows:?}");
+            }
+            2 => writer = world.open(&world.process()).await.unwrap(),
+            _ => {}
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn table_equals_its_source_after_a_read_with_changes_and_kills() {
+    for seed in seeds(16) {
+        let (world, random) = (World::new(seed, UPSERT, None), Random::seeded(seed));
+        let below = |count: u64| (random.next_u64() % count) as i32;
+        let mut topic = Topic { has_keys: seed % 4 > 0, ..Topic::default() };
+
+        // A migration has removed some of the copy's rows and changed others.
+        let mut source = BTreeMap::new();
+        for id in 0..20 {
+            topic.change(id, Some(json!(0)), None);
+            source.extend((below(4) > 0).then(|| (id, below(2))));
+        }
+        world.commit_records(&topic.records).await;
+
+        let mut kept = Vec::from_iter(source.keys().copied());
+        let mut rows = 0;
+        for id in 0..20 {
+            if let Some(value) = source.get(&id) {
+                topic.change(id, Some(json!(value)), Some(Part::Row(ID)));
+                rows += 1;
+            }
+            let changed = if topic.has_keys { below(30) } else { 100 + id };
+            let value = (!topic.has_keys || below(3) > 0).then(|| 2 + below(9));
+            if below(2) == 0 {
+                source.remove(&changed);
+                source.extend(value.map(|value| (changed, value)));
+                kept.retain(|id| *id != changed || value.is_some());
+                topic.change(changed, value.map(Value::from), Some(Part::Change(ID)));
+            }
+        }
+        topic.end(rows);
+        // This row has no mark, because it follows the end.
+        topic.change(50, Some(json!(1)), None);
+        source.insert(50, 1);
+
+        follow(&world, &topic, &kept, &random).await;
+        let wanted = Vec::from_iter(source.iter().map(|(id, value)| json!({"id": id, "v": value})));
+        assert_eq!(sorted_rows(&world).await, wanted, "seed {seed}");
+        assert_eq!(world.progress().await.difference, None, "seed {seed}");
+    }
+}
+
+/// The rows 0 to 3 with the value 0, and then a read with these values. Its end claims this number of rows.
+async fn read(has_keys: bool, values: &[Value], rows: usize) -> World {
+    let world = World::new(1, UPSERT, None);
+    let mut topic = Topic { has_keys, ..Topic::default() };
+    (0..4).for_each(|id| topic.change(id, Some(json!(0)), None));
+    (0..).zip(values).for_each(|(id, value)| topic.change(id, Some(value.clone()), Some(Part::Row(ID))));
+    topic.end(rows);
+    world.commit_records(&topic.records).await;
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_counts_the_rows_that_it_corrects_and_removes() {
+    // Without a key, a corrected row is another row.
+    for (has_keys, removed) in [(true, 1), (false, 2)] {
+        let world = read(has_keys, &[json!(0), json!(7), json!(0)], 3).await;
+        let report = report(&world).await;
+        assert_eq!([&report["rows"], &report["corrected"], &report["removed"]], [3, 1, removed]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_with_missing_rows_removes_none() {
+    let world = read(true, &[json!(0), json!(7)], 3).await;
+    assert_eq!(sorted_rows(&world).await.len(), 4);
+    assert!(world.progress().await.difference.is_some_and(|cause| cause.contains("only 2 of the 3 rows")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_keeps_the_rows_of_another_connector() {
+    let world = World::new(1, UPSERT, None);
+    let mut topic = Topic { has_keys: true, ..Topic::default() };
+    for (id, connector) in [(1, "own"), (2, "other")] {
+        let headers = [("__debezium.context.connectorLogicalName", connector.to_owned())];
+        topic.push(0, Some(id.to_string()), Some(json!({"id": id})), &headers);
+    }
+    topic.end(0);
+    world.commit_records(&topic.records).await;
+    assert_eq!(sorted_rows(&world).await, [json!({"id": 2})]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_of_an_empty_source_removes_all_rows() {
+    let world = read(true, &[], 0).await;
+    assert_eq!(world.rows().await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn column_with_the_new_type_takes_the_plain_name() {
+    let world = read(true, &[json!("a")], 1).await;
+    assert_eq!(world.columns().await, "id: long, v: string, v_long: long");
+}

@@ -1,0 +1,188 @@
+//! The work of one commit for an open [read](super::reads): it compares the read's rows with those that they replace, and at
+//! the read's end it finds the stale rows.
+
+use std::hash::Hasher;
+
+use data::read::{self, Part};
+use iceberg::data_file::DataReader;
+use iceberg::{Batch, DataFile, Schema, Span};
+use siphasher::sip::SipHasher13;
+
+use super::Target;
+use super::key_index::{Entry, hash_of, number_of};
+use super::order::by_key;
+use super::reads::{Counts, Read};
+use super::upserts::row_of;
+use crate::error::Result;
+use crate::rows::{KafkaColumn, kafka_field};
+
+/// The rows of a table without a key are compared all at once, with a hash of 8 bytes for each.
+const MAX_KEYLESS_HASHES: usize = 4 << 20;
+
+/// Change capture gives each event this header with its `topic.prefix`.
+const CONNECTOR_HEADER: &[u8] = b"__debezium.context.connectorLogicalName";
+
+/// Gets the position of a row, and its span in each column of its batch.
+type Visitor<'a> = &'a mut (dyn FnMut(u32, &Batch, &[Span]) + Send);
+
+pub(super) struct Tally<'a> {
+    read: &'a Read,
+    target: &'a Target,
+    /// The hashes of the rows that the read replaces, and of its own.
+    old: Vec<u64>,
+    new: Vec<u64>,
+    stale: u64,
+    is_uncounted: bool,
+}
+
+impl<'a> Tally<'a> {
+    pub(super) fn new(read: &'a Read, target: &'a Target) -> Tally<'a> {
+        Tally { read, target, old: Vec::new(), new: Vec::new(), stale: 0, is_uncounted: false }
+    }
+
+    /// Whether files without a replaced row matter too.
+    pub(super) fn needs_all_files(&self) -> bool {
+        self.read.has_ended()
+    }
+
+    /// A key with a change says nothing about the copy, because its old row may have been right until then.
+    fn is_compared(&self, key: Entry) -> bool {
+        !self.read.has_keyless_rows && !self.target.upserts.changed_keys.contains(&hash_of(key))
+    }
+
+    /// Takes the rows of a committed file that pending events replace.
+    pub(super) async fn add_replaced(&mut self, file: &DataFile, rows: &[Entry]) -> Result<()> {
+        let mut positions =
+            Vec::from_iter(rows.iter().filter(|row| self.is_compared(**row)).map(|row| number_of(*row)));
+        positions.sort_unstable();
+        hash_rows(self.target, file, &positions, &mut self.old).await
+    }
+
+    /// The positions to delete from a file, beyond those that are `deleted`. There are none before the read's end.
+    pub(super) async fn sweep(&mut self, file: &DataFile, deleted: &[u32]) -> Result<Vec<u32>> {
+        if !self.read.has_ended() {
+            return Ok(Vec::new());
+        }
+        let (read, full) = (self.read, &self.target.rows.schema);
+        let ids = [KafkaColumn::Partition, KafkaColumn::Offset, KafkaColumn::HeaderKey, KafkaColumn::HeaderValue]
+            .map(|it| kafka_field(full, it).id);
+        let schema = full.project(|leaf| ids.contains(&leaf.id));
+        let id_text = read.id.to_string();
+
+        let (mut stale, mut fresh) = (Vec::new(), Vec::new());
+        let mut classify = |position: u32, batch: &Batch, spans: &[Span]| {
+            let word = |column: usize| batch.columns[column].words()[spans[column].values.clone()].first().copied();
+            let end = word(0).and_then(|partition| read.ends.get(&(partition as i32)));
+            if word(1).zip(end).is_none_or(|(offset, end)| offset > *end) || deleted.binary_search(&position).is_ok() {
+                return;
+            }
+            let texts = |column: usize| spans[column].values.clone().map(move |it| batch.columns[column].bytes_at(it));
+            // Another connector may write the same topic, such as that of another shard.
+            let writer = texts(2).zip(texts(3)).find(|(key, _)| *key == CONNECTOR_HEADER);
+            if writer.zip(read.connector.as_ref()).is_some_and(|((_, value), own)| !read::has_text(value, own)) {
+                return;
+            }
+
+            // Most headers are not worth parsing.
+            let values = texts(3);
+            let values = values.filter(|value| value.windows(id_text.len()).any(|it| it == id_text.as_bytes()));
+            match values.filter_map(Part::parse).find(|part| part.id() == Some(read.id)) {
+                None => stale.push(position),
+                Some(Part::Row(_)) if read.has_keyless_rows => fresh.push(position),
+                Some(_) => {}
+            }
+        };
+        visit(self.target, file, &schema, None, &mut classify).await?;
+
+        self.stale += stale.len() as u64;
+        if read.has_keyless_rows {
+            self.is_uncounted |= self.old.len() + self.new.len() + stale.len() + fresh.len() > MAX_KEYLESS_HASHES;
+            if !self.is_uncounted {
+                hash_rows(self.target, file, &stale, &mut self.old).await?;
+                hash_rows(self.target, file, &fresh, &mut self.new).await?;
+            }
+        }
+        Ok(if read.is_whole() { stale } else { Vec::new() })
+    }
+
+    pub(super) async fn finish(mut self) -> Result<Counts> {
+        let target = self.target;
+        let mut positions = vec![Vec::new(); target.pending.len()];
+        let last_events = by_key(&target.upserts.flushed).filter_map(<[_]>::last);
+        for row in last_events.filter(|event| self.is_compared(event.entry)).filter_map(|event| row_of(event.entry)) {
+            let (index, position) = target.locate(row);
+            positions[index].push(position);
+        }
+        for (file, mut positions) in target.pending.iter().zip(positions) {
+            positions.sort_unstable();
+            hash_rows(target, file, &positions, &mut self.new).await?;
+        }
+
+        let equal = if self.is_uncounted { 0 } else { count_common(&mut self.old, &mut self.new) };
+        let stale = if self.read.has_keyless_rows { self.stale - equal } else { self.stale };
+        Ok(Counts { corrected: self.new.len() as u64 - equal, is_uncounted: self.is_uncounted, stale })
+    }
+}
+
+/// The number of hashes that have a partner of their own in the other list.
+fn count_common(old: &mut [u64], new: &mut [u64]) -> u64 {
+    old.sort_unstable();
+    new.sort_unstable();
+    let mut others = old.iter().peekable();
+    let has_partner = |hash: &&u64| {
+        while others.next_if(|other| *other < *hash).is_some() {}
+        others.next_if_eq(hash).is_some()
+    };
+    new.iter().filter(has_partner).count() as u64
+}
+
+/// Appends a hash of the data columns for each of these sorted positions.
+async fn hash_rows(target: &Target, file: &DataFile, positions: &[u32], hashes: &mut Vec<u64>) -> Result<()> {
+    let data = Vec::from_iter(target.rows.data_fields().flat_map(|field| field.leaves()).map(|leaf| leaf.id));
+    if positions.is_empty() || data.is_empty() {
+        return Ok(());
+    }
+    let schema = target.rows.schema.project(|leaf| data.contains(&leaf.id));
+
+    let mut hash = |_: u32, batch: &Batch, spans: &[Span]| {
+        let mut hasher = SipHasher13::new();
+        for ((column, span), id) in batch.columns.iter().zip(spans).zip(&data) {
+            column.hash_row(*id, span, &mut hasher);
+        }
+        hashes.push(hasher.finish());
+    };
+    visit(target, file, &schema, Some(positions), &mut hash).await
+}
+
+/// Visits all rows of a file, or those at the sorted positions.
+async fn visit(
+    target: &Target,
+    file: &DataFile,
+    schema: &Schema,
+    wanted: Option<&[u32]>,
+    visitor: Visitor<'_>,
+) -> Result<()> {
+    let has_any = |from: u32, to: u32| {
+        wanted.is_none_or(|it| it.get(it.partition_point(|it| *it < from)).is_some_and(|it| *it < to))
+    };
+    let mut reader = DataReader::open(&target.files, file, schema).await?;
+    let mut spans = Vec::new();
+    for (index, (group, _)) in reader.groups().into_iter().enumerate() {
+        reader.select_group(index);
+        let mut position = group.start;
+        while has_any(position, group.end)
+            && let Some(batch) = reader.next().await?
+        {
+            let mut columns = Vec::from_iter(batch.columns.iter().map(iceberg::Column::spans));
+            for _ in 0..batch.rows {
+                spans.clear();
+                spans.extend(columns.iter_mut().map(|column| column.next().unwrap_or_default()));
+                if has_any(position, position + 1) {
+                    visitor(position, &batch, &spans);
+                }
+                position += 1;
+            }
+        }
+    }
+    Ok(())
+}
