@@ -112,6 +112,26 @@ async fn a_copy_that_is_killed_at_generated_points_ends_equal_to_its_source() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_waits_for_the_records_behind_an_open_transaction() {
+    let user = User::with_orders(&[]).await;
+    let config = ProducerConfig::new(user.broker.address().to_string()).transactional_id(Some("t".to_owned()));
+    let producer = Producer::new(config).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    let record = ProducerRecord { partition: Some(0), value: Some(b"open"), ..ProducerRecord::to("orders") };
+    producer.send(record).await.unwrap().await.unwrap();
+    user.write("line", "later");
+    user.run("produce orders line --partition 0").succeeded();
+
+    let mut child = user.command("topics copy orders copy").stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(child.stderr.take().unwrap()));
+    assert!(lines.any(|line| line.unwrap().contains("a transaction may be open")));
+    producer.abort_transaction().await.unwrap();
+    assert!(child.wait().unwrap().success());
+    assert_eq!(user.run("consume copy").succeeded().out, "later\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_record_stops_the_copy_until_it_is_fixed_and_a_foreign_record_for_good() {
     let user = User::with_orders(&[]).await;
     user.write("lines", format!("a\n{}\nc\n", "b".repeat(5_000)));

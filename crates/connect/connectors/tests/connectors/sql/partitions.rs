@@ -179,6 +179,7 @@ impl Member {
         ]);
         let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let config = Config::parse(&connector.description().keys, &properties).unwrap();
+        config.warnings().pass_to(group.0.warnings());
         let context = TaskContext::new(ConnectorContext::new("c", config, group.0.clone()), 0, group.clone());
         let (mut task, committed) =
             (sinks::sink(connector.start(context).await.unwrap()), group.committed("t").await.unwrap());
