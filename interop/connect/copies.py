@@ -216,7 +216,8 @@ def gaps_are_reported(pipeline: Pipeline) -> None:
     pipeline.capture({"connector.class": "io.debezium.connector.postgresql.PostgresConnector",
                       "decimal.handling.mode": "double", "message.key.columns": "public.t:n,misspelt"})
     pipeline.sql("""
-        TRUNCATE t; INSERT INTO t (n) VALUES (1); ALTER TABLE t ADD e int DEFAULT 1, ALTER a TYPE text, DROP c, ADD c int;
+        TRUNCATE t; INSERT INTO t (n) VALUES (1);
+        ALTER TABLE t ADD e int DEFAULT 1, ALTER a TYPE text, DROP c, ADD c int;
         ALTER TABLE t RENAME b TO f; INSERT INTO i VALUES (1, 1); ALTER TABLE r DETACH PARTITION p;
         CREATE TABLE q (LIKE r); ALTER TABLE r ATTACH PARTITION q FOR VALUES IN (1);
         BEGIN; CREATE TABLE s (LIKE r); INSERT INTO s VALUES (2);

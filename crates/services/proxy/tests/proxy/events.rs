@@ -42,7 +42,8 @@ async fn stream_resumes_after_the_last_event_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recreated_topic_is_delivered_once() {
     for old_records in [0, 2] {
-        let broker = broker(1, &[]).await;
+        // A refresh of the producer's metadata would create the deleted topic before the test does.
+        let broker = broker(1, &[("auto.create.topics.enable", "false")]).await;
         let admin = admin(&broker);
         let (_proxy, api) = start(&broker, &[]).await;
         let mut socket = api.raw("GET /topics/t/events", "\r\n").await;
