@@ -18,7 +18,7 @@ use super::reuse::Reuse;
 use super::session::{Rejected, Session, Topics};
 use super::statement::Operation;
 use super::sweep::Sweep;
-use super::truncates::{SKIP_REMEDY, Step, Truncates};
+use super::truncates::{NO_ROWS, SKIP_REMEDY, Step, Truncates};
 use crate::sql::dialect::Violation;
 
 /// How long the delete of a key update waits for its create while no records arrive.
@@ -32,8 +32,6 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 3;
 /// A longer wait for other partitions is reported.
 const ROUTINE_WAIT: Duration = Duration::from_secs(12);
-/// The metadata of an offset before which the topic has had only the reads of an empty table.
-const NO_ROWS: &str = "vltava:no-rows";
 /// The status has the results of this many reads.
 const MAX_LAST_READS: usize = 32;
 

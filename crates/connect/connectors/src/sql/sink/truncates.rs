@@ -26,6 +26,9 @@ const APPLIED: &str = "vltava:truncate-applied:";
 pub(super) const SKIP_REMEDY: &str =
     "To continue, set `truncate.enabled=false`. Then empty the table, and take a snapshot of its source";
 
+/// The metadata of an offset before which the topic has had only the reads of an empty table.
+pub(super) const NO_ROWS: &str = "vltava:no-rows";
+
 /// A partition that has reached a truncate.
 pub(super) struct Held {
     /// The truncate, and the records that were fetched with it.
@@ -64,7 +67,7 @@ fn copies(record: &Record) -> Option<(i64, usize)> {
 
 impl Truncates {
     pub(super) fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
-        if [WAITING, APPLIED].iter().any(|state| committed.metadata.starts_with(state)) {
+        if [WAITING, APPLIED, NO_ROWS].iter().any(|state| committed.metadata.starts_with(state)) {
             self.marks.insert(partition.clone(), committed.clone());
         }
     }

@@ -296,6 +296,8 @@ async fn first_row_after_the_read_of_an_empty_table_is_no_sign_of_a_lost_table()
         for round in 0..2 * PARTITIONS {
             member.step(&group, &topic, round % PARTITIONS, 9).await;
         }
+        // A restarted task commits the same offsets again.
+        Member::start(&group, &database, &[0, 1, 2]).await.step(&group, &topic, 0, 9).await;
         topic.set(0, 0, Some("first".to_owned()));
     }
     assert_eq!(database.rows("SELECT big FROM t").await, ["m1"]);
