@@ -134,12 +134,12 @@ impl ColumnIds {
 
 /// The value for [`OFFSET_KEY`]. `None` if it is too large.
 pub(crate) fn encode(tables: &impl Serialize) -> Option<String> {
-    packed::pack(tables, MAX_STORED_BYTES)
+    packed::compress(tables, MAX_STORED_BYTES)
 }
 
 /// `None` for an offset of Debezium or of an earlier release.
 pub(crate) fn decode<T: DeserializeOwned>(offset: &SourceOffset) -> Option<T> {
-    packed::unpack(offset, OFFSET_KEY)
+    packed::decompress(offset, OFFSET_KEY)
 }
 
 pub(crate) fn warn_of_size(config: &Config) {

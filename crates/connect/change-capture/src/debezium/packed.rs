@@ -14,14 +14,14 @@ use serde::de::DeserializeOwned;
 const MAX_DECOMPRESSED_BYTES: u64 = 64 << 20;
 
 /// `None` if the result is longer than `max_bytes`.
-pub(crate) fn pack(value: &impl Serialize, max_bytes: usize) -> Option<String> {
+pub(crate) fn compress(value: &impl Serialize, max_bytes: usize) -> Option<String> {
     let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(&serde_json::to_vec(value).ok()?).ok()?;
     Some(STANDARD.encode(encoder.finish().ok()?)).filter(|text| text.len() <= max_bytes)
 }
 
 /// `None` if the offset lacks the key, or if someone has edited its value.
-pub(crate) fn unpack<T: DeserializeOwned>(offset: &SourceOffset, key: &str) -> Option<T> {
+pub(crate) fn decompress<T: DeserializeOwned>(offset: &SourceOffset, key: &str) -> Option<T> {
     let compressed = STANDARD.decode(offset.get(key)?.as_str()?).ok()?;
     let mut text = Vec::new();
     DeflateDecoder::new(&compressed[..]).take(MAX_DECOMPRESSED_BYTES).read_to_end(&mut text).ok()?;

@@ -141,7 +141,7 @@ impl Capture {
         if let Some(stored) = &stored {
             let lists = stored.get(coverage::OFFSET_KEY);
             let has_new_lists = lists.is_some_and(|lists| Some(lists) != self.details.get(coverage::OFFSET_KEY));
-            match packed::unpack::<Fingerprints>(stored, OFFSET_KEY) {
+            match packed::decompress::<Fingerprints>(stored, OFFSET_KEY) {
                 Some(before) => self.compare(&before, &observation, has_new_lists).await?,
                 None => self.compare_summary(stored, &observation),
             }
@@ -222,7 +222,7 @@ impl Capture {
         self.details.insert(SUMMARY_KEY.to_owned(), observation.summary(max_oid).into());
         self.details.remove(OFFSET_KEY);
         self.details
-            .extend(packed::pack(fingerprints, MAX_STORED_BYTES).map(|text| (OFFSET_KEY.to_owned(), text.into())));
+            .extend(packed::compress(fingerprints, MAX_STORED_BYTES).map(|text| (OFFSET_KEY.to_owned(), text.into())));
         self.mark_changed();
 
         self.drift.last = fingerprints.clone();
