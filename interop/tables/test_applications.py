@@ -80,7 +80,8 @@ def read_tables(database, name):
     tables = {}
     with closing(database.connect(name)) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT table_name FROM information_schema.tables WHERE table_schema = %s", [schema])
-        for (table,) in cursor.fetchall():
+        # The sink drops its side table at the end of a read, which can be at any moment.
+        for table in [name for (name,) in cursor.fetchall() if not name.startswith("vltava_read_")]:
             cursor.execute(f'SELECT * FROM "{table}"')
             columns = [it[0] for it in cursor.description]
             tables[table] = [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]
