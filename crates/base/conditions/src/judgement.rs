@@ -122,6 +122,7 @@ const RULES: &[Rule] = {
         (&["coordinator-failing", "transaction-markers-failing"], &[Partitions, Quorum], &[]),
         (&["share-state-failing"], &[Topic("__share_group_state")], &[]),
         (&["store-catalog-unavailable"], &[Topic("__remote_log_metadata"), Quorum, Space], &[]),
+        (&["history-stalled"], &[Topic("__vltava_history"), Quorum, Space, AnyBroker], &[]),
         (&["dead-letter-copy-failing", "registry-failing"], &[Topics], &[]),
         (&["worker-stalled", "table-writer-stalled"], &[Topics, Quorum], &[Reporters]),
         (&["table-stalled"], &[Reporters, Topics], &[]),

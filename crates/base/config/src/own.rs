@@ -31,6 +31,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.auto.repair.enable" Bool = Is("true"), Any, Medium, ClusterWide, Yes;
         "Whether a node applies the remedies that lose nothing and need no decision, such as another attempt at a \
          failed compaction. If not, it only raises their conditions."
+    "vltava.history.enable" Bool = Is("false"), Any, Medium, ClusterWide, Yes;
+        "Whether a node records administrative changes and denied attempts in `__vltava_history`, for \
+         `vltava cluster history`. A node without a file sets it."
     "vltava.metrics.naming" Str = Is("strimzi"), OneOf(&["strimzi", "confluent"]), Medium, ReadOnly, Yes;
         "The rules of the JMX exporter that the names of Kafka's metrics follow. `confluent` adds \
          Confluent's names to Strimzi's, and puts label names in lower case. If this key is set at all, only \

@@ -1,14 +1,16 @@
-//! Rates and lag over time.
+//! Rates and lag over time, the users of each topic, and administrative changes.
 //!
 //! Each broker keeps a [`History`] of its own part: the partitions that it leads, the groups that it coordinates and the
-//! clients that use it. The console sends a [`Query`] to all brokers, as JSON in a tagged field of DescribeActivity, and
-//! combines their [`Report`]s. The brokers apply the caller's ACLs.
+//! clients that use it. The console and the command line send a [`Query`] to all brokers, as JSON in a tagged field of
+//! DescribeActivity, and combine their [`Report`]s. The brokers apply the caller's ACLs.
 
+pub mod changes;
 mod history;
 mod query;
+pub mod usage;
 
 pub use history::{Axis, DAY_MS, History, Key, Values};
-pub use query::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject};
+pub use query::{Client, ClientQuery, ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject};
 
 /// The console's client id. What it fetches does not count as consumed in DescribeActivity.
 pub const CONSOLE_CLIENT_ID: &str = "vltava-console";

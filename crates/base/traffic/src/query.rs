@@ -1,8 +1,12 @@
-//! What the console requests from a broker, and the broker's response.
+//! What a caller requests from a broker, and the broker's response.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use types::TimestampMs;
 
+use crate::changes::{ChangePage, ChangeQuery};
+use crate::usage::{UsageQuery, UsageReport};
 use crate::{Axis, Values};
 
 /// The sections that the caller wants.
@@ -17,6 +21,12 @@ pub struct Query {
     pub lags: Option<Selection>,
     /// The rates of clients in their topics, the highest first. This needs Describe on the cluster.
     pub clients: Option<Selection>,
+    /// Each client once, the busiest first. Without Describe on the cluster, only those of the caller's principal.
+    pub client_list: Option<ClientQuery>,
+    /// The writers and readers of topics.
+    pub usage: Option<UsageQuery>,
+    /// A page of the history of changes. Only the leader of its topic has one.
+    pub changes: Option<ChangeQuery>,
 }
 
 /// One subject on one axis.
@@ -66,6 +76,12 @@ pub struct Report {
     pub lags: Vec<GroupLag>,
     /// See [`Query::clients`].
     pub clients: Vec<ClientRate>,
+    /// See [`Query::client_list`]. This and the next two are absent if the broker's version does not know them.
+    pub client_list: Option<Vec<Client>>,
+    /// See [`Query::usage`].
+    pub usage: Option<UsageReport>,
+    /// See [`Query::changes`].
+    pub changes: Option<ChangePage>,
     /// Whether a limit has left something out of this report or out of the history.
     pub is_truncated: bool,
 }
@@ -119,4 +135,77 @@ pub struct ClientRate {
     pub rates: Values,
     /// When it last produced.
     pub produced_at_ms: Option<TimestampMs>,
+}
+
+/// Selects clients.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientQuery {
+    /// The maximum number of clients. The broker lowers it to its own.
+    pub limit: usize,
+}
+
+/// The connections with one principal, client id and host. A client stays listed for a moment after its last connection
+/// has closed, so that the traffic of short-lived programs shows.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Client {
+    /// The principal.
+    pub principal: String,
+    /// The client id.
+    pub client_id: String,
+    /// The client's address.
+    pub host: String,
+    /// The software's name from ApiVersions. It is empty if the client has not sent one.
+    pub software_name: String,
+    /// The software's version.
+    pub software_version: String,
+    /// Whether it is a node of this cluster.
+    pub is_node: bool,
+    /// The open connections.
+    pub connections: i32,
+    /// The requests on them.
+    pub requests: i64,
+    /// The time for which quotas have throttled them.
+    pub throttled_ms: i64,
+    /// When that last happened.
+    pub throttled_at_ms: Option<TimestampMs>,
+    /// The oldest version in which they have used each API, by the API's key.
+    pub oldest_versions: BTreeMap<i16, i16>,
+    /// Bytes produced, bytes fetched and records produced, per second of the last 10 to 20 seconds.
+    pub rates: Values,
+    /// The topics that it has written within the last hour, and that the caller may describe.
+    pub writes: BTreeSet<String>,
+    /// The same for the topics that it has read.
+    pub reads: BTreeSet<String>,
+}
+
+impl Client {
+    /// Bytes produced and fetched, per second.
+    pub fn bytes_per_second(&self) -> f32 {
+        self.rates[0] + self.rates[1]
+    }
+
+    /// Adds further connections of the same client.
+    pub fn add(&mut self, other: Client) {
+        if self.software_name.is_empty() {
+            self.software_name = other.software_name;
+            self.software_version = other.software_version;
+        }
+        self.is_node |= other.is_node;
+        self.connections += other.connections;
+        self.requests += other.requests;
+        self.throttled_ms += other.throttled_ms;
+        self.throttled_at_ms = self.throttled_at_ms.max(other.throttled_at_ms);
+
+        for (api, version) in other.oldest_versions {
+            let oldest = self.oldest_versions.entry(api).or_insert(version);
+            *oldest = version.min(*oldest);
+        }
+        for (sum, rate) in self.rates.iter_mut().zip(other.rates) {
+            *sum += rate;
+        }
+        self.writes.extend(other.writes);
+        self.reads.extend(other.reads);
+    }
 }

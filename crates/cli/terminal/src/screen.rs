@@ -137,6 +137,11 @@ pub fn width() -> Option<usize> {
     size.map(|(width, _)| usize::from(width.0))
 }
 
+/// The lines of the terminal on standard output.
+pub fn height() -> Option<usize> {
+    terminal_size::terminal_size_of(io::stdout()).map(|(_, height)| usize::from(height.0))
+}
+
 /// <https://no-color.org>: a terminal, and nobody who does not want it.
 #[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
 fn colours(stream: &impl IsTerminal) -> bool {

@@ -18,7 +18,7 @@ pub use shared_map::SharedMap;
 pub use sort::SharedSort;
 pub use text::Str;
 pub use topic::{
-    CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, MAX_TOPIC_NAME_LENGTH, REDRIVE_GROUP_PREFIX,
+    CHANGE_HISTORY, CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, MAX_TOPIC_NAME_LENGTH, REDRIVE_GROUP_PREFIX,
     SHARE_GROUP_STATE, TRANSACTION_STATE, TopicPartition, collides, is_internal, validate_topic_name,
 };
 pub use uuid::{InvalidUuid, Uuid};

@@ -11,6 +11,8 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// Share groups.
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// The history of administrative changes, if `vltava.history.enable` is set.
+pub const CHANGE_HISTORY: &str = "__vltava_history";
 /// Starts the id of a group that stores a redrive's progress. No consumer follows its offsets.
 pub const REDRIVE_GROUP_PREFIX: &str = "vltava-redrive.";
 
@@ -19,7 +21,7 @@ pub const MAX_TOPIC_NAME_LENGTH: usize = 249;
 
 /// Topics that only the broker itself writes to.
 pub fn is_internal(topic: &str) -> bool {
-    matches!(topic, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
+    matches!(topic, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE | CHANGE_HISTORY)
 }
 
 /// Why a topic name is refused.

@@ -79,6 +79,10 @@ pub const TRAFFIC_TAG: u32 = 10_056;
 pub const PRINCIPAL_GROUPS_TAG: u32 = 10_057;
 /// A log in LogReportData: a byte that is 0 if the log lacks its first records, and 1 if it lacks records in the middle.
 pub const MISSING_RECORDS_TAG: u32 = 10_058;
+/// DescribeActivityRequest: the changes that a service has made, for the cluster's history, as a JSON array.
+pub const CHANGES_REPORT_TAG: u32 = 10_059;
+/// DescribeActivityRequest: a principal whose connections the broker closes. The response: their number, as text.
+pub const DISCONNECT_TAG: u32 = 10_060;
 
 /// RemoteLogSegmentMetadataRecord and its update: the writer's leader epoch, as an int64.
 pub const SEGMENT_LEADER_EPOCH_TAG: u32 = 10_100;

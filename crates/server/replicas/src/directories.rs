@@ -198,6 +198,11 @@ impl Directories {
         all.iter().chain(Some(metadata).filter(|it| !all.iter().any(|other| Arc::ptr_eq(other, it))))
     }
 
+    /// The directory of the metadata log.
+    pub fn of_metadata(&self) -> &LogDirectory {
+        &self.metadata.0
+    }
+
     /// The directory with this index.
     pub fn at(&self, index: usize) -> Option<&Arc<LogDirectory>> {
         self.all.all().get(index)

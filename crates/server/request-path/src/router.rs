@@ -123,7 +123,10 @@ impl Service for Router {
         }
 
         match self.rows.iter().find(|row| row.api == api) {
-            Some(row) if api.stable_versions().contains(&version) => row.call(context, body),
+            Some(row) if api.stable_versions().contains(&version) => {
+                session.usage().note_request(api, version);
+                row.call(context, body)
+            }
             // A newer client must learn which versions this node supports (KIP-511).
             Some(_) if api == Api::ApiVersions => Box::pin(ready(context.finish().answer(unsupported_api_versions()))),
             _ => close_unsupported(&context, started),

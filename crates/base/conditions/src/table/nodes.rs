@@ -61,6 +61,12 @@ kinds! {
         .remedy("start the missing brokers, or create it with fewer replicas: `vltava topics create {key} {flags...}`")
         .after_seconds(5);
 
+    /// A node cannot create or write `__vltava_history`. It keeps the changes in memory, and marks a gap if they exceed its limit.
+    HISTORY_STALLED = Kind::warning("history-stalled")
+        .problem("{reporter} cannot write the history of changes")
+        .remedy("correct the cause, or turn the history off: `vltava configs alter --broker-defaults --set vltava.history.enable=false`")
+        .after_seconds(60);
+
     /// A node has used 7/8 of a [limit](limits.md#limits-that-reject) on its state, or has rejected work at a limit
     /// within the last minute.
     LIMIT_REACHED = Kind::warning("limit-reached")

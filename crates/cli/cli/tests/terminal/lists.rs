@@ -20,7 +20,7 @@ async fn a_terminal_gets_offsets_sizes_and_lag_and_a_pipe_only_on_request() {
     user.run("group reset-offsets billing --topic orders --to-earliest --execute").succeeded();
 
     let topics = shown(&user, "topic ls");
-    assert_eq!(topics[0], "TOPIC PARTITIONS REPLICAS RECORDS SIZE");
+    assert_eq!(topics[0], "TOPIC PARTITIONS REPLICAS RECORDS SIZE GROWTH/DAY IN/S OUT/S LAST USE");
     assert!(topics[1].starts_with("orders 2 1 3 ") && topics[2].starts_with("__consumer_offsets"), "{topics:?}");
     assert_eq!(user.run("topics list").succeeded().out, "__consumer_offsets\norders\n");
     assert_eq!(shown(&user, "topics list --short"), ["__consumer_offsets", "orders"]);
@@ -32,6 +32,38 @@ async fn a_terminal_gets_offsets_sizes_and_lag_and_a_pipe_only_on_request() {
     let partition = &json("topics describe orders --long --json")["topics"][0]["partitions"][0];
     assert!(partition["end_offset"] == 3 && partition["bytes"].as_i64() > Some(0), "{partition}");
     assert_eq!(json("groups list -l --json")["groups"][0]["lag"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn topics_sort_by_size_and_a_short_history_lists_none_as_unused() {
+    let user = User::with_orders(&[]).await;
+    user.run("topics create a-small b-empty").succeeded();
+    user.write("few", "a\n");
+    user.write("many", "abcdefgh\n".repeat(500));
+    user.run("produce a-small few").succeeded();
+    user.run("produce orders many").succeeded();
+    assert_eq!(user.run("topics list --sort size").succeeded().out, "orders\na-small\nb-empty\n");
+
+    let names = user.run("topics list --unused 30d").succeeded();
+    assert!(names.out.is_empty() && names.err.contains("the use of 1 topic is unknown"), "{names:?}");
+    let table = shown(&user, "topics list --unused 30d").join("\n");
+    assert!(table.contains("unknown (history of ") && !table.contains("orders"), "{table}");
+    user.run("topics list --unused 30ms").failed_with("at least a second");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_id_commands_no_terminal() {
+    let user = User::with_orders(&[("vltava.history.enable", "true")]).await;
+    user.write("client.properties", "client.id=evil\\u001b[2J\n");
+    user.write("line", "a\n");
+    user.run("configs alter --topic orders --set segment.ms=1d --command-config client.properties").succeeded();
+    user.run("produce orders line --command-config client.properties").succeeded();
+
+    for line in ["clients --command-config client.properties", "topics describe orders", "cluster history"] {
+        let show = async || on_terminal(user.command(line), 200);
+        let text = testkit::wait_until(line, show, |text| text.contains("evil")).await;
+        assert!(!text.contains("\x1b[2J"), "{line}: {text:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,6 +7,7 @@
 //! | Reading the state of the cluster | `snapshot.rs`, and the crate `health` |
 //! | Findings, their output and the exit codes | `findings.rs` |
 //! | The checks | `health.rs`, `conditions.rs`, `safe_to_stop.rs`, `migration/` |
+//! | Who changed what | `history.rs`, and the crate `activity` |
 //! | Choosing the moves, without I/O | the crate `planner` |
 //! | Running, resuming and cancelling moves | `moving.rs`, `mover.rs`, `throttle.rs` |
 
@@ -14,6 +15,7 @@ mod conditions;
 mod drain;
 mod findings;
 mod health;
+mod history;
 mod migration;
 mod moving;
 mod progress;
@@ -31,6 +33,7 @@ use terminal::output::{Report, Table, counted, dash};
 use vltava_client::{Admin, AdminError};
 
 use self::findings::Outcome;
+pub(crate) use self::snapshot::require_brokers;
 
 /// Describe, check and rebalance the cluster, and remove nodes.
 #[derive(Debug, Args)]
@@ -46,6 +49,7 @@ enum Verb {
     Describe(Describe),
     Health(health::Health),
     Conditions(conditions::Conditions),
+    History(history::History),
     SafeToStop(safe_to_stop::SafeToStop),
     Rebalance(rebalance::Rebalance),
     Drain(drain::Drain),
@@ -89,6 +93,7 @@ impl Verb {
             Verb::Describe(verb) => verb.run(admin).await.map(Outcome::success),
             Verb::Health(verb) => verb.run(admin).await,
             Verb::Conditions(verb) => verb.run(admin).await.map(Outcome::success),
+            Verb::History(verb) => verb.run(admin).await.map(Outcome::success),
             Verb::SafeToStop(verb) => verb.run(admin).await,
             Verb::Rebalance(verb) => verb.run(admin).await,
             Verb::Drain(verb) => verb.run(admin).await,

@@ -11,7 +11,7 @@ use super::progress;
 pub(super) const STYLE: Style = Style { error: explain, size: size::format, progress: progress::show };
 
 /// Controllers do not describe topics or log directories.
-pub(super) fn require_brokers(admin: &Admin) -> Result<(), Failure> {
+pub(crate) fn require_brokers(admin: &Admin) -> Result<(), Failure> {
     match admin.is_for_controllers() {
         true => Err(Failure::usage("this command needs a broker: use --bootstrap-server, not --bootstrap-controller")),
         false => Ok(()),

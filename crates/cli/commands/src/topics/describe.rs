@@ -21,9 +21,11 @@ use super::named_or_all;
 /// An unreachable leader delays the description of a tiered topic for at most twice this time.
 const TIERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Describe topics: partitions, leaders, replicas, offsets, sizes and configuration.
+/// Describe topics: partitions, leaders, replicas, offsets, sizes, configuration, writers and readers.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(after_help = "On a terminal, or with --long, it also lists who wrote and read each topic in the last 30 days.
+
+Examples:
   vltava topics describe orders
   vltava topics describe --under-replicated          under-replicated partitions of all topics
   vltava topics describe orders --json")]
@@ -171,9 +173,14 @@ impl Describe {
         let (mut report, mut topics) = (Report::new(), Vec::new());
         let gathered = gather(admin, &names).await?;
         let found: Vec<&TopicDescription> = gathered.values().flatten().map(|it| &it.topic).collect();
-        let extents = match self.detail.timeout(admin, as_json) {
-            Some(timeout) => Some(Extents::read(&admin.within(timeout), &found).await),
-            None => None,
+        let (extents, usage) = match self.detail.timeout(admin, as_json) {
+            Some(timeout) => {
+                let admin = admin.within(timeout);
+                let (extents, usage) =
+                    tokio::join!(Extents::read(&admin, &found), activity::topics::with_users(&admin, &names));
+                (Some(extents), usage.ok().filter(|_| !unwell.asked()))
+            }
+            None => (None, None),
         };
         for (name, outcome) in gathered {
             match outcome {
@@ -188,7 +195,11 @@ impl Describe {
                     }
                     let tiers = read_tiers(admin, &described, &chosen).await;
                     tell(&mut report, &described, &chosen, &tiers, extents.as_ref());
-                    topics.push(document(&described, &chosen, &tiers, extents.as_ref()));
+                    let mut document = document(&described, &chosen, &tiers, extents.as_ref());
+                    if let Some(usage) = &usage {
+                        crate::usage::tell_users(&mut report, &mut document, usage, &name);
+                    }
+                    topics.push(document);
                 }
                 Err(error) => report.fail("topic", name, &error),
             }
@@ -197,6 +208,9 @@ impl Describe {
             report.line("no matching partitions");
         }
         report.set("topics", Value::Array(topics));
+        if let Some(usage) = usage {
+            crate::usage::tell_unknown(&mut report, usage.notes);
+        }
         let subjects: Vec<_> =
             names.into_iter().map(|name| Subject { topic: Some(name), ..Subject::default() }).collect();
         crate::conditions::describe(admin, &mut report, &subjects).await;

@@ -1,69 +1,213 @@
-//! `vltava topics list`: the names, or a table with partitions and sizes.
+//! `vltava topics list`: the names, or a table with partitions, sizes, rates and the last use.
 
 use std::collections::BTreeMap;
 
-use clap::Args;
+use activity::topics::{TopicUsage, Usage, Use, span};
+use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::{Detail, Report, Table, dash};
+use terminal::output::{Detail, Report, Table, counted, dash};
 use types::SharedSort;
 use vltava_client::{Admin, TopicDescription};
 
 use super::extent::{Extent, Extents, size_cell};
+use crate::usage::{add_to_document, ago, bytes_cell, tell_unknown};
 
 /// List topics.
 #[derive(Debug, Args)]
 #[command(after_help = "A pipe gets only the names, unless --long is given. RECORDS counts offsets, so it includes
-transaction markers and compacted records. SIZE is that of one replica on the brokers' disks.
+transaction markers and compacted records. SIZE is that of one replica on the brokers' disks, and GROWTH/DAY
+its change in about the last day. LAST USE is the last write or read by a client other than the console.
 
 Examples:
   vltava topics list
+  vltava topics list --sort growth
+  vltava topics list --unused 30d
   vltava topics list --long --exclude-internal --json")]
 pub(crate) struct List {
     /// Exclude internal topics.
     #[arg(long)]
     exclude_internal: bool,
+    /// The order: the largest first, or by name.
+    #[arg(long, value_enum, default_value = "name")]
+    sort: Order,
+    /// Only topics that no client has written or read for this long, such as 30d. If the brokers' history of a topic is
+    /// shorter, its use is unknown, and the list of names leaves it out.
+    #[arg(long, value_name = "DURATION", value_parser = unused_for)]
+    unused: Option<i64>,
     #[command(flatten)]
     detail: Detail,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Order {
+    Name,
+    Size,
+    Rate,
+    Growth,
+}
+
+/// With a slip such as `30ms`, nearly every topic would be unused.
+fn unused_for(text: &str) -> Result<i64, String> {
+    let duration_ms = terminal::parse::duration(text)?;
+    if duration_ms < 1_000 {
+        return Err("expected at least a second, such as 30d or 12h".to_owned());
+    }
+    Ok(duration_ms)
+}
+
+struct Listed {
+    name: String,
+    document: Value,
+    /// With `--unused`.
+    used: Option<Use>,
+}
+
 impl List {
     pub(crate) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
+        let long_timeout = self.detail.timeout(admin, as_json);
+        let needs_usage = self.sort != Order::Name || self.unused.is_some();
+        let usage = async {
+            match long_timeout {
+                _ if needs_usage => activity::topics::of_all(admin).await.map(Some),
+                Some(timeout) => Ok(activity::topics::of_all(&admin.within(timeout)).await.ok()),
+                None => Ok(None),
+            }
+        };
+        let (topics, usage) = tokio::join!(self.topics(admin), usage);
+        let (mut topics, mut usage) = (topics?, usage?.unwrap_or_default());
+
+        let mut notes = std::mem::take(&mut usage.notes);
+        if let Some(duration_ms) = self.unused {
+            notes.extend(keep_unused(&mut topics, &usage, duration_ms, long_timeout.is_some()));
+        }
+        let mut details = BTreeMap::new();
+        if long_timeout.is_some() || self.sort == Order::Size {
+            details = read_details(&admin.within(long_timeout.unwrap_or(admin.timeout())), &topics).await;
+        }
+        topics.shared_sort_by(|a, b| {
+            let [a, b] = [a, b].map(|it| self.sort.weight(details.get(&it.name), usage.topics.get(&it.name)));
+            b.total_cmp(&a)
+        });
+
         let mut report = Report::new();
-        let mut topics = BTreeMap::new();
-        for topic in admin.list_topics().await?.into_iter().filter(|it| !(self.exclude_internal && it.is_internal)) {
-            let document = json!({ "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal });
-            topics.insert(topic.name, document);
+        match long_timeout {
+            Some(_) => report.table(&self.table(&mut topics, &details, &usage), "no topics"),
+            None => topics.iter().for_each(|topic| report.line(&topic.name)),
         }
-        match self.detail.timeout(admin, as_json) {
-            Some(timeout) => report.table(&details(&admin.within(timeout), &mut topics).await, "no topics"),
-            None => topics.keys().for_each(|name| report.line(name)),
+        report.set("topics", topics.into_iter().map(|topic| topic.document).collect::<Vec<_>>());
+        if needs_usage {
+            tell_unknown(&mut report, notes);
         }
-        report.set("topics", topics.into_values().collect::<Vec<_>>());
         Ok(report)
+    }
+
+    /// In the order of their names.
+    async fn topics(&self, admin: &Admin) -> Result<Vec<Listed>, Failure> {
+        // The brokers use the internal topics themselves.
+        let has_internal = !self.exclude_internal && self.unused.is_none();
+        let mut topics = Vec::new();
+        for topic in admin.list_topics().await?.into_iter().filter(|it| has_internal || !it.is_internal) {
+            let document = json!({ "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal });
+            topics.push(Listed { name: topic.name, document, used: None });
+        }
+        topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(topics)
+    }
+
+    /// The long table. By name, it has the user's own topics first. Its values are also added to the documents.
+    fn table(&self, topics: &mut [Listed], details: &BTreeMap<String, Details>, usage: &Usage) -> Table {
+        let mut table =
+            Table::new(&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE", "GROWTH/DAY", "IN/S", "OUT/S", "LAST USE"]);
+        let mut topics: Vec<&mut Listed> = topics.iter_mut().collect();
+        topics.shared_sort_by_key(|topic| self.sort == Order::Name && topic.name.starts_with('_'));
+
+        for Listed { name, document, used } in topics {
+            let Details { partitions, replicas, records, bytes } = details.get(name).copied().unwrap_or_default();
+            document["partitions"] = partitions.into();
+            document["replication_factor"] = replicas.into();
+            document["records"] = records.into();
+            document["bytes"] = bytes.into();
+
+            let topic = usage.topics.get(name);
+            topic.iter().for_each(|topic| add_to_document(document, topic));
+            let growth = dash(topic.and_then(|it| it.growth_per_day).map(bytes_cell));
+            let [bytes_in, bytes_out] = [0, 1].map(|index| dash(topic.map(|it| bytes_cell(it.rates[index] as i64))));
+            let last_use = if types::is_internal(name) { "-".to_owned() } else { last_use(topic, *used, usage.now_ms) };
+
+            let sizes = [dash(partitions), dash(replicas), dash(records), size_cell(bytes)];
+            table.row([name.clone()].into_iter().chain(sizes).chain([growth, bytes_in, bytes_out, last_use]));
+        }
+        table
     }
 }
 
-/// The long table, with the user's own topics first. Its values are also added to the documents.
-async fn details(admin: &Admin, documents: &mut BTreeMap<String, Value>) -> Table {
-    let described = admin.describe_topics(documents.keys().cloned().collect::<Vec<_>>()).await;
+impl Order {
+    /// The heaviest topic comes first, and one without a value last.
+    fn weight(self, details: Option<&Details>, usage: Option<&TopicUsage>) -> f64 {
+        let weight = match self {
+            Order::Name => None,
+            Order::Size => details.and_then(|it| it.bytes).map(|bytes| bytes as f64),
+            Order::Rate => usage.map(|it| f64::from(it.rates[0] + it.rates[1])),
+            Order::Growth => usage.and_then(|it| it.growth_per_day).map(|bytes| bytes as f64),
+        };
+        weight.unwrap_or(f64::MIN)
+    }
+}
+
+/// Removes the topics in use, and returns a note on those whose use is unknown. A script could delete what it gets, so
+/// only the table keeps these.
+fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_unknown: bool) -> Option<String> {
+    let mut unknown = 0;
+    topics.retain_mut(|topic| {
+        let known = usage.topics.get(&topic.name);
+        let used = known.map_or(Use::Unknown, |it| it.use_since(usage.now_ms - duration_ms));
+        unknown += usize::from(used == Use::Unknown);
+
+        topic.used = Some(used);
+        topic.document["use"] = if used == Use::Unused { "unused" } else { "unknown" }.into();
+        used == Use::Unused || (used == Use::Unknown && keeps_unknown)
+    });
+
+    let remedy = if keeps_unknown { "" } else { "; --long lists them" };
+    let topics = counted(unknown, "topic");
+    (unknown > 0).then(|| format!("the use of {topics} is unknown: the history is shorter than {}{remedy}", span(duration_ms)))
+}
+
+fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> String {
+    let Some(topic) = topic else { return "unknown".to_owned() };
+    let quiet_ms = now_ms - topic.known_since_ms;
+    match topic.last.latest_ms() {
+        _ if used == Some(Use::Unknown) => format!("unknown (history of {})", span(quiet_ms)),
+        Some(at_ms) => ago(Some(at_ms), now_ms),
+        None if used == Some(Use::Unused) => format!("none in {}", span(quiet_ms)),
+        None => "unknown".to_owned(),
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Details {
+    partitions: Option<usize>,
+    replicas: Option<usize>,
+    records: Option<i64>,
+    bytes: Option<i64>,
+}
+
+async fn read_details(admin: &Admin, topics: &[Listed]) -> BTreeMap<String, Details> {
+    let described = admin.describe_topics(topics.iter().map(|it| it.name.clone()).collect::<Vec<_>>()).await;
     let found: Vec<&TopicDescription> = described.values().flatten().collect();
     let extents = Extents::read(admin, &found).await;
-    let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE"]);
-    let mut documents: Vec<_> = documents.iter_mut().collect();
-    documents.shared_sort_by_key(|(name, _)| name.starts_with('_'));
-    for (name, document) in documents {
-        let topic = described.get(name).and_then(|outcome| outcome.as_ref().ok());
-        let partitions = topic.map(|topic| topic.partitions.len());
-        // A partition that is being reassigned has more replicas.
-        let replicas = topic.and_then(|topic| topic.partitions.iter().map(|it| it.replicas.len()).min());
-        let records = topic.and_then(|topic| extents.sum(topic, Extent::offsets));
-        let bytes = topic.and_then(|topic| extents.sum(topic, |extent| extent.bytes));
-        table.row([name.clone(), dash(partitions), dash(replicas), dash(records), size_cell(bytes)]);
-        document["partitions"] = partitions.into();
-        document["replication_factor"] = replicas.into();
-        document["records"] = records.into();
-        document["bytes"] = bytes.into();
+
+    let mut all = BTreeMap::new();
+    for topic in found {
+        let details = Details {
+            partitions: Some(topic.partitions.len()),
+            // A partition that is being reassigned has more replicas.
+            replicas: topic.partitions.iter().map(|it| it.replicas.len()).min(),
+            records: extents.sum(topic, Extent::offsets),
+            bytes: extents.sum(topic, |extent| extent.bytes),
+        };
+        all.insert(topic.name.clone(), details);
     }
-    table
+    all
 }

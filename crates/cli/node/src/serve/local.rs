@@ -65,6 +65,7 @@ impl Local {
     /// The keys of the flags, with those of `--set` on top. `directory` is that of a temporary node.
     pub(super) fn keys(&self, set: &Pairs, directory: Option<&Path>) -> Pairs {
         let mut keys = self.listeners();
+        pairs::set(&mut keys, "vltava.history.enable", "true");
         if let Some(directory) = directory {
             pairs::set(&mut keys, "log.dirs", &directory.display().to_string());
             TEMPORARY_KEYS.iter().for_each(|(key, value)| pairs::set(&mut keys, key, value));

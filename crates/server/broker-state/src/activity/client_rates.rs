@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use traffic::Values;
@@ -16,7 +17,7 @@ const MAX_TOPICS_PER_METER: usize = 1_000;
 /// The topics of all meters in one interval.
 const MAX_COUNTS: usize = 100_000;
 /// Pairs of a client and a topic.
-const MAX_PAIRS: usize = 10_000;
+const MAX_PAIRS: usize = 30_000;
 /// A pair stays listed for this long after its last records.
 const IDLE_MS: TimestampMs = 3_600_000;
 
@@ -27,16 +28,38 @@ pub struct Identity {
     pub host: Str,
 }
 
-/// One connection's bytes produced, bytes fetched and records produced since the last sample, in the order of topic ids.
+/// What a connection has done in one topic.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    pub produced_bytes: u64,
+    pub fetched_bytes: u64,
+    pub produced_records: u64,
+    /// Also true for a fetch that found no records.
+    pub has_fetched: bool,
+}
+
+impl Counts {
+    #[inline]
+    fn add(&mut self, other: Counts) {
+        self.produced_bytes += other.produced_bytes;
+        self.fetched_bytes += other.fetched_bytes;
+        self.produced_records += other.produced_records;
+        self.has_fetched |= other.has_fetched;
+    }
+}
+
+/// One connection's counts since the last sample, in the order of topic ids.
 #[derive(Debug)]
 pub struct Meter {
     identity: Identity,
-    topics: Mutex<Vec<(Uuid, [u64; 3])>>,
+    topics: Mutex<Vec<(Uuid, Counts)>>,
+    /// The number of the last interval in which the connection has fetched.
+    fetch_interval: AtomicU64,
 }
 
 impl Meter {
     pub fn new(identity: Identity) -> Arc<Meter> {
-        Arc::new(Meter { identity, topics: Mutex::default() })
+        Arc::new(Meter { identity, topics: Mutex::default(), fetch_interval: AtomicU64::new(0) })
     }
 }
 
@@ -44,27 +67,57 @@ impl Meter {
 pub struct Pair {
     pub rates: Values,
     pub produced_at_ms: Option<TimestampMs>,
+    pub has_fetched: bool,
     used_at_ms: TimestampMs,
+}
+
+impl Pair {
+    fn add(&mut self, counts: Counts, seconds: f32, now_ms: TimestampMs) {
+        let values = [counts.produced_bytes, counts.fetched_bytes, counts.produced_records];
+        for (rate, count) in self.rates.iter_mut().zip(values) {
+            *rate += count as f32 / seconds;
+        }
+        self.used_at_ms = now_ms;
+        self.produced_at_ms = if counts.produced_bytes > 0 { Some(now_ms) } else { self.produced_at_ms };
+        self.has_fetched |= counts.has_fetched;
+    }
 }
 
 #[derive(Debug, Default)]
 struct Used {
     meters: Vec<Arc<Meter>>,
     counts: usize,
+    /// How many of the meters [`ClientRates::for_each_new`] has visited.
+    visited: usize,
 }
 
+/// The last sample.
 #[derive(Debug, Default)]
+struct Sample {
+    pairs: BTreeMap<(Identity, Uuid), Pair>,
+    seconds: f32,
+    end_ms: TimestampMs,
+}
+
+#[derive(Debug)]
 pub struct ClientRates {
     used: Mutex<Used>,
-    pairs: Mutex<BTreeMap<(Identity, Uuid), Pair>>,
+    sample: Mutex<Sample>,
+    /// The number of the present interval, from 1.
+    interval: AtomicU64,
 }
 
 impl ClientRates {
+    pub(super) fn new(now_ms: TimestampMs) -> ClientRates {
+        let sample = Mutex::new(Sample { end_ms: now_ms, ..Sample::default() });
+        ClientRates { used: Mutex::default(), sample, interval: AtomicU64::new(1) }
+    }
+
     #[inline]
-    pub fn add(&self, meter: &Arc<Meter>, topic: Uuid, counts: [u64; 3]) {
+    pub fn add(&self, meter: &Arc<Meter>, topic: Uuid, counts: Counts) {
         let mut topics = meter.topics.lock();
         match topics.binary_search_by_key(&topic, |(id, _)| *id) {
-            Ok(index) => topics[index].1.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count),
+            Ok(index) => topics[index].1.add(counts),
             Err(_) if topics.len() >= MAX_TOPICS_PER_METER => {}
             Err(index) => {
                 let mut used = self.used.lock();
@@ -77,35 +130,93 @@ impl ClientRates {
         }
     }
 
-    /// Turns the counts of an interval into rates.
-    pub(super) fn sample(&self, seconds: f32, now_ms: TimestampMs) {
+    /// True once in each interval for each connection.
+    #[inline]
+    pub fn is_first_fetch(&self, meter: &Meter) -> bool {
+        let interval = self.interval.load(Ordering::Relaxed);
+        let is_first = meter.fetch_interval.load(Ordering::Relaxed) != interval;
+        meter.fetch_interval.store(interval, Ordering::Relaxed);
+        is_first
+    }
+
+    /// Turns the counts of an interval into rates, and passes each to `visit`.
+    pub(super) fn sample(&self, seconds: f32, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, Counts)) {
         let used = std::mem::take(&mut *self.used.lock());
-        let mut pairs = self.pairs.lock();
+        self.interval.fetch_add(1, Ordering::Relaxed);
+        let mut sample = self.sample.lock();
+        sample.seconds = seconds;
+        sample.end_ms = now_ms;
+
         // Short-lived clients must not keep the active ones out.
+        let pairs = &mut sample.pairs;
         let is_crowded = pairs.len() + used.counts > MAX_PAIRS;
         pairs.retain(|_, pair| {
             let was_active = std::mem::take(&mut pair.rates) != Values::default();
             was_active || (!is_crowded && now_ms - pair.used_at_ms < IDLE_MS)
         });
+
         for meter in used.meters {
             let topics = std::mem::take(&mut *meter.topics.lock());
             for (topic, counts) in topics {
+                visit(&meter.identity, topic, counts);
+                // Nor must readers that find no records.
+                let limit = if counts.produced_bytes + counts.fetched_bytes > 0 { MAX_PAIRS } else { MAX_PAIRS / 2 };
                 let key = (meter.identity.clone(), topic);
-                if pairs.len() < MAX_PAIRS || pairs.contains_key(&key) {
-                    let pair = pairs.entry(key).or_default();
-                    pair.rates.iter_mut().zip(counts).for_each(|(rate, count)| *rate += count as f32 / seconds);
-                    pair.used_at_ms = now_ms;
-                    pair.produced_at_ms = if counts[0] > 0 { Some(now_ms) } else { pair.produced_at_ms };
+                if pairs.len() < limit || pairs.contains_key(&key) {
+                    pairs.entry(key).or_default().add(counts, seconds, now_ms);
                 }
             }
         }
     }
 
-    /// Returns whether the list is at its limit.
+    /// Visits the counts since the last sample.
+    pub(super) fn for_each_unsampled(&self, visit: &mut dyn FnMut(&Identity, Uuid, Counts)) {
+        // A connection takes the list's lock while it holds its meter's.
+        let meters = self.used.lock().meters.clone();
+        visit_all(&meters, visit);
+    }
+
+    /// The same for the connections that have joined the list since the last call. Returns whether there were any.
+    pub(super) fn for_each_new(&self, visit: &mut dyn FnMut(&Identity, Uuid, Counts)) -> bool {
+        let mut used = self.used.lock();
+        let meters = used.meters[used.visited..].to_vec();
+        used.visited = used.meters.len();
+        drop(used);
+
+        visit_all(&meters, visit);
+        !meters.is_empty()
+    }
+
+    /// Visits the last sample. Returns whether the list is at its limit.
     pub fn for_each(&self, mut visit: impl FnMut(&Identity, Uuid, &Pair)) -> bool {
-        let pairs = self.pairs.lock();
+        let pairs = &self.sample.lock().pairs;
         pairs.iter().for_each(|((identity, topic), pair)| visit(identity, *topic, pair));
         pairs.len() >= MAX_PAIRS
+    }
+
+    /// The same for the time from the last sample's start until now. A pair can be visited several times, with parts of its rates.
+    pub fn for_each_current(&self, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, &Pair)) -> bool {
+        let sample = self.sample.lock();
+        let seconds = (sample.seconds + (now_ms - sample.end_ms) as f32 / 1_000.0).max(1.0);
+
+        for ((identity, topic), pair) in &sample.pairs {
+            visit(identity, *topic, &Pair { rates: pair.rates.map(|rate| rate * sample.seconds / seconds), ..*pair });
+        }
+        self.for_each_unsampled(&mut |identity, topic, counts| {
+            let mut pair = Pair::default();
+            pair.add(counts, seconds, now_ms);
+            visit(identity, topic, &pair);
+        });
+        sample.pairs.len() >= MAX_PAIRS
+    }
+}
+
+fn visit_all(meters: &[Arc<Meter>], visit: &mut dyn FnMut(&Identity, Uuid, Counts)) {
+    for meter in meters {
+        let topics = meter.topics.lock().clone();
+        for (topic, counts) in topics {
+            visit(&meter.identity, topic, counts);
+        }
     }
 }
 
@@ -115,20 +226,21 @@ mod tests {
 
     #[test]
     fn closed_connections_are_counted_and_idle_pairs_expire() {
-        let (rates, topic) = (ClientRates::default(), Uuid::from_random([7; 16]));
+        let (rates, topic) = (ClientRates::new(0), Uuid::from_random([7; 16]));
         let meter = |id: String| Meter::new(Identity { client_id: id.into(), principal: "".into(), host: "".into() });
         let sample = |now_ms| {
-            rates.sample(10.0, now_ms);
+            rates.sample(10.0, now_ms, &mut |_, _, _| {});
             let mut all = Vec::new();
             rates.for_each(|_, _, pair| all.push(pair.rates));
             all
         };
+        let counts = Counts { produced_bytes: 100, produced_records: 5, ..Counts::default() };
         for connection in [meter("shop".into()), meter("shop".into())] {
-            rates.add(&connection, topic, [100, 0, 5]);
-            rates.add(&connection, topic, [100, 0, 5]);
+            rates.add(&connection, topic, counts);
+            rates.add(&connection, topic, counts);
         }
         assert_eq!([sample(0), sample(1), sample(IDLE_MS)], [vec![[40.0, 0.0, 2.0]], vec![[0.0; 3]], vec![]]);
-        (0..=MAX_PAIRS).for_each(|number| rates.add(&meter(number.to_string()), topic, [1, 0, 1]));
+        (0..=MAX_PAIRS).for_each(|number| rates.add(&meter(number.to_string()), topic, counts));
         assert_eq!(sample(0).len(), MAX_PAIRS);
     }
 }

@@ -1,20 +1,30 @@
 //! The open connections of a node, and what is known of the client on each.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use types::{NO_TIMESTAMP, SharedSort, Str, TimestampMs};
+use wire::Api;
 use wire::describe_activity_response::Client;
 
 use super::{Meter, shortened};
+
+/// Kafka's APIs have keys below this.
+const API_KEYS: usize = 104;
+const UNUSED: u8 = u8::MAX;
 
 /// An open connection.
 pub trait Connected: Send + Sync {
     /// The client on this connection. `None` before it has authenticated.
     fn client(&self) -> Option<Client>;
+
+    /// Whether it has authenticated as this principal. [`Connected::client`] shortens a long one.
+    fn is_of(&self, principal: &str) -> bool;
+
+    fn usage(&self) -> &ClientUsage;
 }
 
 /// The connections by their ids. `max.connections` and the open file limit bound their number.
@@ -38,11 +48,28 @@ impl Clients {
         self.0.lock().len()
     }
 
-    /// The clients, each with the sum of its connections. Other nodes come last.
-    pub fn list(&self) -> Vec<Client> {
+    /// The connections of a principal, by id.
+    pub fn of_principal(&self, principal: &str) -> Vec<(u64, Client)> {
+        let connections = self.0.lock().clone();
+        let own = |connection: Arc<dyn Connected>| connection.is_of(principal).then(|| connection.client())?;
+        connections.into_iter().filter_map(|(id, connection)| Some((id, own(connection.upgrade()?)?))).collect()
+    }
+
+    /// Visits each connection that has authenticated.
+    pub fn for_each(&self, visit: &mut dyn FnMut(Client, &ClientUsage)) {
         // Dropping the last reference to a connection takes the lock, so none is upgraded while it is held.
         let connections: Vec<Weak<dyn Connected>> = self.0.lock().values().cloned().collect();
-        let mut clients: Vec<Client> = connections.iter().filter_map(|it| it.upgrade()?.client()).collect();
+        for connection in connections.iter().filter_map(Weak::upgrade) {
+            if let Some(client) = connection.client() {
+                visit(client, connection.usage());
+            }
+        }
+    }
+
+    /// The clients, each with the sum of its connections. Other nodes come last.
+    pub fn list(&self) -> Vec<Client> {
+        let mut clients = Vec::new();
+        self.for_each(&mut |client, _| clients.push(client));
         clients.shared_sort_by(|a, b| identity(a).cmp(&identity(b)));
         clients.dedup_by(|next, kept| {
             let is_same = identity(next) == identity(kept);
@@ -69,21 +96,53 @@ impl Drop for Registration {
     }
 }
 
-/// The client id of one connection, and how long it was throttled.
+/// The client id of one connection, the versions of its requests, and how long it was throttled.
 #[derive(Debug)]
 pub struct ClientUsage {
     connected_ms: TimestampMs,
     client_id: OnceLock<Str>,
     throttled_ms: AtomicI64,
     throttled_at_ms: AtomicI64,
+    /// The oldest version of each API, by its key.
+    versions: [AtomicU8; API_KEYS],
     /// Absent until the connection writes or reads records.
     pub meter: OnceLock<Arc<Meter>>,
 }
 
 impl ClientUsage {
     pub fn new(connected_ms: TimestampMs) -> ClientUsage {
-        let (throttled_ms, throttled_at_ms) = (AtomicI64::new(0), AtomicI64::new(NO_TIMESTAMP));
-        ClientUsage { connected_ms, client_id: OnceLock::new(), throttled_ms, throttled_at_ms, meter: OnceLock::new() }
+        ClientUsage {
+            connected_ms,
+            client_id: OnceLock::new(),
+            throttled_ms: AtomicI64::new(0),
+            throttled_at_ms: AtomicI64::new(NO_TIMESTAMP),
+            versions: [const { AtomicU8::new(UNUSED) }; API_KEYS],
+            meter: OnceLock::new(),
+        }
+    }
+
+    /// Notes a request in a supported version. Only the connection's task calls this.
+    #[inline]
+    pub fn note_request(&self, api: Api, version: i16) {
+        if let Some(oldest) = self.versions.get(api.code() as usize)
+            && (version as u8) < oldest.load(Ordering::Relaxed)
+        {
+            oldest.store(version as u8, Ordering::Relaxed);
+        }
+    }
+
+    pub fn has_used(&self, api: Api) -> bool {
+        self.versions.get(api.code() as usize).is_some_and(|oldest| oldest.load(Ordering::Relaxed) != UNUSED)
+    }
+
+    /// The oldest version of each API that the connection has used, by the API's key.
+    pub fn oldest_versions(&self) -> BTreeMap<i16, i16> {
+        let mut versions = BTreeMap::new();
+        for (key, oldest) in (0..).zip(&self.versions) {
+            let version = oldest.load(Ordering::Relaxed);
+            versions.extend((version != UNUSED).then_some((key, i16::from(version))));
+        }
+        versions
     }
 
     /// The time since the connection opened.

@@ -1,35 +1,45 @@
-//! What a broker remembers for DescribeActivity: its rates, the lag of its groups, its clients and its recent denials.
+//! What a broker remembers for DescribeActivity: its rates, the lag of its groups, its clients, the users of its topics and
+//! its recent denials.
 //!
-//! Everything is in memory, has a limit, and starts empty after a restart. Rates are differences of the metrics' counters;
+//! Everything has a limit, and only the users of topics outlast a restart. Rates are differences of the metrics' counters;
 //! only `client_rates.rs` runs for each Produce and Fetch request. Elections are in `kraft/history.rs`, and rebalances in
 //! `coordinator/rebalances.rs`.
 
 mod backlogs;
 mod census;
+mod changes;
 mod client_rates;
 mod clients;
 mod denials;
 mod lags;
 mod rates;
+mod topic_users;
+mod user_bytes;
 
 pub use backlogs::{Backlog, Backlogs, Bounds, PartitionId, Unread};
 pub use census::{LastCensus, is_under_replicated};
-pub use client_rates::{ClientRates, Identity, Meter};
+pub use changes::Changes;
+pub use client_rates::{ClientRates, Counts, Identity, Meter};
 pub use clients::{ClientUsage, Clients, Connected, Registration};
 pub use denials::Denials;
 pub use lags::{Lags, Progress};
 pub use rates::{Rates, SAMPLE_INTERVAL_MS};
+pub use topic_users::{TopicUsers, replica_bytes};
+pub use user_bytes::UserBytes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use observe::escape::shortened;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use replicas::cluster::Cluster;
 use replicas::metrics::Requests;
 use replicas::partition::Partitions;
 use runtime::Clock;
+use storage::LogDirectory;
+use traffic::usage::{LastUse, Ledger};
 use traffic::{History, Key, Values};
-use types::{Str, TimestampMs};
+use types::{NodeId, Str, TimestampMs, Uuid};
 
 /// With the history of the lag, a broker's graphs take at most 32 MiB.
 const TOPIC_HISTORY_BYTES: usize = 15 << 20;
@@ -47,27 +57,34 @@ pub struct RecentActivity {
     pub clients: Arc<Clients>,
     pub denials: Denials,
     pub census: LastCensus,
+    pub topic_users: TopicUsers,
+    pub user_bytes: Mutex<UserBytes>,
+    pub changes: Changes,
 }
 
 impl RecentActivity {
-    pub fn new(clock: &Clock) -> RecentActivity {
+    /// `directory` is that of the metadata log.
+    pub fn new(node: NodeId, incarnation: Uuid, directory: &LogDirectory, clock: &Clock) -> RecentActivity {
         RecentActivity {
             started_ms: clock.now_ms(),
             rates: Rates::new(clock.clone()),
-            client_rates: ClientRates::default(),
+            client_rates: ClientRates::new(clock.now_ms()),
             topic_history: Mutex::new(History::of_rates(TOPIC_HISTORY_BYTES)),
             connector_history: Mutex::new(History::of_rates(CONNECTOR_HISTORY_BYTES)),
             lags: Lags::new(),
             clients: Arc::default(),
             denials: Denials::default(),
             census: LastCensus::default(),
+            topic_users: TopicUsers::open(node, directory, clock.now_ms()),
+            user_bytes: Mutex::default(),
+            changes: Changes::new(node, incarnation),
         }
     }
 
     /// Samples all rates if a new interval has begun.
-    pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests) {
+    pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests, cluster: &Cluster) {
         let Some(interval) = self.rates.sample_if_due(partitions, requests) else { return };
-        self.client_rates.sample(interval.seconds, interval.end_ms);
+        self.sample_clients(&interval, cluster);
         if interval.stays_idle {
             return;
         }
@@ -81,5 +98,54 @@ impl RecentActivity {
             }
         });
         self.connector_history.lock().record(interval.start_ms, connectors);
+    }
+
+    fn sample_clients(&self, interval: &rates::Interval, cluster: &Cluster) {
+        let now_ms = interval.end_ms;
+        let mut ledger = self.topic_users.current(cluster, now_ms);
+        let mut user_bytes = self.user_bytes.lock();
+        user_bytes.expire(now_ms);
+
+        self.client_rates.sample(interval.seconds, now_ms, &mut |client, topic, counts| {
+            note_user(&mut ledger, client, topic, counts, now_ms);
+            user_bytes.add(&client.principal, [counts.produced_bytes, counts.fetched_bytes], now_ms);
+        });
+        // The topics' own counters also have the traffic that exceeds the limits on clients.
+        for (topic, [bytes_in, bytes_out, _]) in &interval.topics {
+            let written_ms = (*bytes_in > 0.0).then_some(now_ms);
+            let read_ms = (*bytes_out > 0.0).then_some(now_ms);
+            ledger.note_use(*topic, LastUse { written_ms, read_ms });
+        }
+    }
+
+    /// Stores new users without waiting for the sample, so that a crash hides almost no use. Waits for the disk.
+    pub fn save_users(&self, partitions: &Partitions, cluster: &Cluster, now_ms: TimestampMs) {
+        let mut ledger = self.topic_users.current(cluster, now_ms);
+        let has_new = self.client_rates.for_each_new(&mut |client, topic, counts| {
+            note_user(&mut ledger, client, topic, counts, now_ms);
+        });
+        drop(ledger);
+
+        if self.topic_users.take_due(now_ms) || has_new {
+            self.topic_users.maintain(partitions, now_ms);
+        }
+    }
+
+    /// The users of the topics, including those since the last sample.
+    pub fn current_users(&self, cluster: &Cluster, now_ms: TimestampMs) -> MutexGuard<'_, Ledger> {
+        let mut ledger = self.topic_users.current(cluster, now_ms);
+        self.client_rates.for_each_unsampled(&mut |client, topic, counts| {
+            note_user(&mut ledger, client, topic, counts, now_ms);
+        });
+        ledger
+    }
+}
+
+fn note_user(ledger: &mut Ledger, client: &Identity, topic: Uuid, counts: Counts, now_ms: TimestampMs) {
+    // Someone who looks at a topic in the console does not depend on it.
+    let is_reader = counts.has_fetched && client.client_id.as_str() != traffic::CONSOLE_CLIENT_ID;
+    let last = LastUse { written_ms: (counts.produced_bytes > 0).then_some(now_ms), read_ms: is_reader.then_some(now_ms) };
+    if last != LastUse::default() {
+        ledger.note_user(topic, [&client.principal, &client.client_id, &client.host], last);
     }
 }

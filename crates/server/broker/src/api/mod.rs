@@ -8,8 +8,11 @@
 //! - `forwarded`: the same, and a broker sends the request to the active controller.
 //! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
 //!   holds `Session::postpone` until it has.
+//!
+//! A row that is `recorded` adds its changes to the history (`changes/`).
 
 mod answer_bytes;
+mod changes;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod controller;
@@ -38,16 +41,20 @@ use self::answer_bytes::answer_bytes;
 
 /// Declares the rows: the API and its handler.
 macro_rules! rows {
-    ($($api:ident => $route:ident($($handler:path),+)),* $(,)?) => {
-        static ROWS: &[Row] = &[$(rows!(@$route Api::$api, $($handler),+).with_response_bytes(answer_bytes)),*];
+    ($($api:ident => $route:ident($($handler:path),+) $(+ $recorded:ident)?),* $(,)?) => {
+        static ROWS: &[Row] =
+            &[$(rows!(@$route [$($recorded)?] Api::$api, $($handler),+).with_response_bytes(answer_bytes)),*];
     };
-    (@forwarded $api:expr, $handler:path) => {
-        rows!(@forwarded_if $api, |_, _| true, $handler)
+    (@forwarded $recorded:tt $api:expr, $handler:path) => {
+        rows!(@forwarded_if $recorded $api, |_, _| true, $handler)
     };
-    (@forwarded_if $api:expr, $is_admitted:expr, $handler:path) => {
-        rows!(@local $api, |context, request| forward(context, request, $is_admitted, $handler))
+    (@forwarded_if $recorded:tt $api:expr, $is_admitted:expr, $handler:path) => {
+        rows!(@local $recorded $api, |context, request| forward(context, request, $is_admitted, $handler))
     };
-    (@$route:ident $api:expr, $handler:expr) => {
+    (@$route:ident [recorded] $api:expr, $handler:expr) => {
+        rows!(@$route [] $api, |context, request| changes::record(context, request, $handler))
+    };
+    (@$route:ident [] $api:expr, $handler:expr) => {
         Row::$route($api, |request| request.start($handler))
     };
 }
@@ -67,48 +74,48 @@ rows! {
     ListGroups => local(groups::list_groups::handle),
     SaslHandshake => local(security::sasl_handshake::handle),
     ApiVersions => local(cluster::api_versions::handle),
-    CreateTopics => forwarded(topics::create_topics::handle),
-    DeleteTopics => forwarded(topics::delete_topics::handle),
-    DeleteRecords => local(records::delete_records::handle),
+    CreateTopics => forwarded(topics::create_topics::handle) + recorded,
+    DeleteTopics => forwarded(topics::delete_topics::handle) + recorded,
+    DeleteRecords => local(records::delete_records::handle) + recorded,
     InitProducerId => local(transactions::init_producer_id::handle),
     OffsetForLeaderEpoch => local(records::offset_for_leader_epoch::handle),
     AddOffsetsToTxn => local(transactions::add_offsets_to_txn::handle),
     DescribeAcls => local(security::describe_acls::handle),
-    CreateAcls => forwarded_if(security::create_acls::is_admitted, security::create_acls::handle),
-    DeleteAcls => forwarded(security::delete_acls::handle),
+    CreateAcls => forwarded_if(security::create_acls::is_admitted, security::create_acls::handle) + recorded,
+    DeleteAcls => forwarded(security::delete_acls::handle) + recorded,
     DescribeConfigs => local(configs::describe_configs::handle),
-    AlterConfigs => local(configs::alter_configs::handle),
-    AlterReplicaLogDirs => local(cluster::alter_replica_log_dirs::handle),
+    AlterConfigs => local(configs::alter_configs::handle) + recorded,
+    AlterReplicaLogDirs => local(cluster::alter_replica_log_dirs::handle) + recorded,
     DescribeLogDirs => local(cluster::describe_log_dirs::handle),
     SaslAuthenticate => local(security::sasl_authenticate::handle),
-    CreatePartitions => forwarded(topics::create_partitions::handle),
+    CreatePartitions => forwarded(topics::create_partitions::handle) + recorded,
     CreateDelegationToken => forwarded_if(security::create_delegation_token::is_admitted, security::create_delegation_token::handle),
     RenewDelegationToken => forwarded_if(security::may_ask_for_tokens, security::renew_delegation_token::handle),
     ExpireDelegationToken => forwarded_if(security::may_ask_for_tokens, security::expire_delegation_token::handle),
     DescribeDelegationToken => local(security::describe_delegation_token::handle),
-    DeleteGroups => local(groups::delete_groups::handle),
-    ElectLeaders => forwarded(cluster::elect_leaders::handle),
-    IncrementalAlterConfigs => local(configs::incremental_alter_configs::handle),
-    AlterPartitionReassignments => forwarded(cluster::alter_partition_reassignments::handle),
+    DeleteGroups => local(groups::delete_groups::handle) + recorded,
+    ElectLeaders => forwarded(cluster::elect_leaders::handle) + recorded,
+    IncrementalAlterConfigs => local(configs::incremental_alter_configs::handle) + recorded,
+    AlterPartitionReassignments => forwarded(cluster::alter_partition_reassignments::handle) + recorded,
     ListPartitionReassignments => forwarded(cluster::list_partition_reassignments::handle),
-    OffsetDelete => local(groups::offset_delete::handle),
+    OffsetDelete => local(groups::offset_delete::handle) + recorded,
     DescribeClientQuotas => local(security::describe_client_quotas::handle),
-    AlterClientQuotas => forwarded(security::alter_client_quotas::handle),
+    AlterClientQuotas => forwarded(security::alter_client_quotas::handle) + recorded,
     DescribeUserScramCredentials => local(security::describe_user_scram_credentials::handle),
-    AlterUserScramCredentials => forwarded(security::alter_user_scram_credentials::handle),
+    AlterUserScramCredentials => forwarded(security::alter_user_scram_credentials::handle) + recorded,
     Vote => local(quorum::elections::vote),
     BeginQuorumEpoch => local(quorum::elections::begin_epoch),
     EndQuorumEpoch => local(quorum::elections::end_epoch),
     DescribeQuorum => forwarded(quorum::describe_quorum::handle),
     AlterPartition => local(controller::alter_partition::handle),
-    UpdateFeatures => forwarded(cluster::update_features::handle),
+    UpdateFeatures => forwarded(cluster::update_features::handle) + recorded,
     Envelope => local(controller::envelope::handle),
     FetchSnapshot => local(quorum::fetch::snapshot),
     DescribeCluster => local(cluster::describe_cluster::handle),
     DescribeProducers => local(records::describe_producers::handle),
     BrokerRegistration => local(controller::broker_registration::handle),
     BrokerHeartbeat => local(controller::broker_heartbeat::handle),
-    UnregisterBroker => forwarded(cluster::unregister_broker::handle),
+    UnregisterBroker => forwarded(cluster::unregister_broker::handle) + recorded,
     DescribeTransactions => local(transactions::describe_transactions::handle),
     ListTransactions => local(transactions::list_transactions::handle),
     AllocateProducerIds => local(controller::allocate_producer_ids::handle),
@@ -122,8 +129,8 @@ rows! {
     DescribeTopicPartitions => local(topics::describe_topic_partitions::handle),
     ShareGroupHeartbeat => local(share_groups::heartbeat::handle),
     ShareGroupDescribe => local(share_groups::describe::handle),
-    AddRaftVoter => forwarded(quorum::voters::add),
-    RemoveRaftVoter => forwarded(quorum::voters::remove),
+    AddRaftVoter => forwarded(quorum::voters::add) + recorded,
+    RemoveRaftVoter => forwarded(quorum::voters::remove) + recorded,
     UpdateRaftVoter => local(quorum::voters::update),
     InitializeShareGroupState => local(share_groups::state::initialize),
     ReadShareGroupState => local(share_groups::state::read),
@@ -133,10 +140,10 @@ rows! {
     StreamsGroupHeartbeat => local(groups::streams_group_heartbeat::handle),
     StreamsGroupDescribe => local(groups::streams_group_describe::handle),
     DescribeShareGroupOffsets => local(share_groups::describe_offsets::handle),
-    AlterShareGroupOffsets => local(share_groups::alter_offsets::handle),
-    DeleteShareGroupOffsets => local(share_groups::delete_offsets::handle),
+    AlterShareGroupOffsets => local(share_groups::alter_offsets::handle) + recorded,
+    DeleteShareGroupOffsets => local(share_groups::delete_offsets::handle) + recorded,
     StreamsGroupTopologyDescriptionUpdate => local(groups::streams_topology_update::handle),
-    UnregisterController => forwarded(cluster::unregister_controller::handle),
+    UnregisterController => forwarded(cluster::unregister_controller::handle) + recorded,
     DescribeActivity => local(cluster::describe_activity::handle),
 }
 

@@ -12,6 +12,7 @@ mod problems;
 mod process;
 mod rates;
 mod sockets;
+mod users;
 
 use std::sync::{Arc, Weak};
 
@@ -68,6 +69,7 @@ impl Printer {
             partitions::topics(node, page);
             coordinators::groups(node, &self.rates, now, page);
             lag::print(node, page);
+            users::print(node, page);
             coordinators::transactions(node, page);
             coordinators::share_state(node, &self.rates, now, page);
             directories::print(node, &all, page);

@@ -93,12 +93,13 @@ pub fn assemble(
     let role = if settings.is_broker() { "broker" } else { "controller" };
     let conditions = Conditions::of_node(role, id, clock.clone(), options.random.clone());
     conditions.set_value("file", &options.config_argument);
+    let incarnation_id = Uuid::from_random(options.random.next_16());
     let mut node = Node {
         id,
         cluster_id: identity.cluster_id.as_str().into(),
-        incarnation_id: Uuid::from_random(options.random.next_16()),
+        incarnation_id,
         directory_id: opened.metadata_directory.id(),
-        activity: RecentActivity::new(&clock),
+        activity: RecentActivity::new(id, incarnation_id, &opened.metadata_directory, &clock),
         clock,
         authorization,
         tokens: Arc::new(Tokens::new(&settings)),

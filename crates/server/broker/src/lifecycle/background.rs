@@ -17,7 +17,7 @@ use tasks::Group;
 use tokio::sync::mpsc::UnboundedReceiver;
 use types::CLUSTER_METADATA;
 
-use super::{log_memory, room};
+use super::{history, log_memory, room};
 use crate::survey::Survey;
 
 /// How often the memory of producers is looked at.
@@ -82,7 +82,9 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         spare_descriptors(node);
-        node.broker.iter().for_each(|it| node.activity.sample_if_due(&it.partitions, &node.metrics.requests));
+        if let Some(broker) = &node.broker {
+            node.activity.sample_if_due(&broker.partitions, &node.metrics.requests, &node.cluster);
+        }
     });
     repeat_blocking(node, group, MEMORY_CHECK, |node| {
         log_memory::forget_producers(node);
@@ -91,7 +93,13 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     // Apart from the survey, which can wait for a disk.
     repeat_blocking(node, group, FLUSH_CHECK, |node| node.conditions.tick());
     let survey = parking_lot::Mutex::new(Survey::new(node));
-    repeat_blocking(node, group, FLUSH_CHECK, move |node| survey.lock().run_if_due(node));
+    repeat_blocking(node, group, FLUSH_CHECK, move |node| {
+        survey.lock().run_if_due(node);
+        if let Some(broker) = &node.broker {
+            node.activity.save_users(&broker.partitions, &node.cluster, node.clock.now_ms());
+        }
+    });
+    group.spawn(history::write(node.clone(), group.clone()));
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
     group.spawn(survey_coordinators(node.clone()));

@@ -16,6 +16,7 @@ pub(crate) mod background;
 mod checkpoints;
 mod exposure;
 mod failures;
+mod history;
 mod identity;
 mod lag_sampler;
 pub(crate) mod log_memory;

@@ -13,7 +13,7 @@ use tasks::{BoxFuture, Group};
 use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
-use super::{StartError, background, membership, quorum_wait, run_record, voter_list};
+use super::{history, StartError, background, membership, quorum_wait, run_record, voter_list};
 
 /// Before a handover, followers get this long to fetch the leader's last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
@@ -137,6 +137,7 @@ impl Process {
         if !has_successors {
             listeners.close(Role::Broker).await;
         }
+        history::flush(node).await;
         broker.moves.stop().await;
         if let Some(wal) = broker.wal.as_ref().filter(|_| node.cluster.image().is_active(node.id)) {
             wal.flush().await;
@@ -182,6 +183,13 @@ async fn hand_over(node: &Node, broker: &Broker) {
 }
 
 fn close_logs(node: &Node, broker_epoch: i64) -> Result<(), String> {
+    history::close(node);
+    // A broker that never registered has no current metadata, and its ledger would forget topics.
+    if node.cluster.broker_epoch() >= 0 {
+        drop(node.activity.current_users(&node.cluster, node.clock.now_ms()));
+        node.activity.topic_users.close();
+    }
+
     node.directories.remove_waiting();
     let threads = node.settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
     let grouped = node.directories.grouped(&node.all_partitions());

@@ -1,6 +1,7 @@
 //! What a handler is given: the request's `Context` and its connection's `Session`.
 
 mod cache;
+mod changes;
 mod charge;
 mod forward;
 pub(crate) mod limits;
@@ -14,6 +15,7 @@ mod session;
 mod topic_traffic;
 
 pub use cache::{ClientQuotas, TopicKey, Unavailable};
+pub use changes::{PendingChanges, partition_key};
 pub use forward::Forwarded;
 pub use mutations::Mutations;
 pub use node_ref::{NodeRef, NodeRefs};
@@ -110,6 +112,12 @@ impl Context {
         }
         self.session.peer().mark_as_peer();
         Ok(())
+    }
+
+    /// Whether a Vltava node has sent the request on its own behalf. Without an authorizer, this trusts the client.
+    pub fn is_from_node(&self) -> bool {
+        let claims_to_be_node = self.session.software() == Some(replicas::peers::SOFTWARE_NAME) && !self.is_forwarded();
+        claims_to_be_node && self.would_allow(Operation::ClusterAction, Resource::CLUSTER)
     }
 
     pub fn api(&self) -> Api {

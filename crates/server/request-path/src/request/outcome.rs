@@ -34,6 +34,19 @@ pub enum Outcome<M> {
 }
 
 impl<M> Outcome<M> {
+    /// The response, if there is one.
+    pub fn response(&self) -> Option<&M> {
+        match self {
+            Outcome::Respond(response)
+            | Outcome::RespondWith(response, _)
+            | Outcome::RespondDelayed(response, _)
+            | Outcome::RespondAs(response, _)
+            | Outcome::RespondLast(response) => Some(response),
+            Outcome::Pause(outcome, _) => outcome.response(),
+            Outcome::Nothing | Outcome::Close => None,
+        }
+    }
+
     /// Adds a throttle time, unless it is zero.
     pub fn and_pause(self, throttle: Duration) -> Outcome<M> {
         if throttle.is_zero() { self } else { Outcome::Pause(Box::new(self), throttle) }

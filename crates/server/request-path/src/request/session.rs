@@ -65,6 +65,8 @@ pub struct Session {
     was_throttled: AtomicBool,
     /// The client may be in a wait that only a disconnect ends.
     may_hang: AtomicBool,
+    /// The connection has committed offsets from outside a group.
+    has_set_offsets: AtomicBool,
     peer: PeerState,
     consumer: Mutex<KeptConsumer>,
     alarm: Alarm,
@@ -109,6 +111,7 @@ impl Session {
             postponed: AtomicU8::new(0),
             was_throttled: AtomicBool::new(false),
             may_hang: AtomicBool::new(false),
+            has_set_offsets: AtomicBool::new(false),
             peer: PeerState::default(),
             consumer: Mutex::default(),
             alarm: Alarm::default(),
@@ -236,6 +239,11 @@ impl Session {
         self.may_hang.store(may_hang, Ordering::Relaxed);
     }
 
+    /// Notes a commit from outside a group, and returns whether it is the connection's first.
+    pub(crate) fn note_set_offsets(&self) -> bool {
+        !self.has_set_offsets.swap(true, Ordering::Relaxed)
+    }
+
     /// How many requests have arrived so far.
     pub fn arrivals(&self) -> u64 {
         self.arrivals.load(Ordering::SeqCst)
@@ -350,6 +358,10 @@ impl Session {
 }
 
 impl Connected for Session {
+    fn is_of(&self, principal: &str) -> bool {
+        self.authentication.principal().is_some_and(|own| own.to_string() == principal)
+    }
+
     fn client(&self) -> Option<Client> {
         Some(Client {
             principal: shortened(&self.authentication.principal()?.to_string()).into(),
@@ -361,6 +373,10 @@ impl Connected for Session {
             requests: self.arrivals() as i64,
             ..self.usage.to_client()
         })
+    }
+
+    fn usage(&self) -> &ClientUsage {
+        &self.usage
     }
 }
 

@@ -1,30 +1,38 @@
-//! Counts the records of a request for the rates of its client.
+//! Counts the records of a request for the rates of its client, and for the users of its topics.
 
-use broker_state::activity::{Connected, Identity, Meter};
+use std::sync::Arc;
+
+use broker_state::activity::{Connected, Counts, Identity, Meter};
 use replicas::partition::Topic;
 
 use super::Context;
 
 impl Context {
     pub(crate) fn count_produced(&self, topic: &Topic, bytes: u64, records: u64) {
-        self.meter(topic, [bytes, 0, records]);
+        self.count(topic, Counts { produced_bytes: bytes, produced_records: records, ..Counts::default() });
     }
 
     pub(crate) fn count_fetched(&self, topic: &Topic, bytes: u64) {
-        if bytes == 0 {
-            return;
-        }
-        if self.client_id() == traffic::CONSOLE_CLIENT_ID {
+        if bytes > 0 && self.client_id() == traffic::CONSOLE_CLIENT_ID {
             topic.counts().console_bytes_out.add(bytes);
         }
-        self.meter(topic, [0, bytes, 0]);
+        self.count(topic, Counts { fetched_bytes: bytes, has_fetched: true, ..Counts::default() });
     }
 
-    fn meter(&self, topic: &Topic, counts: [u64; 3]) {
-        let meter = self.session.usage().meter.get_or_init(|| {
+    /// True for a connection's first fetch of each sample interval. Only that one counts the topics without new records,
+    /// whose readers would otherwise seem to have gone.
+    pub(crate) fn is_first_fetch(&self) -> bool {
+        self.node.activity.client_rates.is_first_fetch(self.meter())
+    }
+
+    fn count(&self, topic: &Topic, counts: Counts) {
+        self.node.activity.client_rates.add(self.meter(), topic.id(), counts);
+    }
+
+    fn meter(&self) -> &Arc<Meter> {
+        self.session.usage().meter.get_or_init(|| {
             let client = self.session.client().unwrap_or_default();
             Meter::new(Identity { client_id: client.client_id, principal: client.principal, host: client.host })
-        });
-        self.node.activity.client_rates.add(meter, topic.id(), counts);
+        })
     }
 }

@@ -5,17 +5,19 @@
 
 use std::time::Duration;
 
+use broker_state::node::Node;
 use config::Settings;
 use metadata::controller::CreateTopics;
 use metadata::{Answer, Command};
 use metadata_link::controller_link::Routed;
 use observe::Seldom;
 use request_path::request::Context;
-use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
+use types::{CHANGE_HISTORY, CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
 use wire::{Api, CreateTopicsRequest, CreateTopicsResponse};
 
 use super::create_topics::new_topic;
+use crate::api::changes;
 
 /// How long a client's request waits for the topic. After that the client asks again.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,19 +50,44 @@ pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
 
 /// Creates one topic, and returns the error code and message of the controller.
 pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
-    let (node, is_internal) = (&*context.node, types::is_internal(&topic.name));
-    let request =
-        CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
-    let remote = if is_internal {
-        let is_not_controller =
-            |it: &CreateTopicsResponse| it.topics.iter().any(|it| it.error_code == ErrorCode::NotController.code());
-        match node.controller.send(&request, is_not_controller).await? {
-            Routed::Response(response) => Some(response),
-            Routed::Here => None,
-        }
-    } else {
-        context.forward_version(*Api::CreateTopics.stable_versions().end(), &request).await?
+    if types::is_internal(&topic.name) {
+        return create_internal(&context.node, topic).await;
+    }
+    let pending = changes::begin_auto_creation(context, &topic);
+    let request = request_for(topic);
+
+    let created = match context.forward_version(*Api::CreateTopics.stable_versions().end(), &request).await {
+        Ok(remote) => finish(&context.node, request, remote).await,
+        Err(code) => Err(code),
     };
+    if let Some(mut pending) = pending {
+        pending.settle_all(created.as_ref().map_or_else(|code| *code, |(code, _)| *code).code());
+    }
+    created
+}
+
+/// The same as the node's own request.
+pub(crate) async fn create_internal(node: &Node, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
+    let request = request_for(topic);
+    let is_not_controller =
+        |it: &CreateTopicsResponse| it.topics.iter().any(|it| it.error_code == ErrorCode::NotController.code());
+    let remote = match node.controller.send(&request, is_not_controller).await? {
+        Routed::Response(response) => Some(response),
+        Routed::Here => None,
+    };
+    finish(node, request, remote).await
+}
+
+fn request_for(topic: Topic) -> CreateTopicsRequest {
+    CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() }
+}
+
+/// Reads a remote controller's response. Without one, this node is the controller.
+async fn finish(
+    node: &Node,
+    request: CreateTopicsRequest,
+    remote: Option<CreateTopicsResponse>,
+) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
     if let Some(response) = remote {
         let topic = response.topics.into_iter().next().ok_or(ErrorCode::UnknownServerError)?;
         return Ok((ErrorCode::from_code(topic.error_code), topic.error_message));
@@ -114,6 +141,18 @@ pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
                 segment_bytes("share.coordinator.state.topic.segment.bytes"),
             ],
         ),
+        CHANGE_HISTORY => (
+            1,
+            number("offsets.topic.replication.factor"),
+            vec![
+                ("cleanup.policy", "delete".to_owned()),
+                ("compression.type", "producer".to_owned()),
+                ("max.message.bytes", "1048588".to_owned()),
+                ("retention.bytes", (256 << 20).to_string()),
+                ("retention.ms", (400 * traffic::DAY_MS).to_string()),
+                ("segment.bytes", (16 << 20).to_string()),
+            ],
+        ),
         // A broker's own defaults count where they are set; otherwise the controller's do.
         _ => {
             let own = |key: &str| settings.explicit(key).map_or(-1, |_| number(key));
@@ -158,7 +197,7 @@ mod tests {
         let settings = Arc::new(settings);
         let rules = KeyTable::new(settings.clone());
 
-        for name in [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE] {
+        for name in [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE, CHANGE_HISTORY] {
             let configs = topic(&settings, name).configs.into_iter();
             let configs = configs.map(|it| (it.name, it.value.unwrap_or_default())).collect();
             assert_eq!(rules.check(&ConfigResource::topic(name), &configs), Ok(()), "{name} with {changes:?}");

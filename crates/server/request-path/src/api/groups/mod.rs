@@ -1,4 +1,5 @@
 //! Offset commits, and the way to a group's coordinator.
 
 pub mod ask;
+pub mod offset_changes;
 pub(super) mod offset_commit;

@@ -14,10 +14,21 @@ use wire::offset_commit_request::Topic as Asked;
 use wire::offset_commit_response::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse};
 
-use super::ask;
+use super::{ask, offset_changes};
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    let is_member = request.generation_id_or_member_epoch >= 0;
+    let pending = if is_member { None } else { offset_changes::begin(&context, &request) };
+
+    let response = commit(&context, request).await;
+    if let Some(mut pending) = pending {
+        offset_changes::settle(&mut pending, &response);
+    }
+    response
+}
+
+async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let allowed = context.allows(Operation::Read, Resource::group(&request.group_id));
     // Answers come topic by topic in the order of the request; what the coordinator says is filled in behind.
     let mut topics: Vec<Topic> = request.topics.iter().map(|topic| echo(topic, ErrorCode::None)).collect();
@@ -29,7 +40,7 @@ pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> Of
     let mut commits = Vec::new();
     let mut places = Vec::new();
     for (place, asked) in request.topics.into_iter().enumerate() {
-        match checked(&context, asked, is_member, &mut topics[place]) {
+        match checked(context, asked, is_member, &mut topics[place]) {
             Some(commit) if !commit.partitions.is_empty() => {
                 places.push(place);
                 commits.push(commit);
@@ -51,7 +62,7 @@ pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> Of
         transaction: None,
         topics: commits,
     });
-    let answer = ask::ask(&context, &group_id, command).await;
+    let answer = ask::ask(context, &group_id, command).await;
     for (index, place) in places.into_iter().enumerate() {
         let told: HashMap<i32, ErrorCode> = match &answer {
             Ok(Answer::CommitOffsets(told)) => {

@@ -5,14 +5,18 @@
 //! transactions. Topics and groups without Describe are omitted, and so are the committed offsets of such topics.
 
 mod alerts;
+mod client_list;
 mod client_metrics;
 mod conditions;
 mod copies;
+mod disconnect;
 mod groups;
+mod history;
 mod mirrors;
 mod page;
 mod topics;
 mod traffic_report;
+mod usage;
 
 use broker_state::activity::SAMPLE_INTERVAL_MS;
 use broker_state::node::Node;
@@ -30,10 +34,13 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if mirrors::is_requested(&request.unknown_tags) {
         return Box::pin(mirrors::handle(&context, &request.unknown_tags)).await;
     }
+    if let Some(principal) = disconnect::principal(&request) {
+        return Box::pin(disconnect::handle(&context, principal)).await;
+    }
     if copies::is_requested(&request.unknown_tags) {
         return Box::pin(copies::handle(&context, &request.unknown_tags)).await;
     }
-    if let Some(code) = conditions::accept(&context, &request) {
+    if let Some(code) = conditions::accept(&context, &request).or_else(|| history::accept(&context, &request)) {
         return DescribeActivityResponse { error_code: code.code(), ..DescribeActivityResponse::default() };
     }
     let needs_cluster = request.include_status
@@ -118,7 +125,7 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
     let tagged = conditions::response_bytes(node, request) + copies::response_bytes(&request.unknown_tags);
-    rows * NAMED_BYTES + offsets + tagged + traffic_report::response_bytes(request)
+    rows * NAMED_BYTES + offsets + tagged + traffic_report::response_bytes(node, request)
 }
 
 fn status(node: &Node) -> Status {

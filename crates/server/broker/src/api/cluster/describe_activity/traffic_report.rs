@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use broker_state::node::Node;
 use metadata::ClusterImage;
 use request_path::request::Context;
 use security::{Operation, Resource};
@@ -12,6 +13,8 @@ use traffic::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subjec
 use types::{SharedSort, Str, Uuid};
 use wire::DescribeActivityRequest;
 use wire::tags::TRAFFIC_TAG;
+
+use super::{client_list, history, usage};
 
 const MAX_QUERY_BYTES: usize = 2 << 20;
 /// The points of all graphs in one report.
@@ -23,8 +26,14 @@ const MAX_ROWS: usize = 2_000;
 const MAX_NAME_BYTES: usize = 512 << 10;
 
 /// About the memory of the largest report.
-pub(super) fn response_bytes(request: &DescribeActivityRequest) -> usize {
-    wire::activity_tags::text(&request.unknown_tags, TRAFFIC_TAG).map_or(0, |_| 4 * MAX_NAME_BYTES)
+pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> usize {
+    let Some(query) = query(request) else { return 0 };
+    let clients = query.client_list.map_or(0, |_| node.activity.clients.connection_count());
+    let all_topics = node.cluster.image().topic_count();
+    let topics = query.usage.map_or(0, |usage| usage.topics.map_or(all_topics, |names| names.len().min(all_topics)));
+    let changes = query.changes.map_or(0, |_| 4 * history::PAGE_BYTES);
+
+    4 * MAX_NAME_BYTES + clients * client_list::CLIENT_BYTES + topics * usage::TOPIC_BYTES + changes
 }
 
 pub(super) fn query(request: &DescribeActivityRequest) -> Option<Query> {
@@ -36,6 +45,10 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
     if query.lags.is_some() || query.graphs.iter().any(|it| matches!(it.subject, Subject::Group(_))) {
         context.node.activity.lags.refresh(context.node.clock.now_ms()).await;
     }
+    let changes = match &query.changes {
+        Some(changes) => Some(history::page(context, changes).await),
+        None => None,
+    };
     let image = context.node.cluster.image();
     let mut builder = Builder { context, image: &image, summed_points: 0, is_truncated: false };
     let mut points: usize = 0;
@@ -47,7 +60,11 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
     let lags = query.lags.as_ref().map(|it| builder.lags(it)).unwrap_or_default();
     let clients = query.clients.as_ref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let clients = clients.map(|it| builder.clients(it)).unwrap_or_default();
-    Report { is_truncated: builder.is_truncated || lines.len() < query.graphs.len(), lines, lags, clients }
+    let (client_list, omits_clients) = query.client_list.as_ref().map(|it| client_list::list(context, it)).unzip();
+    let usage = query.usage.as_ref().map(|it| usage::report(context, it));
+
+    let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
+    Report { is_truncated, lines, lags, clients, client_list, usage, changes }
 }
 
 struct Builder<'a> {

@@ -60,7 +60,7 @@ fn missing_topic_error(context: &Context, data: &TopicData, has_id: bool) -> Err
 
 /// The rules that no ACL overrides.
 fn check_writable(context: &Context, name: &str) -> Result<(), ErrorCode> {
-    if types::is_internal(name) && context.client_id() != ADMIN_CLIENT_ID {
+    if types::is_internal(name) && !may_write_internal(context, name) {
         return Err(ErrorCode::InvalidTopicException);
     }
     if name == CATALOG_TOPIC {
@@ -70,4 +70,9 @@ fn check_writable(context: &Context, name: &str) -> Result<(), ErrorCode> {
 
     let is_rehearsing_restore = context.node.broker().partitions.store().is_read_only.load(Ordering::Relaxed);
     if is_rehearsing_restore { Err(ErrorCode::PolicyViolation) } else { Ok(()) }
+}
+
+#[cold]
+fn may_write_internal(context: &Context, name: &str) -> bool {
+    if name == types::CHANGE_HISTORY { context.is_from_node() } else { context.client_id() == ADMIN_CLIENT_ID }
 }

@@ -1,6 +1,6 @@
 //! Step 5 of a consumer's Fetch: builds the response, and keeps the session for the next request.
 
-use replicas::fetch_sessions::{ConsumerPartitions, Offsets, SlotKey};
+use replicas::fetch_sessions::{Access, ConsumerPartitions, Offsets, SlotKey};
 use replicas::partition::Isolation;
 use types::NO_NODE;
 use wire::fetch_response::{Partition as PartitionResponse, Response as TopicResponse};
@@ -102,11 +102,17 @@ fn idle_response(fetch: &ConsumerFetch<'_>, partition_index: i32, offsets: Offse
 
 fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pass: &Pass) {
     let unknown_topics = fetch.context.node.broker().partitions.elsewhere();
+    let is_first_fetch = fetch.context.is_first_fetch();
 
     for topic in partitions.topics.values() {
         let local = topic.local.upgrade();
         let counts = local.as_ref().map_or(unknown_topics, |local| local.counts());
         counts.fetch_requests.add(topic.partitions as u64);
+        if is_first_fetch
+            && let (Some(local), Access::Allowed) = (&local, &topic.access)
+        {
+            fetch.context.count_fetched(local, 0);
+        }
     }
 
     for results in pass.results.chunk_by(|(one, _), (next, _)| one.0 == next.0) {
@@ -121,7 +127,7 @@ fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pa
         let counts = local.as_ref().map_or(unknown_topics, |local| local.counts());
         counts.bytes_out.add(bytes);
         counts.failed_fetch.add(failures as u64);
-        if let Some(local) = &local {
+        if let Some(local) = local.as_ref().filter(|_| bytes > 0) {
             fetch.context.count_fetched(local, bytes);
         }
     }

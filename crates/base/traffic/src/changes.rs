@@ -1,0 +1,255 @@
+//! The history of administrative changes. Each record of `__vltava_history` is one [`Change`], as JSON.
+//!
+//! Kinds, actions and outcomes are text, so that a reader shows those of a later version too.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use types::{NodeId, Offset, TimestampMs};
+
+/// The kinds of resources.
+pub mod kind {
+    /// A topic, its configuration, partitions, replicas or records.
+    pub const TOPIC: &str = "topic";
+    /// A group, its configuration or its offsets.
+    pub const GROUP: &str = "group";
+    /// A node, its configuration or its log levels.
+    pub const BROKER: &str = "broker";
+    /// The defaults of all brokers, features and subscriptions to client metrics.
+    pub const CLUSTER: &str = "cluster";
+    /// The ACLs of the principal that the change names.
+    pub const ACL: &str = "acl";
+    /// A user's SCRAM credentials or connections.
+    pub const USER: &str = "user";
+    /// The quotas of a user, a client id or an address.
+    pub const QUOTA: &str = "quota";
+    /// A subject of Schema Registry, or with an empty name the whole registry.
+    pub const SCHEMA: &str = "schema";
+    /// A connector.
+    pub const CONNECTOR: &str = "connector";
+    /// No resource: changes are or may be missing here.
+    pub const GAP: &str = "gap";
+
+    /// All kinds.
+    pub const ALL: [&str; 10] = [TOPIC, GROUP, BROKER, CLUSTER, ACL, USER, QUOTA, SCHEMA, CONNECTOR, GAP];
+}
+
+/// What became of a request.
+pub mod outcome {
+    /// The change was made.
+    pub const DONE: &str = "done";
+    /// The authorizer rejected it.
+    pub const DENIED: &str = "denied";
+    /// The request timed out or its connection closed, so the change may have been made.
+    pub const UNCONFIRMED: &str = "unconfirmed";
+}
+
+/// Stands for a secret value.
+pub const HIDDEN: &str = "[hidden]";
+
+const MAX_NAME_CHARS: usize = 512;
+const MAX_VALUE_CHARS: usize = 2_048;
+/// The limit on the keys and values before a change, and that on those after it.
+const MAX_VALUES_BYTES: usize = 16 << 10;
+
+/// Keys and their values. A key that is absent had or has no value.
+pub type Values = BTreeMap<String, String>;
+
+/// One change of one resource, or a denied attempt at one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Change {
+    /// Unique, because a node that gets no response writes a change again.
+    pub id: String,
+    /// When the request arrived.
+    pub at_ms: TimestampMs,
+    /// The node that recorded it.
+    pub node: NodeId,
+    /// The caller's principal.
+    pub user: String,
+    /// The caller's address.
+    pub address: String,
+    /// The caller's client id, or the user agent of a service's caller.
+    pub client: String,
+    /// The principal of the service that reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reported_by: Option<String>,
+    /// A verb such as `create`, `alter` or `delete`. For a gap, its cause.
+    pub action: String,
+    /// One of [`kind`].
+    pub kind: String,
+    /// The resource's name.
+    pub name: String,
+    /// The topic of a group's offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// One of [`outcome`].
+    pub outcome: String,
+    /// The values that it replaced.
+    pub before: Values,
+    /// The values that it set, or tried to set.
+    pub after: Values,
+}
+
+impl Change {
+    /// A change without values, whose caller is not filled in yet.
+    pub fn new(action: &str, kind: &str, name: &str) -> Change {
+        Change { action: action.to_owned(), kind: kind.to_owned(), name: name.to_owned(), ..Change::default() }
+    }
+
+    /// Marks that changes are or may be missing.
+    pub fn gap(cause: &str, at_ms: TimestampMs) -> Change {
+        Change { at_ms, ..Change::new(cause, kind::GAP, "") }
+    }
+
+    /// Whether it marks missing changes.
+    pub fn is_gap(&self) -> bool {
+        self.kind == kind::GAP
+    }
+
+    /// Adds a key, unless its value stays as it is.
+    pub fn set(&mut self, key: &str, before: Option<String>, after: Option<String>) {
+        if before != after {
+            self.before.extend(before.map(|value| (key.to_owned(), value)));
+            self.after.extend(after.map(|value| (key.to_owned(), value)));
+        }
+    }
+
+    /// Adds a key whose value is a secret. The change shows only whether it had and has one.
+    pub fn set_secret(&mut self, key: &str, had_value: bool, has_value: bool) {
+        self.before.extend(had_value.then(|| (key.to_owned(), HIDDEN.to_owned())));
+        self.after.extend(has_value.then(|| (key.to_owned(), HIDDEN.to_owned())));
+    }
+
+    /// Each key with its value before and after, in the order of the keys.
+    pub fn differences(&self) -> impl Iterator<Item = (&str, Option<&str>, Option<&str>)> {
+        let mut keys: BTreeMap<&str, ()> = BTreeMap::new();
+        for key in self.before.keys().chain(self.after.keys()) {
+            keys.insert(key, ());
+        }
+        keys.into_keys()
+            .map(|key| (key, self.before.get(key).map(String::as_str), self.after.get(key).map(String::as_str)))
+    }
+
+    /// Shortens what a client has chosen, and marks each cut, so that every change fits into a batch.
+    pub fn shorten(&mut self) {
+        let texts = [&mut self.user, &mut self.address, &mut self.client, &mut self.action, &mut self.name];
+        for text in texts.into_iter().chain(self.topic.as_mut()) {
+            cut(text, MAX_NAME_CHARS);
+        }
+        shorten_values(&mut self.before);
+        shorten_values(&mut self.after);
+    }
+}
+
+fn cut(text: &mut String, max_chars: usize) {
+    if let Some((end, _)) = text.char_indices().nth(max_chars) {
+        text.truncate(end);
+        text.push('…');
+    }
+}
+
+fn shorten_values(values: &mut Values) {
+    let mut bytes = 0;
+    let mut omitted = 0;
+    for (mut key, mut value) in std::mem::take(values) {
+        cut(&mut key, MAX_NAME_CHARS);
+        cut(&mut value, MAX_VALUE_CHARS);
+        bytes += key.len() + value.len();
+        if bytes <= MAX_VALUES_BYTES {
+            values.insert(key, value);
+        } else {
+            omitted += 1;
+        }
+    }
+    if omitted > 0 {
+        values.insert("…".to_owned(), format!("{omitted} more keys"));
+    }
+}
+
+/// Selects changes. A gap passes every filter but the time, because it may hide a change that would match.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangeQuery {
+    /// Only resources of this kind. `topic` includes the offsets that groups have in a topic.
+    pub kind: Option<String>,
+    /// Only the resource with this name.
+    pub name: Option<String>,
+    /// Only the changes that this principal made or tried. `User:` may be left out.
+    pub user: Option<String>,
+    /// Only denied attempts.
+    pub only_denied: bool,
+    /// Only changes from this time on.
+    pub since_ms: Option<TimestampMs>,
+    /// Only records below this offset.
+    pub before_offset: Option<Offset>,
+    /// The number of changes after which the broker stops. It lowers this to its own maximum.
+    pub limit: usize,
+}
+
+impl ChangeQuery {
+    /// Whether the caller wants this change.
+    pub fn matches(&self, change: &Change) -> bool {
+        if self.since_ms.is_some_and(|since_ms| change.at_ms < since_ms) {
+            return false;
+        }
+        let is_resource = |kind: &str, name: &str| {
+            self.kind.as_ref().is_none_or(|it| it == kind) && self.name.as_ref().is_none_or(|it| is_name(it, name))
+        };
+        let has_resource = is_resource(&change.kind, &change.name)
+            || change.topic.as_ref().is_some_and(|topic| is_resource(kind::TOPIC, topic));
+        let has_user = self.user.as_ref().is_none_or(|user| is_name(user, &change.user));
+        let has_outcome = !self.only_denied || change.outcome == outcome::DENIED;
+
+        change.is_gap() || (has_resource && has_user && has_outcome)
+    }
+}
+
+/// Whether `name` is `wanted`, or the principal of the user `wanted`.
+pub fn is_name(wanted: &str, name: &str) -> bool {
+    name == wanted || name.strip_prefix("User:") == Some(wanted)
+}
+
+/// The matching changes in a part of the history.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangePage {
+    /// Whether the broker records changes now.
+    pub is_enabled: bool,
+    /// Whether the topic exists.
+    pub exists: bool,
+    /// Whether this broker leads the topic. If not, the page is empty.
+    pub is_leader: bool,
+    /// The newest first.
+    pub changes: Vec<Change>,
+    /// The `before_offset` of the next page, unless this one has reached the oldest record.
+    pub next_offset: Option<Offset>,
+    /// Whether retention has deleted the oldest changes.
+    pub has_expired: bool,
+    /// Why the broker could not read further.
+    pub error: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_any_size_fits_into_a_batch_and_says_what_it_omits() {
+        let mut change = Change::new("alter", kind::GROUP, &"\u{1}".repeat(40_000));
+        for number in 0..1_000 {
+            change.set(&format!("key {number}"), None, Some("\u{1}".repeat(5_000)));
+        }
+        change.shorten();
+        assert!(serde_json::to_vec(&change).unwrap().len() < 256 << 10);
+        assert_eq!(change.after["…"], format!("{} more keys", 1_001 - change.after.len()));
+    }
+
+    #[test]
+    fn a_topic_matches_the_offsets_in_it_and_a_gap_matches_everything() {
+        let query = ChangeQuery { kind: Some("topic".into()), name: Some("orders".into()), ..ChangeQuery::default() };
+        let offsets = Change { topic: Some("orders".into()), ..Change::new("set-offsets", kind::GROUP, "billing") };
+        assert!(query.matches(&offsets) && query.matches(&Change::gap("a crash", 0)));
+        assert!(!query.matches(&Change::new("delete", kind::GROUP, "orders")));
+    }
+}

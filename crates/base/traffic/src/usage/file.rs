@@ -1,0 +1,150 @@
+//! The file of a [`Ledger`]: one JSON value on each line, with a header first.
+//!
+//! A later line supersedes an earlier one, so a save appends only what is new, or more than [`PRECISION_MS`] later than
+//! in the file. When the file has doubled, a save replaces it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use types::{NodeId, TimestampMs, Uuid};
+
+use super::ledger::{Ledger, Stored};
+use super::{LastUse, Span, User};
+
+const FORMAT: u32 = 1;
+/// After a crash, a time can be this much too early.
+pub(super) const PRECISION_MS: TimestampMs = 600_000;
+/// A smaller file is not worth replacing.
+const MIN_REPLACED_BYTES: usize = 1 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Line {
+    /// The format and the ledger's start.
+    Header(u32, TimestampMs),
+    Broker(NodeId, Span),
+    /// The topic's id, when it was first seen, its last use, and the last use of a displaced user.
+    Topic(String, TimestampMs, LastUse, Option<TimestampMs>),
+    User(String, User),
+    Sizes(TimestampMs, Vec<(String, u64)>),
+}
+
+/// What the owner of a ledger must do with its file. If that fails, it calls [`Ledger::save_failed`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Save {
+    /// Write these bytes at this position, which is the file's end.
+    Append(u64, Vec<u8>),
+    /// Replace the file.
+    Replace(Vec<u8>),
+}
+
+impl Ledger {
+    /// The ledger in a file. If lines are corrupt, it keeps the others, but claims to be complete only from `now_ms` on.
+    pub fn load(content: &[u8], now_ms: TimestampMs) -> Ledger {
+        let mut ledger = Ledger::new(now_ms);
+        let mut lines = content.split_inclusive(|byte| *byte == b'\n');
+        let Some(Ok(Line::Header(FORMAT, since_ms))) = lines.next().map(serde_json::from_slice) else { return ledger };
+
+        let mut is_whole = true;
+        // A crash can tear the last line.
+        for line in lines.filter(|line| line.ends_with(b"\n")) {
+            is_whole &= serde_json::from_slice(line).ok().and_then(|line| ledger.apply(line)).is_some();
+        }
+        if is_whole {
+            ledger.since_ms = since_ms.min(now_ms);
+        }
+        ledger
+    }
+
+    fn apply(&mut self, line: Line) -> Option<()> {
+        // No clock gives other times, and sums of them could overflow.
+        let checked = |at_ms: TimestampMs| (0..1 << 50).contains(&at_ms).then_some(at_ms);
+        match line {
+            Line::Header(..) => return None,
+            Line::Broker(id, span) => {
+                let now = Span { first_ms: checked(span.first_ms)?, last_ms: checked(span.last_ms)? };
+                self.brokers.insert(id, Stored { now, saved: None });
+            }
+            Line::Topic(id, first_seen_ms, last, omitted_ms) => {
+                let topic = self.topics.entry(id.parse().ok()?).or_default();
+                topic.first_seen_ms = first_seen_ms;
+                topic.last.now.add(last);
+                topic.omitted_ms = topic.omitted_ms.max(omitted_ms);
+            }
+            Line::User(id, user) => {
+                self.note_user(id.parse().ok()?, [&user.principal, &user.client_id, &user.host], user.last);
+            }
+            Line::Sizes(at_ms, sizes) => {
+                let mut bytes: BTreeMap<Uuid, u64> = BTreeMap::new();
+                for (id, size) in sizes {
+                    bytes.insert(id.parse().ok()?, size);
+                }
+                self.note_sizes(bytes, checked(at_ms)?);
+            }
+        }
+        Some(())
+    }
+
+    /// What has to be written now, if anything.
+    pub fn save(&mut self) -> Option<Save> {
+        let has_room = |(length, replaced): &(usize, usize)| *length < MIN_REPLACED_BYTES.max(2 * replaced);
+        let Some((length, replaced)) = self.file_bytes.filter(has_room) else { return Some(self.save_all()) };
+
+        let mut content = Vec::new();
+        self.write_lines(false, &mut content);
+        self.file_bytes = Some((length + content.len(), replaced));
+        (!content.is_empty()).then_some(Save::Append(length as u64, content))
+    }
+
+    /// The whole ledger with its exact times.
+    pub fn save_all(&mut self) -> Save {
+        let mut content = Vec::new();
+        write_line(&Line::Header(FORMAT, self.since_ms), &mut content);
+        self.write_lines(true, &mut content);
+        self.file_bytes = Some((content.len(), content.len()));
+        Save::Replace(content)
+    }
+
+    /// Makes the next save replace the file.
+    pub fn save_failed(&mut self) {
+        self.file_bytes = None;
+    }
+
+    fn write_lines(&mut self, writes_all: bool, content: &mut Vec<u8>) {
+        for (id, span) in &mut self.brokers {
+            if writes_all || span.saved.is_none_or(|saved| span.now.last_ms - saved.last_ms > PRECISION_MS) {
+                span.saved = Some(span.now);
+                write_line(&Line::Broker(*id, span.now), content);
+            }
+        }
+
+        for (id, topic) in &mut self.topics {
+            if writes_all || is_outdated(topic.last.saved, topic.last.now) {
+                topic.last.saved = Some(topic.last.now);
+                write_line(&Line::Topic(id.to_string(), topic.first_seen_ms, topic.last.now, topic.omitted_ms), content);
+            }
+            for user in topic.users.iter_mut().filter(|user| writes_all || is_outdated(user.saved, user.now.last)) {
+                user.saved = Some(user.now.last);
+                write_line(&Line::User(id.to_string(), user.now.clone()), content);
+            }
+        }
+
+        for sizes in self.sizes.iter_mut().filter(|sizes| writes_all || !sizes.is_saved) {
+            sizes.is_saved = true;
+            let bytes = sizes.bytes.iter().map(|(id, size)| (id.to_string(), *size));
+            write_line(&Line::Sizes(sizes.at_ms, bytes.collect()), content);
+        }
+    }
+}
+
+fn is_outdated(saved: Option<LastUse>, now: LastUse) -> bool {
+    let is_later = |now: Option<TimestampMs>, saved: Option<TimestampMs>| {
+        now > saved.map(|saved_ms| saved_ms.saturating_add(PRECISION_MS))
+    };
+    saved.is_none_or(|saved| is_later(now.written_ms, saved.written_ms) || is_later(now.read_ms, saved.read_ms))
+}
+
+fn write_line(line: &Line, content: &mut Vec<u8>) {
+    serde_json::to_writer(&mut *content, line).expect("a line has only numbers and text");
+    content.push(b'\n');
+}

@@ -1,0 +1,212 @@
+//! One broker's memory of who has used each topic. It does no I/O, and the time is an argument.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use types::{NodeId, SharedSort, TimestampMs, Uuid};
+
+use super::{LastUse, Span, TopicUse, UsageReport, User};
+use crate::DAY_MS;
+
+/// A user stays listed for this long after its last use.
+pub const USER_RETENTION_MS: TimestampMs = 30 * DAY_MS;
+/// The client ids of one principal and address in one topic. A client that makes up an id for each connection so
+/// displaces only its own.
+pub(super) const MAX_IDS: usize = 8;
+pub(super) const MAX_USERS_PER_TOPIC: usize = 64;
+/// The memory of all users. Beyond it, the ledger forgets the quarter that was seen longest ago.
+pub(super) const MAX_USER_BYTES: usize = 8 << 20;
+/// About the memory of a user without its names.
+const USER_BYTES: usize = 160;
+/// The sizes of the topics are kept at this interval, and growth is measured from the youngest that are a day old.
+const SIZES_INTERVAL_MS: TimestampMs = DAY_MS / 4;
+/// A shorter time says nothing about a day.
+const MIN_GROWTH_WINDOW_MS: TimestampMs = 600_000;
+
+/// A value, and the one that the file has.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Stored<T, S = T> {
+    pub(super) now: T,
+    pub(super) saved: Option<S>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Topic {
+    pub(super) first_seen_ms: TimestampMs,
+    pub(super) last: Stored<LastUse>,
+    pub(super) users: Vec<Stored<User, LastUse>>,
+    /// The last use of the latest user that a limit has displaced.
+    pub(super) omitted_ms: Option<TimestampMs>,
+}
+
+/// The bytes of this broker's replicas of each topic at one time.
+#[derive(Debug)]
+pub(super) struct Sizes {
+    pub(super) at_ms: TimestampMs,
+    pub(super) bytes: BTreeMap<Uuid, u64>,
+    pub(super) is_saved: bool,
+}
+
+/// The uses of topics that one broker has served.
+#[derive(Debug)]
+pub struct Ledger {
+    pub(super) since_ms: TimestampMs,
+    pub(super) brokers: BTreeMap<NodeId, Stored<Span>>,
+    pub(super) topics: BTreeMap<Uuid, Topic>,
+    /// The oldest first.
+    pub(super) sizes: VecDeque<Sizes>,
+    pub(super) user_bytes: usize,
+    /// The length of the file, and its length after it was last replaced. `None` if it must be replaced.
+    pub(super) file_bytes: Option<(usize, usize)>,
+}
+
+impl Ledger {
+    /// A ledger that knows nothing before this time.
+    pub fn new(since_ms: TimestampMs) -> Ledger {
+        Ledger {
+            since_ms,
+            brokers: BTreeMap::new(),
+            topics: BTreeMap::new(),
+            sizes: VecDeque::new(),
+            user_bytes: 0,
+            file_bytes: None,
+        }
+    }
+
+    /// Notes that another broker is active.
+    pub fn note_broker(&mut self, id: NodeId, now_ms: TimestampMs) {
+        let first = || Stored { now: Span { first_ms: now_ms, last_ms: now_ms }, saved: None };
+        let span = &mut self.brokers.entry(id).or_insert_with(first).now;
+        span.last_ms = span.last_ms.max(now_ms);
+    }
+
+    /// Adds the cluster's new topics, and forgets the deleted ones.
+    pub fn set_topics(&mut self, ids: &mut dyn Iterator<Item = Uuid>, now_ms: TimestampMs) {
+        let mut deleted = std::mem::take(&mut self.topics);
+        for id in ids {
+            let topic = deleted.remove(&id).unwrap_or_else(|| Topic { first_seen_ms: now_ms, ..Topic::default() });
+            self.topics.insert(id, topic);
+        }
+        let users = deleted.values().flat_map(|topic| &topic.users);
+        self.user_bytes -= users.map(|user| memory_of(&user.now)).sum::<usize>();
+    }
+
+    /// Notes a use of a topic whose client is not known.
+    pub fn note_use(&mut self, topic: Uuid, last: LastUse) {
+        if let Some(topic) = self.topics.get_mut(&topic) {
+            topic.last.now.add(last);
+        }
+    }
+
+    /// Notes a use of a topic by the client with this principal, client id and address.
+    pub fn note_user(&mut self, topic: Uuid, [principal, client_id, host]: [&str; 3], last: LastUse) {
+        let Some(topic) = self.topics.get_mut(&topic) else { return };
+        topic.last.now.add(last);
+
+        let is_sibling = |user: &User| user.host == host && user.principal == principal;
+        if let Some(known) = topic.users.iter_mut().find(|it| it.now.client_id == client_id && is_sibling(&it.now)) {
+            known.now.last.add(last);
+            return;
+        }
+
+        let user = User { principal: principal.to_owned(), client_id: client_id.to_owned(), host: host.to_owned(), last };
+        self.user_bytes += memory_of(&user);
+        topic.users.push(Stored { now: user, saved: None });
+
+        if topic.users.iter().filter(|it| is_sibling(&it.now)).count() > MAX_IDS {
+            self.user_bytes -= topic.displace_oldest(&is_sibling);
+        } else if topic.users.len() > MAX_USERS_PER_TOPIC {
+            self.user_bytes -= topic.displace_oldest(&|_| true);
+        }
+        if self.user_bytes > MAX_USER_BYTES {
+            self.displace_oldest_quarter();
+        }
+    }
+
+    fn displace_oldest_quarter(&mut self) {
+        let mut times: Vec<(Option<TimestampMs>, Uuid)> = Vec::new();
+        for (id, topic) in &self.topics {
+            times.extend(topic.users.iter().map(|user| (user.now.last.latest_ms(), *id)));
+        }
+        times.shared_sort_by(|a, b| a.0.cmp(&b.0));
+
+        for (_, id) in &times[..times.len().div_ceil(4)] {
+            self.user_bytes -= self.topics.get_mut(id).map_or(0, |topic| topic.displace_oldest(&|_| true));
+        }
+    }
+
+    /// Forgets the users that were last seen more than 30 days ago.
+    pub fn expire(&mut self, now_ms: TimestampMs) {
+        let oldest_ms = Some(now_ms - USER_RETENTION_MS);
+        for topic in self.topics.values_mut() {
+            for expired in topic.users.extract_if(.., |user| user.now.last.latest_ms() < oldest_ms) {
+                self.user_bytes -= memory_of(&expired.now);
+            }
+            topic.omitted_ms = topic.omitted_ms.filter(|at_ms| Some(*at_ms) >= oldest_ms);
+        }
+    }
+
+    /// Whether it is time for [`Ledger::note_sizes`].
+    pub fn needs_sizes(&self, now_ms: TimestampMs) -> bool {
+        // The intervals follow the wall clock, so that all brokers measure growth over the same time, and the growth of
+        // a replica that moves cancels out.
+        self.sizes.back().is_none_or(|last| now_ms / SIZES_INTERVAL_MS > last.at_ms / SIZES_INTERVAL_MS)
+    }
+
+    /// Notes the bytes of this broker's replicas of each topic.
+    pub fn note_sizes(&mut self, bytes: BTreeMap<Uuid, u64>, at_ms: TimestampMs) {
+        self.sizes.push_back(Sizes { at_ms, bytes, is_saved: false });
+        while self.sizes.get(1).is_some_and(|second| at_ms / SIZES_INTERVAL_MS - second.at_ms / SIZES_INTERVAL_MS >= 4) {
+            self.sizes.pop_front();
+        }
+    }
+
+    /// The bytes by which this broker's replicas of a topic grow in a day, given their size now.
+    pub fn growth_per_day(&self, topic: Uuid, bytes: u64, now_ms: TimestampMs) -> Option<i64> {
+        let earlier = self.sizes.front().filter(|it| now_ms - it.at_ms >= MIN_GROWTH_WINDOW_MS)?;
+        let growth = bytes as f64 - earlier.bytes.get(&topic).copied().unwrap_or(0) as f64;
+        Some((growth * DAY_MS as f64 / (now_ms - earlier.at_ms) as f64) as i64)
+    }
+
+    /// A report without topics.
+    pub fn report(&self) -> UsageReport {
+        let mut report = UsageReport { since_ms: self.since_ms, ..UsageReport::default() };
+        for (id, span) in &self.brokers {
+            report.brokers.insert(*id, span.now);
+        }
+        report
+    }
+
+    /// The uses of a topic, with the users that `is_listed` accepts.
+    pub fn topic(&self, id: Uuid, is_listed: &dyn Fn(&User) -> bool) -> Option<TopicUse> {
+        let topic = self.topics.get(&id)?;
+        let users = topic.users.iter().map(|user| &user.now);
+        Some(TopicUse {
+            first_seen_ms: topic.first_seen_ms,
+            last: topic.last.now,
+            users: users.filter(|user| is_listed(user)).cloned().collect(),
+            omits_users: topic.omitted_ms.is_some(),
+            ..TopicUse::default()
+        })
+    }
+
+    /// About the memory of all users.
+    pub fn user_bytes(&self) -> usize {
+        self.user_bytes
+    }
+}
+
+impl Topic {
+    /// Removes the user that was seen longest ago among some, and returns its memory.
+    fn displace_oldest(&mut self, is_candidate: &dyn Fn(&User) -> bool) -> usize {
+        let candidates = self.users.iter().enumerate().filter(|(_, user)| is_candidate(&user.now));
+        let Some((index, _)) = candidates.min_by_key(|(_, user)| user.now.last.latest_ms()) else { return 0 };
+
+        let displaced = self.users.remove(index).now;
+        self.omitted_ms = self.omitted_ms.max(displaced.last.latest_ms());
+        memory_of(&displaced)
+    }
+}
+
+fn memory_of(user: &User) -> usize {
+    USER_BYTES + user.principal.len() + user.client_id.len() + user.host.len()
+}

@@ -1,0 +1,144 @@
+//! Who has written and read each topic, and when.
+//!
+//! Each broker keeps a [`Ledger`] of what it has served, and stores it in a file. A caller asks all brokers, so a former
+//! leader still reports the clients that it had. [`known_since`] says from when their reports together are complete.
+
+mod file;
+mod ledger;
+#[cfg(test)]
+mod tests;
+
+pub use file::Save;
+pub use ledger::{Ledger, USER_RETENTION_MS};
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use types::{NodeId, TimestampMs};
+
+use crate::Values;
+
+/// A new broker starts its ledger within this time after the others have seen it.
+const START_SLACK_MS: TimestampMs = 60_000;
+
+/// Selects topics.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UsageQuery {
+    /// Only these topics.
+    pub topics: Option<Vec<String>>,
+    /// Only the topics that have traffic now.
+    pub only_busy: bool,
+    /// Whether to list each topic's users.
+    pub with_users: bool,
+}
+
+/// One broker's part.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UsageReport {
+    /// When the broker started its ledger.
+    pub since_ms: TimestampMs,
+    /// When it has seen each other broker serve, also one that has been removed.
+    pub brokers: BTreeMap<NodeId, Span>,
+    /// The topics that the caller may describe.
+    pub topics: Vec<TopicUse>,
+    /// Whether the caller lacks Describe on the cluster, and so gets only the users with its own principal.
+    pub hides_users: bool,
+}
+
+/// The first and the last time at which a broker was active.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    /// The first time.
+    pub first_ms: TimestampMs,
+    /// The last time.
+    pub last_ms: TimestampMs,
+}
+
+/// The last write and the last read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LastUse {
+    /// The last Produce request that appended records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written_ms: Option<TimestampMs>,
+    /// The last fetch of a consumer, even one that found no records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_ms: Option<TimestampMs>,
+}
+
+impl LastUse {
+    /// The later of the two.
+    pub fn latest_ms(self) -> Option<TimestampMs> {
+        self.written_ms.max(self.read_ms)
+    }
+
+    /// Takes the later of each time.
+    pub fn add(&mut self, other: LastUse) {
+        self.written_ms = self.written_ms.max(other.written_ms);
+        self.read_ms = self.read_ms.max(other.read_ms);
+    }
+}
+
+/// A writer or reader of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct User {
+    /// The principal.
+    pub principal: String,
+    /// The client id.
+    pub client_id: String,
+    /// The client's address.
+    pub host: String,
+    /// When it last used the topic.
+    pub last: LastUse,
+}
+
+impl User {
+    /// Whether both have the same principal, client id and address.
+    pub fn is_same(&self, other: &User) -> bool {
+        self.client_id == other.client_id && self.host == other.host && self.principal == other.principal
+    }
+}
+
+/// What one broker knows of one topic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicUse {
+    /// The topic's name.
+    pub topic: String,
+    /// When the ledger first had the topic.
+    pub first_seen_ms: TimestampMs,
+    /// The last use by anyone. It outlasts the users.
+    pub last: LastUse,
+    /// The users of the last 30 days.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<User>,
+    /// Whether a limit has displaced users of that time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub omits_users: bool,
+    /// Bytes produced, bytes fetched and records produced, per second of the last 10 to 20 seconds.
+    pub rates: Values,
+    /// The size of the partitions that the broker leads.
+    pub bytes: u64,
+    /// How much its replicas grow in a day, divided by the replication factor. Absent while its ledger is too young.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub growth_per_day: Option<i64>,
+}
+
+/// The time from which these reports contain every use of every topic. `None` without a report.
+///
+/// A broker without a report may have served clients until the others last saw it. One whose ledger is younger than the
+/// others' memory of it has lost its disk, or has run another version.
+pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<TimestampMs> {
+    let mut since_ms = reports.values().map(|report| report.since_ms).min()?;
+    for (broker, span) in reports.values().flat_map(|report| &report.brokers) {
+        match reports.get(broker) {
+            None => since_ms = since_ms.max(span.last_ms),
+            Some(report) if report.since_ms > span.first_ms + START_SLACK_MS => since_ms = since_ms.max(report.since_ms),
+            Some(_) => {}
+        }
+    }
+    Some(since_ms)
+}

@@ -1,0 +1,188 @@
+//! Brokers in virtual time. The rule: the reports never hide a use that happened after [`known_since`].
+
+use super::file::PRECISION_MS;
+use super::ledger::{MAX_IDS, MAX_USER_BYTES, MAX_USERS_PER_TOPIC};
+use super::*;
+use crate::DAY_MS;
+use types::Uuid;
+
+const HOUR_MS: TimestampMs = 3_600_000;
+const START_MS: TimestampMs = 1_000 * DAY_MS;
+
+fn topic(number: usize) -> Uuid {
+    Uuid::from_random((number as u128 + 1).to_le_bytes())
+}
+
+fn written(at_ms: TimestampMs) -> LastUse {
+    LastUse { written_ms: Some(at_ms), read_ms: None }
+}
+
+fn with_topics(count: usize) -> Ledger {
+    let mut ledger = Ledger::new(START_MS);
+    ledger.set_topics(&mut (0..count).map(topic), START_MS);
+    ledger
+}
+
+fn users(ledger: &Ledger, number: usize) -> Vec<User> {
+    ledger.topic(topic(number), &|_| true).map(|it| it.users).unwrap_or_default()
+}
+
+fn write(save: Option<Save>, file: &mut Vec<u8>) {
+    match save {
+        Some(Save::Replace(content)) => *file = content,
+        Some(Save::Append(position, content)) => {
+            assert_eq!(position as usize, file.len());
+            file.extend(content);
+        }
+        None => {}
+    }
+}
+
+#[derive(Default)]
+struct Broker {
+    /// Absent while the broker is down.
+    ledger: Option<Ledger>,
+    file: Vec<u8>,
+}
+
+#[test]
+fn reports_contain_every_use_since_they_claim_to_be_complete() {
+    const TOPICS: usize = 40;
+    let mut checked_uses = 0;
+    for seed in 1..=20_u64 {
+        let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut below = |limit: usize| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (state >> 33) as usize % limit
+        };
+        let mut brokers: Vec<Broker> = (0..4).map(|_| Broker::default()).collect();
+        let mut last_uses = [None; TOPICS];
+        let mut now_ms = START_MS;
+
+        for _ in 0..400 {
+            now_ms += [120_000, HOUR_MS, 5 * HOUR_MS][below(3)];
+            // Broker 0 keeps its disk. A use is lost unnoticed only together with all brokers that saw its broker.
+            let chosen = 1 + below(3);
+            let broker = &mut brokers[chosen];
+            match (below(24), &mut broker.ledger) {
+                (0, Some(ledger)) => {
+                    write(Some(ledger.save_all()), &mut broker.file);
+                    broker.ledger = None;
+                }
+                (1, Some(_)) => {
+                    broker.file.extend(b"{\"user\":[\"torn");
+                    broker.ledger = None;
+                }
+                (2, None) => broker.file.clear(),
+                (3, None) if broker.file.len() > 200 => broker.file[100..110].fill(0),
+                (4..=16, None) => broker.ledger = Some(Ledger::load(&broker.file, now_ms)),
+                _ => {}
+            }
+            brokers[0].ledger.get_or_insert_with(|| Ledger::new(now_ms));
+
+            let running: Vec<usize> = (0..brokers.len()).filter(|id| brokers[*id].ledger.is_some()).collect();
+            let (server, used) = (running[below(running.len())], below(TOPICS));
+            last_uses[used] = Some(now_ms);
+            for &id in &running {
+                let Broker { ledger: Some(ledger), file } = &mut brokers[id] else { unreachable!() };
+                ledger.set_topics(&mut (0..TOPICS).map(topic), now_ms);
+                running.iter().filter(|it| **it != id).for_each(|it| ledger.note_broker(*it as NodeId, now_ms));
+                if id == server {
+                    ledger.note_user(topic(used), ["User:a", "app", "10.0.0.1"], written(now_ms));
+                }
+                ledger.expire(now_ms);
+                write(ledger.save(), file);
+            }
+
+            let ledgers = || running.iter().filter_map(|id| Some((*id as NodeId, brokers[*id].ledger.as_ref()?)));
+            let since_ms = known_since(&ledgers().map(|(id, ledger)| (id, ledger.report())).collect()).unwrap();
+            for (number, used_ms) in last_uses.iter().enumerate() {
+                let Some(used_ms) = used_ms.filter(|used_ms| *used_ms > since_ms) else { continue };
+                let reported = ledgers().filter_map(|(_, it)| it.topic(topic(number), &|_| true)?.last.written_ms).max();
+                assert!(reported >= Some(used_ms - PRECISION_MS), "seed {seed}, topic {number}");
+                checked_uses += 1;
+            }
+        }
+    }
+    assert!(checked_uses > 20_000, "{checked_uses}");
+}
+
+#[test]
+fn a_new_broker_shortens_no_history_and_a_removed_one_does() {
+    let (mut old, mut new) = (Ledger::new(START_MS), Ledger::new(START_MS + DAY_MS));
+    for at_ms in [START_MS + DAY_MS, START_MS + 3 * DAY_MS] {
+        old.note_broker(2, at_ms);
+        new.note_broker(1, at_ms);
+    }
+    assert_eq!(known_since(&[(1, old.report()), (2, new.report())].into()), Some(START_MS));
+    assert_eq!(known_since(&[(1, old.report())].into()), Some(START_MS + 3 * DAY_MS));
+}
+
+#[test]
+fn made_up_client_ids_fill_no_memory_and_displace_nobody_else() {
+    let mut ledger = with_topics(2_000);
+    ledger.note_user(topic(0), ["User:billing", "nightly", "10.0.0.1"], written(START_MS));
+    for number in 0..10_000 {
+        ledger.note_user(topic(0), ["User:a", &number.to_string(), "10.0.0.2"], written(START_MS + 1 + number));
+    }
+    assert_eq!((users(&ledger, 0).len(), users(&ledger, 0)[0].client_id.as_str()), (1 + MAX_IDS, "nightly"));
+    assert!(ledger.topic(topic(0), &|_| true).unwrap().omits_users);
+
+    for number in 0..200_000 {
+        let at = written(START_MS + number as i64);
+        ledger.note_user(topic(number / 100), ["User:a", "app", &number.to_string()], at);
+        assert!(ledger.user_bytes() <= MAX_USER_BYTES);
+    }
+    assert_eq!(users(&ledger, 1_999).len(), MAX_USERS_PER_TOPIC);
+
+    ledger.set_topics(&mut std::iter::empty(), START_MS);
+    assert_eq!(ledger.user_bytes(), 0);
+}
+
+#[test]
+fn users_go_after_30_days_and_the_last_use_stays() {
+    let mut ledger = with_topics(1);
+    ledger.note_user(topic(0), ["User:a", "line\nbreak", "::1"], written(START_MS));
+    let mut file = Vec::new();
+    write(ledger.save(), &mut file);
+    assert_eq!(ledger.save(), None);
+
+    let mut loaded = Ledger::load(&file, START_MS + USER_RETENTION_MS);
+    loaded.expire(START_MS + USER_RETENTION_MS);
+    assert_eq!(users(&loaded, 0), users(&ledger, 0));
+    loaded.expire(START_MS + USER_RETENTION_MS + 1);
+    let left = loaded.topic(topic(0), &|_| true).unwrap();
+    assert_eq!((left.users, left.last, loaded.user_bytes()), (vec![], written(START_MS), 0));
+}
+
+#[test]
+fn growth_is_that_of_about_the_last_day_also_after_a_restart() {
+    let (mut ledger, mut file) = (with_topics(1), Vec::new());
+    // The topic grows by 1,000 bytes an hour, and from the second day on by 100.
+    let size = |hour: i64| (1_000 * hour.min(24) + 100 * (hour - 24).max(0)) as u64;
+    let mut growth = Vec::new();
+    for hour in 0..=60 {
+        let now_ms = START_MS + hour * HOUR_MS;
+        if ledger.needs_sizes(now_ms) {
+            ledger.note_sizes([(topic(0), size(hour))].into(), now_ms);
+        }
+        write(ledger.save(), &mut file);
+        ledger = Ledger::load(&file, now_ms);
+        growth.push(ledger.growth_per_day(topic(0), size(hour), now_ms));
+    }
+    assert_eq!([growth[0], growth[1], growth[24], growth[60]], [None, Some(24_000), Some(24_000), Some(2_400)]);
+}
+
+#[test]
+fn the_first_format_stays_readable() {
+    let id = topic(0);
+    let file = format!(
+        "{{\"header\":[1,5]}}\n{{\"broker\":[2,{{\"first_ms\":5,\"last_ms\":9}}]}}\n{{\"topic\":[\"{id}\",6,{{}},null]}}\n\
+         {{\"user\":[\"{id}\",{{\"principal\":\"User:a\",\"client_id\":\"c\",\"host\":\"::1\",\"last\":{{\"read_ms\":8}}}}]}}\n\
+         {{\"sizes\":[0,[[\"{id}\",100]]]}}\n"
+    );
+    let ledger = Ledger::load(file.as_bytes(), DAY_MS);
+    assert_eq!((ledger.report().since_ms, ledger.report().brokers[&2].last_ms), (5, 9));
+    assert_eq!(users(&ledger, 0)[0].last.read_ms, Some(8));
+    assert_eq!(ledger.growth_per_day(id, 150, DAY_MS), Some(50));
+}

@@ -1,0 +1,174 @@
+//! `vltava top`: the busiest topics, clients and groups, refreshed in a terminal.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use activity::Reports;
+use activity::clients::Client;
+use activity::topics::{TopicUsage, span};
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, explain, time};
+use traffic::usage::UsageQuery;
+use traffic::{ClientQuery, GroupLag, Query, Selection};
+use types::SharedSort;
+use vltava_client::{Admin, AdminError};
+
+use crate::usage::bytes_cell;
+
+/// The rows of each list without a terminal.
+const DEFAULT_ROWS: usize = 10;
+/// The lines of a screen that are no rows: the headline, the headers, the gaps, and a note.
+const OTHER_LINES: usize = 10;
+/// Each broker sends more clients than are shown, because their sums over the brokers decide the order.
+const MIN_CLIENTS_PER_BROKER: usize = 200;
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+/// Show the busiest topics, clients and groups, live.
+#[derive(Debug, Args)]
+#[command(after_help = "Rates are per second of the last 10 to 20 seconds. Ctrl-C ends it. Into a pipe, or with --json, it
+prints once.
+
+Examples:
+  vltava top
+  vltava top --rows 30 --once")]
+pub struct Top {
+    /// The rows of each list [default: as many as fit].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    rows: Option<u16>,
+    /// The time between two screens, in seconds or with a unit.
+    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = terminal::parse::seconds::<u32>)]
+    interval: u32,
+    /// Print once and exit.
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Top {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        if self.interval == 0 {
+            return Err(Failure::usage("--interval must be at least 1 second"));
+        }
+        block_on(async {
+            let admin = self.connect.admin()?;
+            crate::cluster::require_brokers(&admin)?;
+            let mut report = screen(&admin, self.rows()).await?;
+            if self.once || self.connect.json || !terminal::is_displayed() {
+                return Ok(report.print(self.connect.json)?);
+            }
+
+            loop {
+                terminal::print(CLEAR_SCREEN)?;
+                report.print(false)?;
+                tokio::time::sleep(Duration::from_secs(self.interval.into())).await;
+                report = screen(&admin, self.rows()).await.unwrap_or_else(|error| {
+                    let mut report = Report::new();
+                    report.line(format!("{}; trying again", explain(&error)));
+                    report
+                });
+            }
+        })
+    }
+
+    fn rows(&self) -> usize {
+        let fitting = terminal::height().map(|height| (height.saturating_sub(OTHER_LINES) / 3).max(1));
+        self.rows.map(usize::from).or(fitting).unwrap_or(DEFAULT_ROWS)
+    }
+}
+
+async fn screen(admin: &Admin, rows: usize) -> Result<Report, AdminError> {
+    let query = Query {
+        usage: Some(UsageQuery { only_busy: true, ..UsageQuery::default() }),
+        client_list: Some(ClientQuery { limit: MIN_CLIENTS_PER_BROKER.max(2 * rows) }),
+        lags: Some(Selection { limit: usize::MAX, ..Selection::default() }),
+        ..Query::default()
+    };
+    let mut reports = activity::ask_all(admin, &query, |report| report.usage.is_some()).await?;
+    let topics = Vec::from_iter(activity::topics::combine(&mut reports).topics);
+
+    let mut report = Report::new();
+    report.line(headline(&reports, &topics));
+    let notes = reports.notes("its traffic is missing");
+    for note in &notes {
+        report.line(note);
+    }
+    report.set("unknown", notes);
+
+    tell_topics(&mut report, topics, rows);
+    tell_clients(&mut report, activity::clients::combine(&mut reports).all, rows);
+    tell_groups(&mut report, reports, rows);
+    Ok(report)
+}
+
+fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
+    if reports.of_brokers.is_empty() {
+        return "no broker reports its traffic".to_owned();
+    }
+    let [bytes_in, bytes_out, records] = [0, 1, 2].map(|index| topics.iter().map(|(_, it)| it.rates[index]).sum::<f32>());
+    let [bytes_in, bytes_out] = [bytes_in, bytes_out].map(|bytes| terminal::output::size::format(bytes as u64));
+    format!("{}  in {bytes_in}/s, {} records/s  out {bytes_out}/s", time::format(reports.now_ms), records as u64)
+}
+
+fn tell_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, rows: usize) {
+    topics.shared_sort_by(|(_, a), (_, b)| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
+
+    let mut table = Table::new(&["TOPIC", "IN/S", "OUT/S", "RECORDS/S"]);
+    let mut documents = Vec::new();
+    for (name, topic) in topics.into_iter().take(rows) {
+        let [bytes_in, bytes_out, records] = topic.rates;
+        let mut document = json!({ "name": name });
+        document["bytes_in_per_sec"] = bytes_in.into();
+        document["bytes_out_per_sec"] = bytes_out.into();
+        document["records_in_per_sec"] = records.into();
+        documents.push(document);
+        table.row([name, bytes_cell(bytes_in as i64), bytes_cell(bytes_out as i64), format!("{records:.1}")]);
+    }
+    report.line("");
+    report.table(&table, "no topic has traffic");
+    report.set("topics", documents);
+}
+
+fn tell_clients(report: &mut Report, mut clients: Vec<Client>, rows: usize) {
+    clients.retain(|client| !client.is_node && client.bytes_per_second() > 0.0);
+    clients.truncate(rows);
+
+    let mut table = Table::new(&["CLIENT ID", "USER", "ADDRESS", "IN/S", "OUT/S", "TOPICS"]);
+    for client in &clients {
+        let [bytes_in, bytes_out, _] = client.rates.map(|rate| bytes_cell(rate as i64));
+        let topics = crate::clients::topics_cell(client);
+        table.row([client.client_id.clone(), client.principal.clone(), client.host.clone(), bytes_in, bytes_out, topics]);
+    }
+    report.line("");
+    report.table(&table, "no client has traffic");
+    report.set("clients", clients.iter().map(crate::clients::document).collect::<Vec<_>>());
+}
+
+fn tell_groups(report: &mut Report, reports: Reports, rows: usize) {
+    let mut by_id: BTreeMap<String, GroupLag> = BTreeMap::new();
+    for in_topic in reports.of_brokers.into_values().flat_map(|report| report.lags) {
+        let group = by_id.entry(in_topic.group).or_default();
+        group.members = in_topic.members;
+        group.rate += in_topic.rate;
+        group.offsets += in_topic.offsets;
+        group.waited_ms = group.waited_ms.max(in_topic.waited_ms);
+    }
+    let mut groups = Vec::from_iter(by_id);
+    groups.shared_sort_by(|(_, a), (_, b)| b.rate.total_cmp(&a.rate).then(b.offsets.cmp(&a.offsets)));
+
+    let mut table = Table::new(&["GROUP", "MEMBERS", "RECORDS/S", "LAG", "BEHIND FOR"]);
+    let mut documents: Vec<Value> = Vec::new();
+    for (id, GroupLag { members, rate, offsets, waited_ms, .. }) in groups.into_iter().take(rows) {
+        documents.push(json!({ "group": id, "members": members, "records_per_sec": rate, "lag": offsets }));
+        let behind = if waited_ms >= GroupLag::BEHIND_MS { span(waited_ms) } else { "-".to_owned() };
+        table.row([id, members.to_string(), format!("{rate:.1}"), offsets.to_string(), behind]);
+    }
+    report.line("");
+    report.table(&table, "no group reads");
+    report.set("groups", documents);
+}

@@ -1,0 +1,64 @@
+//! How commands print the use of topics and clients.
+
+use activity::topics::{TopicUsage, Usage, User, span};
+use serde_json::{Value, json};
+use terminal::output::{Report, Table, size};
+use types::TimestampMs;
+
+/// Bytes in a table. They have a unit only on a terminal.
+pub(crate) fn bytes_cell(bytes: i64) -> String {
+    if !terminal::is_displayed() {
+        return bytes.to_string();
+    }
+    let sign = if bytes < 0 { "-" } else { "" };
+    format!("{sign}{}", size::format(bytes.unsigned_abs()))
+}
+
+/// "3 min ago", or a dash.
+pub(crate) fn ago(at_ms: Option<TimestampMs>, now_ms: TimestampMs) -> String {
+    at_ms.map_or_else(|| "-".to_owned(), |at_ms| format!("{} ago", span(now_ms - at_ms)))
+}
+
+/// Says on standard error and in the document what the command cannot know.
+pub(crate) fn tell_unknown(report: &mut Report, notes: Vec<String>) {
+    for note in &notes {
+        terminal::warn(&terminal::visible(note));
+    }
+    report.set("unknown", notes);
+}
+
+/// Adds a topic's use to its document.
+pub(crate) fn add_to_document(document: &mut Value, topic: &TopicUsage) {
+    document["bytes_in_per_sec"] = topic.rates[0].into();
+    document["bytes_out_per_sec"] = topic.rates[1].into();
+    document["records_in_per_sec"] = topic.rates[2].into();
+    document["growth_bytes_per_day"] = topic.growth_per_day.into();
+    document["last_written_ms"] = topic.last.written_ms.into();
+    document["last_read_ms"] = topic.last.read_ms.into();
+    document["use_known_since_ms"] = topic.known_since_ms.into();
+}
+
+/// Prints the writers and readers of a topic, and adds them to its document.
+pub(crate) fn tell_users(report: &mut Report, document: &mut Value, usage: &Usage, name: &str) {
+    let Some(topic) = usage.topics.get(name).filter(|_| !types::is_internal(name)) else { return };
+    add_to_document(document, topic);
+    document["users"] = topic.users.iter().map(user_document).collect();
+    document["omits_users"] = topic.omits_users.into();
+
+    let mut table = Table::new(&["USER", "CLIENT ID", "ADDRESS", "LAST WRITE", "LAST READ"]);
+    for User { principal, client_id, host, last } in &topic.users {
+        let [written, read] = [last.written_ms, last.read_ms].map(|at_ms| ago(at_ms, usage.now_ms));
+        table.row([principal.clone(), client_id.clone(), host.clone(), written, read]);
+    }
+    report.table(&table, &topic.summary(usage.now_ms));
+    if topic.omits_users {
+        report.line("more clients have used the topic than the brokers remember");
+    }
+}
+
+fn user_document(user: &User) -> Value {
+    json!({
+        "user": user.principal, "client_id": user.client_id, "address": user.host,
+        "last_written_ms": user.last.written_ms, "last_read_ms": user.last.read_ms,
+    })
+}

@@ -1,0 +1,116 @@
+//! This broker's ledger of who has used each topic, and its file `vltava-usage` in the metadata log's directory.
+//!
+//! The file is never fsynced, and an error only delays it: no request waits for it.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
+
+use metadata::ClusterImage;
+use replicas::cluster::Cluster;
+use parking_lot::{Mutex, MutexGuard};
+use replicas::partition::{Partitions, Topic};
+use runtime::{Disk, Open};
+use storage::LogDirectory;
+use traffic::usage::{Ledger, Save};
+use types::{NodeId, TimestampMs};
+
+use super::SAMPLE_INTERVAL_MS;
+
+const FILE: &str = "vltava-usage";
+/// Several times the size of the largest ledger.
+const MAX_FILE_BYTES: usize = 256 << 20;
+
+#[derive(Debug)]
+pub struct TopicUsers {
+    node: NodeId,
+    disk: Disk,
+    path: PathBuf,
+    ledger: Mutex<Ledger>,
+    /// The image whose topics the ledger has.
+    followed: Mutex<Weak<ClusterImage>>,
+    /// Keeps the saves in order.
+    writing: Mutex<()>,
+    /// The number of the sample interval in which the ledger was last maintained.
+    interval: AtomicI64,
+}
+
+impl TopicUsers {
+    /// Reads the file. Without one, the ledger starts now.
+    pub fn open(node: NodeId, directory: &LogDirectory, now_ms: TimestampMs) -> TopicUsers {
+        let disk = directory.disk().clone();
+        let path = directory.path().join(FILE);
+        let content = disk.read_bounded(&path, MAX_FILE_BYTES).unwrap_or_default();
+        let ledger = Mutex::new(Ledger::load(&content, now_ms));
+        TopicUsers { node, disk, path, ledger, followed: Mutex::default(), writing: Mutex::default(), interval: AtomicI64::new(0) }
+    }
+
+    /// The ledger, with the topics and the active brokers of the present image.
+    pub(super) fn current(&self, cluster: &Cluster, now_ms: TimestampMs) -> MutexGuard<'_, Ledger> {
+        let mut ledger = self.ledger.lock();
+        // Loaded under the lock, because an older image would make the ledger forget a new topic.
+        let image = cluster.image();
+
+        let mut followed = self.followed.lock();
+        if followed.as_ptr() != Arc::as_ptr(&image) {
+            ledger.set_topics(&mut image.topics().map(|topic| topic.id), now_ms);
+            *followed = Arc::downgrade(&image);
+        }
+        for broker in image.brokers().values().filter(|broker| !broker.fenced && broker.id != self.node) {
+            ledger.note_broker(broker.id, now_ms);
+        }
+        ledger
+    }
+
+    /// True once in each sample interval.
+    pub(super) fn take_due(&self, now_ms: TimestampMs) -> bool {
+        let interval = now_ms / SAMPLE_INTERVAL_MS;
+        self.interval.swap(interval, Ordering::Relaxed) != interval
+    }
+
+    /// Expires users, notes the topics' sizes when they are due, and writes what has changed. Waits for the disk.
+    pub(super) fn maintain(&self, partitions: &Partitions, now_ms: TimestampMs) {
+        if self.ledger.lock().needs_sizes(now_ms) {
+            let mut sizes = BTreeMap::new();
+            for topic in partitions.topics() {
+                sizes.insert(topic.id(), replica_bytes(&topic));
+            }
+            self.ledger.lock().note_sizes(sizes, now_ms);
+        }
+        self.write(|ledger| {
+            ledger.expire(now_ms);
+            ledger.save()
+        });
+    }
+
+    /// Writes the exact times, before the node stops.
+    pub fn close(&self) {
+        self.write(|ledger| Some(ledger.save_all()));
+    }
+
+    fn write(&self, prepare: impl FnOnce(&mut Ledger) -> Option<Save>) {
+        let _writing = self.writing.lock();
+        let Some(save) = prepare(&mut self.ledger.lock()) else { return };
+        if let Err(error) = self.perform(save) {
+            self.ledger.lock().save_failed();
+            // A disk that is full or has failed has its own condition.
+            tracing::debug!(path = %self.path.display(), %error, "cannot write the users of the topics");
+        }
+    }
+
+    fn perform(&self, save: Save) -> io::Result<()> {
+        match save {
+            Save::Replace(content) => self.disk.write_replacing(&self.path, &content),
+            Save::Append(position, content) => {
+                self.disk.open(&self.path, Open::ReadWrite)?.write_all_at(&[IoSlice::new(&content)], position)
+            }
+        }
+    }
+}
+
+/// The size of this broker's replicas of a topic.
+pub fn replica_bytes(topic: &Topic) -> u64 {
+    topic.partitions().iter().map(|partition| partition.size_on_disk()).sum()
+}

@@ -1,0 +1,68 @@
+//! Changes of features, and of the cluster's nodes.
+
+use request_path::request::{Context, PendingChanges};
+use traffic::changes::kind;
+use wire::{
+    AddRaftVoterRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    UpdateFeaturesRequest,
+};
+
+use super::Administrative;
+
+impl Administrative for UpdateFeaturesRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let image = context.node.cluster.image();
+        for update in self.feature_updates.iter().filter(|_| !self.validate_only) {
+            let Some(change) = pending.change(&update.feature, "alter", kind::CLUSTER, "features") else { return };
+            let before = image.feature_level(&update.feature).to_string();
+            change.set(&update.feature, Some(before), Some(update.max_version_level.to_string()));
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for result in response.results.iter().filter(|_| response.error_code == 0) {
+            pending.settle(&result.feature, result.error_code);
+        }
+        pending.settle_all(response.error_code);
+    }
+}
+
+impl Administrative for UnregisterBrokerRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        pending.change("", "unregister", kind::BROKER, &self.broker_id.to_string());
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        pending.settle_all(response.error_code);
+    }
+}
+
+impl Administrative for UnregisterControllerRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        pending.change("", "unregister", kind::BROKER, &self.controller_id.to_string());
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        pending.settle_all(response.error_code);
+    }
+}
+
+impl Administrative for AddRaftVoterRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        pending.change("", "add-voter", kind::BROKER, &self.voter_id.to_string());
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        pending.settle_all(response.error_code);
+    }
+}
+
+impl Administrative for RemoveRaftVoterRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        pending.change("", "remove-voter", kind::BROKER, &self.voter_id.to_string());
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        pending.settle_all(response.error_code);
+    }
+}

@@ -1,0 +1,50 @@
+//! What each administrative request changes, for the history.
+//!
+//! The values before a change are those in this node's metadata when the request arrives, and the values after it are
+//! the request's. So a denied attempt shows what it wanted.
+
+mod cluster;
+mod configs;
+mod groups;
+mod security;
+mod topics;
+
+pub(crate) use topics::begin_auto_creation;
+
+use request_path::request::{Context, Outcome, PendingChanges};
+
+/// A request that changes the cluster.
+pub(super) trait Administrative: wire::Request {
+    /// Whether the request may turn the history on, and so must be described while it is off.
+    const MAY_ENABLE: bool = false;
+
+    /// Adds the changes that the request wants. A request that only validates has none.
+    fn describe(&self, context: &Context, pending: &mut PendingChanges);
+
+    /// Settles each change with its error code.
+    fn settle(response: &Self::Response, pending: &mut PendingChanges);
+}
+
+/// Runs a handler, and records what it has changed or denied.
+pub(super) async fn record<R, O, F>(context: Context, request: R, handler: impl FnOnce(Context, R) -> F) -> Outcome<R::Response>
+where
+    R: Administrative,
+    O: Into<Outcome<R::Response>>,
+    F: Future<Output = O>,
+{
+    let mut pending = (R::MAY_ENABLE || context.keeps_history()).then(|| context.begin_changes()).flatten();
+    if let Some(pending) = &mut pending {
+        request.describe(&context, pending);
+    }
+
+    let outcome = handler(context, request).await.into();
+    if let (Some(pending), Some(response)) = (&mut pending, outcome.response()) {
+        R::settle(response, pending);
+    }
+    outcome
+}
+
+/// `1,2,3`.
+fn list(numbers: &[i32]) -> String {
+    numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,137 @@
+//! Changes of ACLs, SCRAM credentials and quotas. Of a credential, only the mechanism and the iterations are recorded.
+
+use metadata::image::{QuotaEntity, ScramKey};
+use request_path::request::{Context, PendingChanges};
+use security::{Granted, PatternType, Permission, ResourceType};
+use traffic::changes::{Change, kind};
+use types::{ErrorCode, Str};
+use wire::{AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest};
+
+use super::Administrative;
+
+const ACL: &str = "acl";
+const ANY: &str = "any";
+
+/// "ALLOW WRITE on Topic orders from host *". The codes are those of the permission, the operation, the resource's type
+/// and the pattern's type.
+fn acl_text([permission, operation, resource_type, pattern]: [i8; 4], name: &str, host: &str) -> String {
+    let permission = match Permission::from_code(permission) {
+        Some(Permission::Allow) => "ALLOW",
+        Some(Permission::Deny) => "DENY",
+        None => "ALLOW or DENY",
+    };
+    let operation = match Granted::from_code(operation) {
+        Some(Granted::All) => "ALL",
+        Some(Granted::One(operation)) => operation.name(),
+        None => "any operation",
+    };
+    let resource_type = ResourceType::from_code(resource_type).map_or("resource", ResourceType::name);
+    let pattern = if PatternType::from_code(pattern) == Some(PatternType::Prefixed) { "with prefix " } else { "" };
+    format!("{permission} {operation} on {resource_type} {pattern}{name} from host {host}")
+}
+
+impl Administrative for CreateAclsRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        for (place, acl) in self.creations.iter().enumerate() {
+            let Some(change) = pending.change(&place.to_string(), "create", kind::ACL, &acl.principal) else { return };
+            let codes = [acl.permission_type, acl.operation, acl.resource_type, acl.resource_pattern_type];
+            change.set(ACL, None, Some(acl_text(codes, &acl.resource_name, &acl.host)));
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for (place, result) in response.results.iter().enumerate() {
+            pending.settle(&place.to_string(), result.error_code);
+        }
+    }
+}
+
+/// A filter is recorded only if it fails. Otherwise each ACL that it has removed is.
+impl Administrative for DeleteAclsRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        for (place, filter) in self.filters.iter().enumerate() {
+            let principal = filter.principal_filter.as_deref().unwrap_or(ANY);
+            let Some(change) = pending.change(&place.to_string(), "delete", kind::ACL, principal) else { return };
+
+            let codes = [filter.permission_type, filter.operation, filter.resource_type_filter, filter.pattern_type_filter];
+            let name = filter.resource_name_filter.as_deref().unwrap_or(ANY);
+            change.set(ACL, Some(acl_text(codes, name, filter.host_filter.as_deref().unwrap_or(ANY))), None);
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for (place, result) in response.filter_results.iter().enumerate() {
+            if result.error_code != 0 {
+                pending.settle(&place.to_string(), result.error_code);
+            }
+            for acl in &result.matching_acls {
+                let mut change = Change::new("delete", kind::ACL, &acl.principal);
+                let codes = [acl.permission_type, acl.operation, acl.resource_type, acl.pattern_type];
+                change.set(ACL, Some(acl_text(codes, &acl.resource_name, &acl.host)), None);
+                pending.record(change, acl.error_code);
+            }
+        }
+        pending.settle_all(ErrorCode::ResourceNotFound.code());
+    }
+}
+
+impl Administrative for AlterUserScramCredentialsRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let image = context.node.cluster.image();
+        let mut add = |action: &str, user: &Str, mechanism: i8, iterations: Option<i32>| {
+            let Some(change) = pending.change(user, action, kind::USER, &format!("User:{user}")) else { return };
+            let present = image.scram_credentials().get(&ScramKey { user: user.clone(), mechanism });
+            let key = if mechanism == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
+
+            let text = |iterations: i32| (key.to_owned(), format!("{iterations} iterations"));
+            change.before.extend(present.map(|credential| text(credential.0.iterations)));
+            change.after.extend(iterations.map(text));
+        };
+
+        for upsertion in &self.upsertions {
+            add("set-password", &upsertion.name, upsertion.mechanism, Some(upsertion.iterations));
+        }
+        for deletion in &self.deletions {
+            add("delete", &deletion.name, deletion.mechanism, None);
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for result in &response.results {
+            pending.settle(&result.user, result.error_code);
+        }
+    }
+}
+
+impl Administrative for AlterClientQuotasRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let image = context.node.cluster.image();
+        for entry in self.entries.iter().filter(|_| !self.validate_only) {
+            let entity = entity(&mut entry.entity.iter().map(|it| (&it.entity_type, &it.entity_name)));
+            let key = entity.to_string();
+            // A filter by the user's name then finds its quotas too.
+            let name = match entity.0.first_key_value() {
+                Some((kind, Some(user))) if kind.as_str() == "user" && entity.0.len() == 1 => format!("User:{user}"),
+                _ => key.clone(),
+            };
+            let Some(change) = pending.change(&key, "alter", kind::QUOTA, &name) else { return };
+
+            let present = image.client_quotas().get(&entity);
+            for operation in &entry.ops {
+                let before = present.and_then(|quotas| quotas.get(&operation.key)).map(f64::to_string);
+                change.set(&operation.key, before, (!operation.remove).then(|| operation.value.to_string()));
+            }
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for entry in &response.entries {
+            let entity = entity(&mut entry.entity.iter().map(|it| (&it.entity_type, &it.entity_name)));
+            pending.settle(&entity.to_string(), entry.error_code);
+        }
+    }
+}
+
+fn entity(parts: &mut dyn Iterator<Item = (&Str, &Option<Str>)>) -> QuotaEntity {
+    QuotaEntity(parts.map(|(kind, name)| (kind.clone(), name.clone())).collect())
+}

@@ -1,0 +1,218 @@
+//! Changes of topics, their partitions and their records.
+
+use metadata::ConfigResource;
+use request_path::request::{Context, PendingChanges, partition_key};
+use traffic::changes::{Change, kind};
+use wire::create_topics_request::Topic as NewTopic;
+use wire::{
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest,
+};
+
+use super::configs::set_config;
+use super::{Administrative, list};
+
+const PARTITIONS: &str = "partitions";
+const REPLICATION_FACTOR: &str = "replication factor";
+const UNCLEAN_ELECTION: i8 = 1;
+
+/// A topic that a client's request has created as a side effect.
+pub(crate) fn begin_auto_creation(context: &Context, topic: &NewTopic) -> Option<PendingChanges> {
+    let mut pending = context.keeps_history().then(|| context.begin_changes())??;
+    describe_creation(pending.change(&topic.name, "auto-create", kind::TOPIC, &topic.name)?, topic);
+    Some(pending)
+}
+
+fn describe_creation(change: &mut Change, topic: &NewTopic) {
+    let chosen = |count: i32| if count < 0 { "default".to_owned() } else { count.to_string() };
+    let (partitions, replicas) = match topic.assignments.first() {
+        Some(first) => (topic.assignments.len() as i32, first.broker_ids.len() as i32),
+        None => (topic.num_partitions, i32::from(topic.replication_factor)),
+    };
+
+    change.set(PARTITIONS, None, Some(chosen(partitions)));
+    change.set(REPLICATION_FACTOR, None, Some(chosen(replicas)));
+    for config in &topic.configs {
+        set_config(change, &config.name, None, config.value.as_deref());
+    }
+}
+
+impl Administrative for CreateTopicsRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        for topic in self.topics.iter().filter(|_| !self.validate_only) {
+            let Some(change) = pending.change(&topic.name, "create", kind::TOPIC, &topic.name) else { return };
+            describe_creation(change, topic);
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for topic in &response.topics {
+            pending.settle(&topic.name, topic.error_code);
+        }
+    }
+}
+
+impl Administrative for DeleteTopicsRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let image = context.node.cluster.image();
+        let mut add = |key: &str, name: &str| {
+            let Some(change) = pending.change(key, "delete", kind::TOPIC, name) else { return };
+            let Some(topic) = image.topic(name).filter(|_| change.before.is_empty()) else { return };
+
+            change.set(PARTITIONS, Some(topic.partitions.len().to_string()), None);
+            change.set(REPLICATION_FACTOR, Some(topic.replication_factor().to_string()), None);
+            for (key, value) in image.configs_of(&ConfigResource::topic(name)).into_iter().flat_map(|it| it.iter()) {
+                set_config(change, key, Some(value), None);
+            }
+        };
+
+        for name in &self.topic_names {
+            add(name, name);
+        }
+        for topic in &self.topics {
+            match (&topic.name, image.topic_by_id(topic.topic_id)) {
+                (Some(name), _) => add(name, name),
+                (None, Some(found)) => add(&id_key(topic.topic_id), &found.name),
+                (None, None) => add(&id_key(topic.topic_id), &topic.topic_id.to_string()),
+            }
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        // A response can have both the name and the id, whichever the request had.
+        for topic in &response.responses {
+            pending.settle(&id_key(topic.topic_id), topic.error_code);
+            if let Some(name) = &topic.name {
+                pending.settle(name, topic.error_code);
+            }
+        }
+    }
+}
+
+/// No topic has a name with a space.
+fn id_key(id: types::Uuid) -> String {
+    format!("id {id}")
+}
+
+impl Administrative for CreatePartitionsRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let image = context.node.cluster.image();
+        for topic in self.topics.iter().filter(|_| !self.validate_only) {
+            let Some(change) = pending.change(&topic.name, "add-partitions", kind::TOPIC, &topic.name) else { return };
+            let before = image.topic(&topic.name).map(|it| it.partitions.len().to_string());
+            change.set(PARTITIONS, before, Some(topic.count.to_string()));
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for topic in &response.results {
+            pending.settle(&topic.name, topic.error_code);
+        }
+    }
+}
+
+/// The values are log start offsets.
+impl Administrative for DeleteRecordsRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        for topic in &self.topics {
+            // Kafka Streams deletes what it has read from these topics every 30 seconds.
+            if topic.name.ends_with("-repartition") {
+                continue;
+            }
+            let Some(change) = pending.change(&topic.name, "delete-records", kind::TOPIC, &topic.name) else { return };
+            let local = context.node.broker().partitions.topic(&topic.name);
+
+            for asked in &topic.partitions {
+                let partition = local.as_ref().and_then(|local| local.partition(asked.partition_index));
+                let before = partition.as_ref().map(|it| it.log_start());
+                let after = match &partition {
+                    Some(partition) if asked.offset == -1 => partition.high_watermark(),
+                    _ => before.map_or(asked.offset, |before| before.max(asked.offset)),
+                };
+                change.set(&partition_key(asked.partition_index), before.map(|it| it.to_string()), Some(after.to_string()));
+            }
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for topic in &response.topics {
+            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            pending.settle_partitions(&topic.name, &mut codes);
+        }
+    }
+}
+
+impl Administrative for AlterPartitionReassignmentsRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let image = context.node.cluster.image();
+        for topic in &self.topics {
+            let Some(change) = pending.change(&topic.name, "reassign", kind::TOPIC, &topic.name) else { return };
+            for asked in &topic.partitions {
+                let before = image.partition(&topic.name, asked.partition_index).map(|it| list(&it.replicas));
+                let after = asked.replicas.as_deref().map_or_else(|| "cancelled".to_owned(), list);
+                change.set(&partition_key(asked.partition_index), before, Some(after));
+            }
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        if response.error_code != 0 {
+            return pending.settle_all(response.error_code);
+        }
+        for topic in &response.responses {
+            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            pending.settle_partitions(&topic.name, &mut codes);
+        }
+    }
+}
+
+impl Administrative for AlterReplicaLogDirsRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let node = &context.node;
+        for directory in &self.dirs {
+            for topic in &directory.topics {
+                let Some(change) = pending.change(&topic.name, "move-replicas", kind::TOPIC, &topic.name) else { return };
+                let local = node.broker().partitions.topic(&topic.name);
+
+                for &number in &topic.partitions {
+                    let partition = local.as_ref().and_then(|local| local.partition(number));
+                    let present = partition.and_then(|it| node.directories.at(it.directory()));
+                    let before = present.map(|it| it.path().display().to_string());
+                    let after = broker_state::activity::shortened(&directory.path).to_owned();
+                    change.set(&partition_key(number), before, Some(after));
+                }
+            }
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        for topic in &response.results {
+            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            pending.settle_partitions(&topic.topic_name, &mut codes);
+        }
+    }
+}
+
+/// One change for the request, because it need not name partitions. Its values are the elected partitions of each topic.
+impl Administrative for ElectLeadersRequest {
+    fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        let action = if self.election_type == UNCLEAN_ELECTION { "elect-unclean" } else { "elect-preferred" };
+        pending.change("", action, kind::CLUSTER, "leaders");
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        let Some(change) = pending.change("", "elect", kind::CLUSTER, "leaders") else { return };
+        let mut code = response.error_code;
+
+        for topic in &response.replica_election_results {
+            let elected = topic.partition_result.iter().filter(|it| it.error_code == 0);
+            let elected: Vec<i32> = elected.map(|it| it.partition_id).collect();
+            change.set(&topic.topic, None, (!elected.is_empty()).then(|| list(&elected)));
+        }
+        if code == 0 && change.after.is_empty() {
+            let first = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result).next();
+            code = first.map_or(types::ErrorCode::ElectionNotNeeded.code(), |it| it.error_code);
+        }
+        pending.settle_all(code);
+    }
+}

@@ -1,0 +1,91 @@
+//! Each client once: its connections, API versions, rates and topics.
+//!
+//! Authorization: without Describe on the cluster, a caller gets only the clients of its own principal. Topics without
+//! Describe are left out, together with their traffic.
+
+use std::collections::BTreeMap;
+
+use broker_state::activity::Identity;
+use request_path::request::Context;
+use security::{Operation, Resource};
+use traffic::{Client, ClientQuery};
+use types::{NO_TIMESTAMP, SharedSort, Uuid};
+
+const MAX_CLIENTS: usize = 20_000;
+/// The names in all rows. A client beyond it has no topics.
+const MAX_TOPIC_BYTES: usize = 4 << 20;
+/// About the memory of one client while it is listed.
+pub(super) const CLIENT_BYTES: usize = 2_048;
+
+/// The principal to which a caller's view of clients is limited, if any.
+pub(super) fn only_principal(context: &Context) -> Option<String> {
+    let may_see_all = context.would_allow(Operation::Describe, Resource::CLUSTER);
+    (!may_see_all).then(|| context.principal().map(ToString::to_string).unwrap_or_default())
+}
+
+/// The busiest first, and whether a limit has left any out.
+pub(super) fn list(context: &Context, query: &ClientQuery) -> (Vec<Client>, bool) {
+    let mut clients = connected(context);
+    let is_full = add_traffic(context, &mut clients);
+    let only_principal = only_principal(context);
+
+    let mut list = Vec::new();
+    for (identity, client) in clients {
+        let is_present = client.connections > 0 || client.bytes_per_second() > 0.0;
+        if is_present && only_principal.as_deref().is_none_or(|own| own == identity.principal.as_str()) {
+            let Identity { client_id, principal, host } = identity;
+            list.push(Client { client_id: client_id.to_string(), principal: principal.to_string(), host: host.to_string(), ..client });
+        }
+    }
+    list.shared_sort_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
+
+    let is_truncated = is_full || list.len() > MAX_CLIENTS;
+    list.truncate(query.limit.min(MAX_CLIENTS));
+    (list, is_truncated)
+}
+
+fn connected(context: &Context) -> BTreeMap<Identity, Client> {
+    let mut clients: BTreeMap<Identity, Client> = BTreeMap::new();
+    context.node.activity.clients.for_each(&mut |connection, usage| {
+        let identity = Identity { client_id: connection.client_id, principal: connection.principal, host: connection.host };
+        clients.entry(identity).or_default().add(Client {
+            software_name: connection.software_name.to_string(),
+            software_version: connection.software_version.to_string(),
+            is_node: connection.is_node,
+            connections: 1,
+            requests: connection.requests,
+            throttled_ms: connection.throttled_ms,
+            throttled_at_ms: Some(connection.throttled_at_ms).filter(|at_ms| *at_ms != NO_TIMESTAMP),
+            oldest_versions: usage.oldest_versions(),
+            ..Client::default()
+        });
+    });
+    clients
+}
+
+/// Returns whether a limit has left traffic or topics out.
+fn add_traffic(context: &Context, clients: &mut BTreeMap<Identity, Client>) -> bool {
+    let image = context.node.cluster.image();
+    let mut may_describe: BTreeMap<Uuid, bool> = BTreeMap::new();
+    let mut topic_bytes = 0;
+
+    let rates = &context.node.activity.client_rates;
+    let is_full = rates.for_each_current(context.node.clock.now_ms(), &mut |identity, topic_id, pair| {
+        let Some(name) = image.topic_by_id(topic_id).map(|topic| &topic.name) else { return };
+        let is_allowed = || context.would_allow(Operation::Describe, Resource::topic(name));
+        if !*may_describe.entry(topic_id).or_insert_with(is_allowed) {
+            return;
+        }
+
+        let client = clients.entry(identity.clone()).or_default();
+        for (sum, rate) in client.rates.iter_mut().zip(pair.rates) {
+            *sum += rate;
+        }
+        topic_bytes += name.len();
+        if topic_bytes <= MAX_TOPIC_BYTES {
+            client.writes.extend(pair.produced_at_ms.map(|_| name.to_string()));
+            client.reads.extend(pair.has_fetched.then(|| name.to_string()));
+        }
+    });
+    is_full || topic_bytes > MAX_TOPIC_BYTES
+}

@@ -1,0 +1,92 @@
+//! Closes the connections of a principal that has no SCRAM credentials, for `vltava users delete --disconnect`.
+//!
+//! The caller's own connection stays, and so do those of other nodes, whose number is the response's `ClientCount`.
+//!
+//! Authorization: Alter on the cluster.
+
+use std::time::Duration;
+
+use broker_state::activity::shortened;
+use broker_state::node::Node;
+use metadata::image::ScramKey;
+use request_path::request::Context;
+use security::{Operation, Resource};
+use traffic::changes::{Change, kind};
+use types::ErrorCode;
+use wire::tags::DISCONNECT_TAG;
+use wire::{DescribeActivityRequest, DescribeActivityResponse};
+
+/// How long this broker may take to learn that the credentials are deleted.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// An authentication that has read the credentials before their deletion completes within this time.
+const AUTHENTICATION_TIME: Duration = Duration::from_millis(250);
+/// Kafka's numbers of SCRAM-SHA-256 and SCRAM-SHA-512.
+const MECHANISMS: [i8; 2] = [1, 2];
+
+/// The principal whose connections the request wants closed.
+pub(super) fn principal(request: &DescribeActivityRequest) -> Option<&str> {
+    wire::activity_tags::text(&request.unknown_tags, DISCONNECT_TAG)
+}
+
+pub(super) async fn handle(context: &Context, principal: &str) -> DescribeActivityResponse {
+    let user = principal.strip_prefix("User:");
+    let mut change = Change::new("disconnect", kind::USER, shortened(user.unwrap_or(principal)));
+    let history = context.begin_changes();
+    if !context.allows(Operation::Alter, Resource::CLUSTER) {
+        let code = ErrorCode::ClusterAuthorizationFailed;
+        history.iter().for_each(|history| history.record(change.clone(), code.code()));
+        return rejected(code, "Closing a user's connections needs Alter on the cluster.");
+    }
+    // Otherwise the client would authenticate again at once.
+    if let Some(user) = user
+        && !until_deleted(&context.node, user).await
+    {
+        return rejected(ErrorCode::RequestTimedOut, "This broker still has SCRAM credentials of the user.");
+    }
+
+    let mut closed = close(context, principal);
+    tasks::sleep(AUTHENTICATION_TIME).await;
+    closed += close(context, principal);
+    let connections = context.node.activity.clients.of_principal(principal);
+    let of_nodes = connections.iter().filter(|(_, client)| client.is_node).count();
+
+    let by = context.principal().map(ToString::to_string);
+    tracing::info!(principal = shortened(principal), closed, of_nodes, by, "closed the connections of a principal");
+    change.set("connections", Some((closed + of_nodes).to_string()), Some(of_nodes.to_string()));
+    if let Some(history) = history {
+        history.record(change, ErrorCode::None.code());
+    }
+
+    let mut response = DescribeActivityResponse { client_count: of_nodes as i32, ..Default::default() };
+    response.unknown_tags.push(DISCONNECT_TAG, closed.to_string().into());
+    response
+}
+
+/// Returns false if the user still has credentials after the timeout.
+async fn until_deleted(node: &Node, user: &str) -> bool {
+    let keys = MECHANISMS.map(|mechanism| ScramKey { user: user.into(), mechanism });
+    let deadline = node.clock.monotonic() + METADATA_TIMEOUT;
+    while keys.iter().any(|key| node.cluster.image().scram_credentials().get(key).is_some()) {
+        if node.clock.monotonic() >= deadline {
+            return false;
+        }
+        tasks::sleep(POLL_INTERVAL).await;
+    }
+    true
+}
+
+fn close(context: &Context, principal: &str) -> usize {
+    let node = &context.node;
+    let mut closed = 0;
+    for (id, client) in node.activity.clients.of_principal(principal) {
+        if !client.is_node && id != context.session.id() {
+            closed += usize::from(node.memory.connections.close(id));
+        }
+    }
+    closed
+}
+
+fn rejected(code: ErrorCode, message: &str) -> DescribeActivityResponse {
+    DescribeActivityResponse { error_code: code.code(), error_message: Some(message.into()), ..Default::default() }
+}

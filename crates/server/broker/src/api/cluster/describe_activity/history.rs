@@ -1,0 +1,188 @@
+//! The history of changes: a page of it for a reader, and the changes that services report.
+//!
+//! Authorization: a change needs Describe on its topic or group, and otherwise on the cluster. Its values need
+//! DescribeConfigs. Who made it needs Describe on the cluster, unless the caller did. A report needs Write on the
+//! history's topic.
+
+use std::sync::Arc;
+
+use batch::{BatchView, Records};
+use replicas::partition::Partition;
+use request_path::request::Context;
+use security::{Operation, Resource};
+use traffic::changes::{Change, ChangePage, ChangeQuery, HIDDEN, kind};
+use types::{CHANGE_HISTORY, ErrorCode, Offset, TimestampMs};
+use wire::DescribeActivityRequest;
+use wire::activity_tags::text;
+use wire::tags::CHANGES_REPORT_TAG;
+
+use super::client_list::only_principal;
+
+/// The records that one request searches. The caller then asks for the next page.
+pub(super) const PAGE_BYTES: usize = 1 << 20;
+const MAX_REPORT_BYTES: usize = 1 << 20;
+const MAX_ID_BYTES: usize = 128;
+/// The clocks of the nodes that write the history differ by less than this.
+const MAX_CLOCK_SKEW_MS: TimestampMs = 3_600_000;
+
+/// Queues the changes that a service reports. `None` if the request has none.
+pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Option<ErrorCode> {
+    let json = text(&request.unknown_tags, CHANGES_REPORT_TAG)?;
+    Some(add_reported(context, json).err().unwrap_or(ErrorCode::None))
+}
+
+fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
+    if !context.keeps_history() {
+        return Ok(());
+    }
+    if !context.allows(Operation::Write, Resource::topic(CHANGE_HISTORY)) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    let queue = &context.node.activity.changes;
+    if !queue.has_room() {
+        return Err(ErrorCode::ThrottlingQuotaExceeded);
+    }
+
+    let parsed = (json.len() <= MAX_REPORT_BYTES).then(|| serde_json::from_str::<Vec<Change>>(json));
+    let changes = parsed.and_then(Result::ok).ok_or(ErrorCode::InvalidRequest)?;
+    let is_valid = |change: &Change| {
+        matches!(change.kind.as_str(), kind::SCHEMA | kind::CONNECTOR | kind::GAP)
+            && change.id.len() + change.outcome.len() <= MAX_ID_BYTES
+    };
+    if !changes.iter().all(is_valid) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+
+    let service = context.principal().map(|it| broker_state::activity::shortened(&it.to_string()).to_owned());
+    for mut change in changes {
+        // Readers skip a repeated id, so a service must not be able to choose that of a node's change.
+        if !change.id.is_empty() {
+            change.id.insert_str(0, "service ");
+        }
+        change.reported_by.clone_from(&service);
+        queue.add(change, context.node.clock.now_ms());
+    }
+    Ok(())
+}
+
+pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
+    let exists = context.node.cluster.image().topic(CHANGE_HISTORY).is_some();
+    let mut page = ChangePage { is_enabled: context.keeps_history(), exists, ..ChangePage::default() };
+    let topic = context.node.broker().partitions.topic(CHANGE_HISTORY);
+    let Some(partition) = topic.and_then(|topic| topic.partition(0)).filter(|it| it.is_leader()) else { return page };
+
+    page.is_leader = true;
+    let log_start = partition.log_start();
+    let end = query.before_offset.map_or(partition.high_watermark(), |offset| offset.min(partition.high_watermark()));
+    let since_ms = query.since_ms;
+    let read = tasks::blocking(move || read_before(&partition, end, since_ms)).await;
+    let stored = read.unwrap_or_else(|error| Stored { error: Some(error.to_string()), ..Stored::default() });
+
+    page.error = stored.error.map(|error| format!("cannot read {CHANGE_HISTORY}: {error}"));
+    page.next_offset = stored.next_offset;
+    page.has_expired = log_start > 0 && !stored.has_reached_time;
+    let only_principal = only_principal(context);
+    for (offset, change) in stored.changes {
+        if page.changes.len() >= query.limit.max(1) {
+            page.next_offset = Some(offset + 1);
+            break;
+        }
+        // The filter sees only what the caller may see.
+        let visible = visible_part(context, change, only_principal.as_deref());
+        page.changes.extend(visible.filter(|change| query.matches(change)));
+    }
+    page
+}
+
+#[derive(Default)]
+struct Stored {
+    /// With their offsets, the newest first.
+    changes: Vec<(Offset, Change)>,
+    next_offset: Option<Offset>,
+    has_reached_time: bool,
+    error: Option<String>,
+}
+
+/// Reads batches backwards from `end`. Waits for the disk.
+fn read_before(partition: &Arc<Partition>, mut end: Offset, since_ms: Option<TimestampMs>) -> Stored {
+    let mut stored = Stored::default();
+    let mut bytes = 0;
+    while end > partition.log_start() && !stored.has_reached_time {
+        if bytes >= PAGE_BYTES {
+            stored.next_offset = Some(end);
+            break;
+        }
+        match read_batch(partition, end, &mut stored.changes) {
+            Ok((base_offset, written_ms, size)) => {
+                // Compaction or a lost record can leave a hole, in which a read finds a later batch.
+                end = base_offset.min(end - 1);
+                bytes += size;
+                stored.has_reached_time = since_ms > Some(written_ms.saturating_add(MAX_CLOCK_SKEW_MS));
+            }
+            Err(error) => {
+                stored.error = Some(error);
+                break;
+            }
+        }
+    }
+    stored
+}
+
+/// Adds the changes below `end` in the batch with the offset before it. Returns the batch's base offset, time and size.
+fn read_batch(
+    partition: &Partition,
+    end: Offset,
+    changes: &mut Vec<(Offset, Change)>,
+) -> Result<(Offset, TimestampMs, usize), String> {
+    let slice = partition.read_own(end - 1, 1).map_err(|code| code.to_string())?.ok_or("the log ends early")?;
+    let bytes = slice.read().map_err(|error| error.to_string())?;
+    let batch = BatchView::parse_stored(&bytes).map_err(|error| error.to_string())?;
+    batch.check_crc().map_err(|error| error.to_string())?;
+    let header = batch.header();
+
+    let first = changes.len();
+    for record in Records::new(&bytes).map_err(|error| error.to_string())? {
+        let record = record.map_err(|error| error.to_string())?;
+        let parsed = record.value.and_then(|value| serde_json::from_slice(&value).ok());
+        let unreadable = || Change { id: record.offset.to_string(), ..Change::gap("a record is no change", header.max_timestamp()) };
+        if record.offset < end {
+            changes.push((record.offset, parsed.unwrap_or_else(unreadable)));
+        }
+    }
+    changes[first..].reverse();
+    Ok((header.base_offset(), header.max_timestamp(), bytes.len()))
+}
+
+fn visible_part(context: &Context, mut change: Change, only_principal: Option<&str>) -> Option<Change> {
+    let connector_group = format!("connect-{}", change.name);
+    let resource = match change.kind.as_str() {
+        kind::GAP => return Some(change),
+        kind::TOPIC => Resource::topic(&change.name),
+        kind::GROUP => Resource::group(&change.name),
+        // The rule of Connect's REST API.
+        kind::CONNECTOR if !context.would_allow(Operation::Alter, Resource::CLUSTER) => Resource::group(&connector_group),
+        _ => Resource::CLUSTER,
+    };
+    let may_describe_topic = |topic: &str| context.would_allow(Operation::Describe, Resource::topic(topic));
+    if !context.would_allow(Operation::Describe, resource) || !change.topic.as_deref().is_none_or(may_describe_topic) {
+        return None;
+    }
+
+    // Describe is enough for offsets, ACLs and credentials, as in the APIs that list them.
+    let is_group_deletion = change.kind == kind::GROUP && change.action == "delete";
+    let needs_only_describe = change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
+    if is_group_deletion {
+        change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
+    } else if !needs_only_describe && !context.would_allow(Operation::DescribeConfigs, resource) {
+        change.before.clear();
+        change.after.clear();
+    }
+
+    if only_principal.is_some_and(|own| own != change.user) {
+        HIDDEN.clone_into(&mut change.user);
+        change.address.clear();
+        change.client.clear();
+        change.reported_by = None;
+    }
+    Some(change)
+}

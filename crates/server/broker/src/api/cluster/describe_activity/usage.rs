@@ -1,0 +1,63 @@
+//! The writers, readers, rates and growth of topics, as far as this broker has served them.
+//!
+//! Authorization: Describe on each topic. Without Describe on the cluster, a caller gets the times of the last write and
+//! read, but only the clients of its own principal.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use broker_state::activity::replica_bytes;
+use metadata::image::Topic;
+use request_path::request::Context;
+use security::{Operation, Resource};
+use traffic::Values;
+use traffic::usage::{Ledger, TopicUse, UsageQuery, UsageReport, User};
+
+use super::client_list::only_principal;
+
+/// About the memory of one topic while it is listed.
+pub(super) const TOPIC_BYTES: usize = 512;
+
+pub(super) fn report(context: &Context, query: &UsageQuery) -> UsageReport {
+    let node = &*context.node;
+    let image = node.cluster.image();
+    let mut topics: Vec<&Arc<Topic>> = match &query.topics {
+        Some(names) => BTreeSet::from_iter(names).into_iter().filter_map(|name| image.topic(name)).collect(),
+        None => image.topics().collect(),
+    };
+    topics.retain(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
+
+    let only_principal = only_principal(context);
+    let is_listed = |user: &User| query.with_users && only_principal.as_ref().is_none_or(|own| *own == user.principal);
+    let now_ms = node.clock.now_ms();
+    let ledger = node.activity.current_users(&node.cluster, now_ms);
+
+    let mut report = ledger.report();
+    report.hides_users = query.with_users && only_principal.is_some();
+    for topic in topics {
+        let Some(mut used) = ledger.topic(topic.id, &is_listed) else { continue };
+        add_local_state(context, &ledger, topic, &mut used);
+        // A mirror writes through its fetchers, which are no clients.
+        if image.read_only_topic(&topic.name).is_some() {
+            used.last.written_ms = Some(now_ms);
+        }
+        if !query.only_busy || used.rates != Values::default() {
+            used.topic = topic.name.to_string();
+            report.topics.push(used);
+        }
+    }
+    report
+}
+
+fn add_local_state(context: &Context, ledger: &Ledger, topic: &Topic, used: &mut TopicUse) {
+    let node = &*context.node;
+    let mut bytes_of_replicas = 0;
+    if let Some(local) = node.broker().partitions.topic_by_id(topic.id) {
+        used.rates = node.activity.rates.of_topic(topic.id, local.counts()).map(|rate| rate as f32);
+        used.bytes = local.partitions().iter().filter(|it| it.is_leader()).map(|it| it.size_on_disk()).sum();
+        bytes_of_replicas = replica_bytes(&local);
+    }
+
+    let growth = ledger.growth_per_day(topic.id, bytes_of_replicas, node.clock.now_ms());
+    used.growth_per_day = growth.map(|growth| growth / topic.replication_factor().max(1) as i64);
+}

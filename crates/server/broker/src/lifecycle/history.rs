@@ -1,0 +1,174 @@
+//! Writes this node's administrative changes to `__vltava_history`, which has one partition.
+//!
+//! The file `vltava-history` has what the node's next process must write, one change on each line. While a node runs,
+//! that is a gap, because a crash loses the queue. A clean stop replaces it with the rest of the queue.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use batch::BatchBuilder;
+use broker_state::node::Node;
+use bytes::Bytes;
+use conditions::table::nodes::HISTORY_STALLED;
+use config::key;
+use replicas::partition::Unacknowledged;
+use replicas::peers::BrokerClient;
+use runtime::Disk;
+use storage::Origin;
+use tasks::Group;
+use traffic::changes::Change;
+use types::{Backoff, CHANGE_HISTORY, ErrorCode, NodeId, Uuid};
+use wire::ProduceRequest;
+use wire::produce_request::{PartitionData, TopicData};
+
+use crate::api::topics::auto_create;
+
+const FILE: &str = "vltava-history";
+const MAX_FILE_BYTES: usize = 64 << 20;
+const BATCH_BYTES: usize = 128 << 10;
+const TIMEOUT: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+/// How long a broker that stops tries to write the rest. It may never start again.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) async fn write(node: Arc<Node>, group: Group) {
+    let changes = &node.activity.changes;
+    if !is_enabled(&node) {
+        changes.wait().await;
+    }
+    let worker = node.clone();
+    let _ = group.blocking(move || take_over_file(&worker)).await;
+
+    let brokers = BrokerClient::new(node.peers.clone(), node.cluster.clone(), &node.settings);
+    let mut retry = node.conditions.retry(BACKOFF);
+    loop {
+        changes.wait().await;
+        let oldest = changes.oldest(BATCH_BYTES);
+        let appended = tasks::timeout(TIMEOUT, append(&node, &brokers, &oldest)).await;
+
+        match appended.unwrap_or_else(|| Err(format!("{CHANGE_HISTORY} did not take the changes in time"))) {
+            Ok(()) => {
+                changes.remove(oldest.len());
+                retry.succeeded();
+            }
+            Err(cause) if is_enabled(&node) => tasks::sleep(retry.passing(HISTORY_STALLED.because(cause))).await,
+            // The history has been turned off. The changes wait in case it returns, and need nobody's attention.
+            Err(_) => {
+                retry.succeeded();
+                tasks::sleep(TIMEOUT).await;
+            }
+        }
+    }
+}
+
+fn is_enabled(node: &Node) -> bool {
+    node.is_on(key!("vltava.history.enable"))
+}
+
+async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Result<(), String> {
+    if node.cluster.image().topic(CHANGE_HISTORY).is_none() {
+        create_topic(node).await?;
+    }
+    let topic = node.cluster.image().topic(CHANGE_HISTORY).cloned();
+    let led = topic.and_then(|topic| Some((topic.id, topic.partitions.get(&0).filter(|it| it.has_leader())?.leader)));
+    let (topic_id, leader) = led.ok_or_else(|| format!("{CHANGE_HISTORY} has no leader"))?;
+
+    let mut builder = BatchBuilder::new(0);
+    for json in changes {
+        builder.append(node.clock.now_ms(), None, Some(json), &[]);
+    }
+    let batch = builder.build().map_err(|error| error.to_string())?;
+
+    // A node in a container may be unable to reach the address that it advertises.
+    let code = if leader == node.id { append_here(node, &batch).await } else { produce(brokers, leader, topic_id, batch).await? };
+    match code {
+        ErrorCode::None => Ok(()),
+        ErrorCode::TopicAuthorizationFailed | ErrorCode::InvalidTopicException => {
+            Err(format!("this node's principal needs ClusterAction, and Write on the topic {CHANGE_HISTORY}"))
+        }
+        code => Err(format!("broker {leader} rejects writes to {CHANGE_HISTORY}: {code}")),
+    }
+}
+
+async fn create_topic(node: &Node) -> Result<(), String> {
+    let topic = auto_create::topic(&node.settings, CHANGE_HISTORY);
+    let (code, reason) = auto_create::create_internal(node, topic).await.unwrap_or_else(|code| (code, None));
+    if !matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
+        return Err(format!("cannot create {CHANGE_HISTORY}: {}", reason.as_deref().unwrap_or(code.name())));
+    }
+    node.cluster.wait_for(|image| image.topic(CHANGE_HISTORY).is_some()).await;
+    Ok(())
+}
+
+async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {
+    let Some(partition) = node.broker().partitions.topic(CHANGE_HISTORY).and_then(|topic| topic.partition(0)) else {
+        return ErrorCode::NotLeaderOrFollower;
+    };
+    let origin = Origin::Coordinator { transaction_version: 0 };
+    match partition.append_own(None, batch, origin, None) {
+        Ok(appended) => {
+            let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk: false };
+            partition.acknowledged(records, tasks::now() + TIMEOUT).await
+        }
+        Err(error) => error.code(),
+    }
+}
+
+async fn produce(brokers: &BrokerClient, leader: NodeId, topic_id: Uuid, batch: Bytes) -> Result<ErrorCode, String> {
+    let partition = PartitionData { index: 0, records: Some(batch.into()), ..PartitionData::default() };
+    let topic = TopicData { name: CHANGE_HISTORY.into(), topic_id, partition_data: vec![partition], ..TopicData::default() };
+    let timeout_ms = TIMEOUT.as_millis() as i32;
+    let request = ProduceRequest { acks: -1, timeout_ms, topic_data: vec![topic], ..ProduceRequest::default() };
+
+    let response = brokers.ask(leader, &request).await.map_err(|error| format!("cannot reach broker {leader}: {error}"))?;
+    let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
+    Ok(result.map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code)))
+}
+
+fn file(node: &Node) -> (&Disk, PathBuf) {
+    let directory = node.directories.of_metadata();
+    (directory.disk(), directory.path().join(FILE))
+}
+
+/// Queues what the previous process has left, and leaves a gap in its place.
+fn take_over_file(node: &Node) {
+    let (disk, path) = file(node);
+    let now_ms = node.clock.now_ms();
+    let crash = format!("node {} did not stop cleanly, so its last changes before this start may be missing", node.id);
+
+    // The gap is an empty file, which is also what a power failure can leave of any other.
+    if let Ok(content) = disk.read_bounded(&path, MAX_FILE_BYTES) {
+        for line in content.split(|byte| *byte == b'\n') {
+            let change = serde_json::from_slice(line).unwrap_or_else(|_| Change::gap(&crash, now_ms));
+            node.activity.changes.add(change, now_ms);
+        }
+    }
+    node.activity.changes.owns_file.store(true, Ordering::Relaxed);
+    if let Err(error) = disk.write_durably(&path, b"") {
+        tracing::warn!(path = %path.display(), %error, "cannot write a file, so the history will not show a crash of this node");
+    }
+}
+
+/// Gives the queue a moment to empty.
+pub(super) async fn flush(node: &Node) {
+    let deadline = tasks::now() + FLUSH_TIMEOUT;
+    while !node.activity.changes.is_empty() && tasks::now() < deadline {
+        tasks::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Leaves the rest of the queue to the next process. Waits for the disk.
+pub(super) fn close(node: &Node) {
+    let changes = &node.activity.changes;
+    if !changes.owns_file.load(Ordering::Relaxed) {
+        return;
+    }
+    let (disk, path) = file(node);
+    let rest = changes.oldest(usize::MAX);
+    let closed = if rest.is_empty() { disk.remove_file(&path) } else { disk.write_durably(&path, &rest.join(&b'\n')) };
+    if let Err(error) = closed {
+        tracing::debug!(path = %path.display(), %error, "cannot update a file, so the history will show a gap");
+    }
+}

@@ -1,0 +1,81 @@
+//! The clients of all brokers.
+
+use std::collections::BTreeMap;
+
+pub use traffic::Client;
+use traffic::{ClientQuery, Query};
+use types::{SharedSort, TimestampMs};
+use vltava_client::{Admin, AdminError};
+use wire::Api;
+
+use crate::Reports;
+
+/// A cluster's clients.
+#[derive(Debug, Default)]
+pub struct Clients {
+    /// The brokers' time.
+    pub now_ms: TimestampMs,
+    /// The busiest first.
+    pub all: Vec<Client>,
+    /// What is unknown, as sentences.
+    pub notes: Vec<String>,
+}
+
+/// Lists every client, with its connections to all brokers added up.
+pub async fn read(admin: &Admin) -> Result<Clients, AdminError> {
+    let query = Query { client_list: Some(ClientQuery { limit: usize::MAX }), ..Query::default() };
+    let mut reports = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await?;
+
+    let mut clients = combine(&mut reports);
+    if reports.of_brokers.values().any(|report| report.is_truncated) {
+        clients.notes.push("a broker has more clients than it lists, so some of the least busy are missing".to_owned());
+    }
+    Ok(clients)
+}
+
+/// Takes the clients out of the reports.
+pub fn combine(reports: &mut Reports) -> Clients {
+    let mut by_identity: BTreeMap<[String; 3], Client> = BTreeMap::new();
+    for client in reports.of_brokers.values_mut().flat_map(|report| report.client_list.take().unwrap_or_default()) {
+        let identity = [client.principal.clone(), client.client_id.clone(), client.host.clone()];
+        match by_identity.get_mut(&identity) {
+            Some(known) => known.add(client),
+            None => drop(by_identity.insert(identity, client)),
+        }
+    }
+
+    let mut all: Vec<Client> = by_identity.into_values().collect();
+    all.shared_sort_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
+    Clients { now_ms: reports.now_ms, all, notes: reports.notes("its clients are unknown") }
+}
+
+/// The software's name and version, or "unknown".
+pub fn software(client: &Client) -> String {
+    if client.software_name.is_empty() {
+        return "unknown".to_owned();
+    }
+    format!("{} {}", client.software_name, client.software_version)
+}
+
+/// The oldest version in which a client has used one API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The API's name.
+    pub api: &'static str,
+    /// The version.
+    pub version: i16,
+    /// How many newer versions this program knows.
+    pub behind: i16,
+}
+
+/// The APIs that a client has used, those furthest behind first.
+pub fn oldest_versions(client: &Client) -> Vec<Version> {
+    let mut versions = Vec::new();
+    for (&key, &version) in &client.oldest_versions {
+        // Clients try old versions of this one on purpose, before they know what the broker supports.
+        let Some(api) = Api::from_code(key).filter(|api| *api != Api::ApiVersions) else { continue };
+        versions.push(Version { api: api.name(), version, behind: api.stable_versions().end().saturating_sub(version) });
+    }
+    versions.shared_sort_by(|a, b| b.behind.cmp(&a.behind));
+    versions
+}

@@ -1,0 +1,216 @@
+//! The writers, readers, rates and growth of topics, from all brokers.
+
+use std::collections::BTreeMap;
+
+pub use traffic::usage::{LastUse, User};
+use traffic::usage::{TopicUse, UsageQuery, UsageReport, known_since};
+use traffic::{Query, Values};
+use types::{NodeId, SharedSort, TimestampMs};
+use vltava_client::{Admin, AdminError};
+
+use crate::Reports;
+
+/// A topic that was written or read within this time is in use.
+pub const IN_USE_MS: TimestampMs = 7 * traffic::DAY_MS;
+/// With more names, the query asks for all topics, because its size has a limit.
+const MAX_NAMES: usize = 1_000;
+/// The users that [`TopicUsage::summary`] names for each direction.
+const SUMMARY_USERS: usize = 3;
+
+/// The use of a cluster's topics.
+#[derive(Debug, Default)]
+pub struct Usage {
+    /// The brokers' time.
+    pub now_ms: TimestampMs,
+    /// By name. A topic is absent if it does not exist, the caller may not describe it, or no broker has reported.
+    pub topics: BTreeMap<String, TopicUsage>,
+    /// What is unknown, as sentences.
+    pub notes: Vec<String>,
+}
+
+/// The use of one topic.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TopicUsage {
+    /// The last write and read that any broker knows.
+    pub last: LastUse,
+    /// An earlier use may be missing, or the topic did not exist before.
+    pub known_since_ms: TimestampMs,
+    /// The writers and readers of the last 30 days, the latest first. Empty unless they were requested.
+    pub users: Vec<User>,
+    /// Whether a limit has displaced some of them.
+    pub omits_users: bool,
+    /// Bytes produced, bytes fetched and records produced, per second.
+    pub rates: Values,
+    /// The size of one replica on the brokers' disks.
+    pub bytes: u64,
+    /// How much that grows in a day. `None` while a broker cannot tell.
+    pub growth_per_day: Option<i64>,
+}
+
+/// Whether a topic was used during some time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Use {
+    /// A client wrote or read it.
+    Used,
+    /// The brokers know all of that time, and no client did.
+    Unused,
+    /// No use is known, but the history is shorter than that time.
+    Unknown,
+}
+
+impl TopicUsage {
+    /// Whether the topic was used from this time on.
+    pub fn use_since(&self, start_ms: TimestampMs) -> Use {
+        if self.last.latest_ms() >= Some(start_ms) {
+            Use::Used
+        } else if self.known_since_ms <= start_ms {
+            Use::Unused
+        } else {
+            Use::Unknown
+        }
+    }
+
+    /// One line such as "written 3 min ago by User:shop (checkout); no read in the last 12 days". It needs the users.
+    /// Clients have chosen its names.
+    pub fn summary(&self, now_ms: TimestampMs) -> String {
+        let written = self.direction(["written", "write"], |last| last.written_ms, now_ms);
+        let read = self.direction(["read", "read"], |last| last.read_ms, now_ms);
+        format!("{written}; {read}")
+    }
+
+    fn direction(&self, [verb, noun]: [&str; 2], time: fn(LastUse) -> Option<TimestampMs>, now_ms: TimestampMs) -> String {
+        let Some(at_ms) = time(self.last) else {
+            return format!("no {noun} in the last {}", span(now_ms - self.known_since_ms));
+        };
+
+        let users: Vec<&User> = self.users.iter().filter(|user| time(user.last).is_some()).collect();
+        let mut text = format!("{verb} {} ago", span(now_ms - at_ms));
+        for (index, user) in users.iter().take(SUMMARY_USERS).enumerate() {
+            let separator = if index == 0 { " by" } else { "," };
+            text += &format!("{separator} {} ({})", user.principal, user.client_id);
+        }
+        if users.len() > SUMMARY_USERS {
+            text += &format!(" and {} more", users.len() - SUMMARY_USERS);
+        }
+        text
+    }
+
+    fn add(&mut self, part: TopicUse) {
+        self.last.add(part.last);
+        self.known_since_ms = self.known_since_ms.min(part.first_seen_ms);
+        self.omits_users |= part.omits_users;
+        self.bytes += part.bytes;
+        self.growth_per_day = self.growth_per_day.zip(part.growth_per_day).map(|(sum, growth)| sum + growth);
+        for (sum, rate) in self.rates.iter_mut().zip(part.rates) {
+            *sum += rate;
+        }
+
+        for user in part.users {
+            match self.users.iter_mut().find(|known| known.is_same(&user)) {
+                Some(known) => known.last.add(user.last),
+                None => self.users.push(user),
+            }
+        }
+    }
+}
+
+/// A length of time in its largest unit, rounded down: "40 s", "12 min", "5 h" or "3 days".
+pub fn span(ms: TimestampMs) -> String {
+    match ms.max(0) / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// The use of these topics, with their writers and readers.
+pub async fn with_users(admin: &Admin, topics: &[String]) -> Result<Usage, AdminError> {
+    let named = (topics.len() <= MAX_NAMES).then(|| topics.to_vec());
+    read(admin, UsageQuery { topics: named, with_users: true, only_busy: false }).await
+}
+
+/// The use of all topics, without their writers and readers.
+pub async fn of_all(admin: &Admin) -> Result<Usage, AdminError> {
+    read(admin, UsageQuery::default()).await
+}
+
+async fn read(admin: &Admin, query: UsageQuery) -> Result<Usage, AdminError> {
+    let query = Query { usage: Some(query), ..Query::default() };
+    let mut reports = crate::ask_all(admin, &query, |report| report.usage.is_some()).await?;
+    Ok(combine(&mut reports))
+}
+
+/// Takes the use of topics out of the reports.
+pub fn combine(reports: &mut Reports) -> Usage {
+    let mut usage = Usage { now_ms: reports.now_ms, ..Usage::default() };
+    usage.notes = reports.notes("its writers and readers are unknown");
+
+    let mut parts: BTreeMap<NodeId, UsageReport> = BTreeMap::new();
+    for (id, report) in &mut reports.of_brokers {
+        parts.extend(report.usage.take().map(|part| (*id, part)));
+    }
+    if parts.values().any(|part| part.hides_users) {
+        usage.notes.push("other users' clients are hidden, because listing them needs Describe on the cluster".to_owned());
+    }
+    // The others may not have noticed a silent broker yet.
+    let is_complete = reports.silent.is_empty();
+    let since_ms = known_since(&parts).filter(|_| is_complete).unwrap_or(usage.now_ms);
+
+    for part in parts.into_values().flat_map(|part| part.topics) {
+        let empty = || TopicUsage {
+            known_since_ms: TimestampMs::MAX,
+            growth_per_day: is_complete.then_some(0),
+            ..TopicUsage::default()
+        };
+        usage.topics.entry(part.topic.clone()).or_insert_with(empty).add(part);
+    }
+    for topic in usage.topics.values_mut() {
+        topic.known_since_ms = topic.known_since_ms.max(since_ms);
+        topic.users.shared_sort_by(|a, b| b.last.latest_ms().cmp(&a.last.latest_ms()));
+    }
+    usage
+}
+
+#[cfg(test)]
+mod tests {
+    use traffic::{DAY_MS, Report};
+
+    use super::*;
+
+    const NOW_MS: TimestampMs = 100 * DAY_MS;
+
+    fn reports(first_seen_ms: TimestampMs, written_ms: [Option<TimestampMs>; 2]) -> Reports {
+        let mut reports = Reports { now_ms: NOW_MS, ..Reports::default() };
+        for (id, written_ms) in (1..).zip(written_ms) {
+            let last = LastUse { written_ms, read_ms: None };
+            let user = User { principal: "User:shop".into(), client_id: "checkout".into(), last, ..User::default() };
+            let users = written_ms.map(|_| user).into_iter().collect();
+            let topics = vec![TopicUse { topic: "t".into(), first_seen_ms, last, users, ..TopicUse::default() }];
+            let usage = Some(UsageReport { topics, ..UsageReport::default() });
+            reports.of_brokers.insert(id, Report { usage, ..Report::default() });
+        }
+        reports
+    }
+
+    fn use_in_last_week(mut reports: Reports) -> Use {
+        combine(&mut reports).topics["t"].use_since(NOW_MS - 7 * DAY_MS)
+    }
+
+    #[test]
+    fn a_topic_is_unused_only_if_all_brokers_know_the_whole_time() {
+        assert_eq!(use_in_last_week(reports(0, [Some(DAY_MS), None])), Use::Unused);
+        assert_eq!(use_in_last_week(reports(0, [Some(DAY_MS), Some(NOW_MS - DAY_MS)])), Use::Used);
+        assert_eq!(use_in_last_week(reports(NOW_MS - DAY_MS, [None, None])), Use::Unknown);
+
+        let mixed = Reports { silent: [(3, "runs Apache Kafka".to_owned())].into(), ..reports(0, [None, None]) };
+        assert_eq!(use_in_last_week(mixed), Use::Unknown);
+    }
+
+    #[test]
+    fn a_writer_of_two_leaders_is_listed_once_with_its_later_time() {
+        let usage = combine(&mut reports(88 * DAY_MS, [Some(90 * DAY_MS), Some(NOW_MS - 180_000)]));
+        let expected = "written 3 min ago by User:shop (checkout); no read in the last 12 days";
+        assert_eq!(usage.topics["t"].summary(NOW_MS), expected);
+    }
+}

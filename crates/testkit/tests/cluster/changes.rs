@@ -1,0 +1,224 @@
+//! The history of changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use activity::history::{Change, ChangeQuery, outcome};
+use runtime::Random;
+use security::{Operation, ResourceType};
+use testkit::{Client, TestBroker, TestCluster, eventually_eq, produce_request, wait_until};
+use types::{CHANGE_HISTORY, ErrorCode};
+use vltava_client::{
+    AclFilter, Admin, AdminConfig, ClientConfig, CommittedOffset, ConfigChange, ConfigResource, Execution, NewTopic,
+    QuotaEntity, QuotaEntityKind, SecurityProtocol,
+};
+use wire::{
+    AlterUserScramCredentialsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest, OffsetCommitRequest,
+    alter_user_scram_credentials_request, incremental_alter_configs_request, offset_commit_request,
+};
+
+use crate::cluster::support::*;
+
+const ON: (&str, &str) = ("vltava.history.enable", "true");
+
+pub(crate) fn admin_of(broker: &TestBroker, user: &str) -> Admin {
+    let mut client = ClientConfig::new(&broker.sasl_address().to_string());
+    client.security_protocol = SecurityProtocol::SaslPlaintext;
+    client.sasl_mechanism = "PLAIN".to_owned();
+    client.sasl_username = Some(user.to_owned());
+    client.sasl_password = Some(format!("{user}-secret").into());
+    Admin::new(AdminConfig::new(client)).expect("a valid configuration")
+}
+
+/// The whole history in pages of 7, the oldest change first.
+async fn history(admin: &Admin) -> Vec<Change> {
+    let mut query = ChangeQuery { limit: 7, ..ChangeQuery::default() };
+    let (mut changes, mut ids) = (Vec::new(), BTreeSet::new());
+    while let Ok(page) = activity::history::read(admin, &query, &|_| {}).await {
+        changes.extend(page.changes.into_iter().filter(|it| ids.insert(it.id.clone())));
+        query.before_offset = page.next_offset;
+        if page.next_offset.is_none() {
+            break;
+        }
+    }
+    changes.reverse();
+    changes
+}
+
+fn line(change: &Change) -> String {
+    let Change { user, outcome, action, kind, name, before, after, .. } = change;
+    format!("{user} {outcome} {action} {kind} {name} {before:?} {after:?}").replace('"', "")
+}
+
+/// The lines of the history, as soon as the last one has this text.
+async fn lines_until(admin: &Admin, last: &str) -> Vec<String> {
+    let read = async || history(admin).await.iter().map(line).collect::<Vec<_>>();
+    wait_until(last, read, |lines| lines.last().is_some_and(|line| line.contains(last))).await
+}
+
+async fn set_retention(cluster: &TestCluster, broker: i32, value: u64) -> bool {
+    let config = incremental_alter_configs_request::Config {
+        name: "retention.ms".into(),
+        value: Some(value.to_string().into()),
+        ..Default::default()
+    };
+    let resource = incremental_alter_configs_request::Resource {
+        resource_type: 2,
+        resource_name: "t".into(),
+        configs: vec![config],
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    Client::connect(cluster.address(broker)).await.ask(1, &request).await.responses[0].error_code == 0
+}
+
+/// The rule: an acknowledged change is in the history once, unless its node has crashed and left a later gap.
+#[tokio::test(start_paused = true)]
+async fn every_change_is_recorded_once_or_a_gap_follows() {
+    testkit::simulate();
+    for seed in 1..=3 {
+        let random = Random::seeded(seed);
+        let builder = brokers(3).set(ON.0, ON.1).set("offsets.topic.replication.factor", "3").set("min.insync.replicas", "2");
+        let mut cluster = builder.start().await;
+        create(&cluster, "t", &[1], &[]).await;
+
+        let (mut acknowledged, mut crashes) = (Vec::new(), [0; 4]);
+        for value in 1_000_000..1_000_040 {
+            let broker = 1 + (random.next_u64() % 3) as i32;
+            if set_retention(&cluster, broker, value).await {
+                acknowledged.push((broker, value.to_string(), crashes[broker as usize]));
+            }
+            match random.next_u64() % 10 {
+                0 => cluster.restart(broker).await,
+                1 => {
+                    cluster.kill(broker).await;
+                    cluster.start(&[broker]).await;
+                    crashes[broker as usize] += 1;
+                }
+                _ => {}
+            }
+        }
+
+        let is_complete = |changes: &Vec<Change>| {
+            let has_gaps = (1..=3).all(|id| changes.iter().filter(|it| it.is_gap() && it.node == id).count() == crashes[id as usize]);
+            has_gaps && acknowledged.iter().all(|(broker, value, earlier_crashes)| {
+                let recorded = changes.iter().filter(|it| it.after.get("retention.ms") == Some(value)).count();
+                recorded == 1 || (recorded == 0 && crashes[*broker as usize] > *earlier_crashes)
+            })
+        };
+        assert!(acknowledged.len() > 30, "seed {seed}");
+        let admin = admin(&cluster);
+        wait_until(&format!("the history is complete with seed {seed}"), async || history(&admin).await, is_complete).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_does_not_wait_for_the_history_and_a_clean_stop_keeps_it() {
+    testkit::simulate();
+    let mut cluster = brokers(2).set(ON.0, ON.1).start().await;
+    create(&cluster, CHANGE_HISTORY, &[2], &[]).await;
+    create(&cluster, "t", &[1], &[]).await;
+    cluster.stop(2).await;
+
+    assert!(set_retention(&cluster, 1, 7_000).await);
+    let stalled = async || cluster.metric(1, "vltava_condition{name=\"history-stalled\",severity=\"warning\"}");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    eventually_eq("the condition is raised", stalled, Some(1.0)).await;
+    let unreadable = activity::history::read(&admin(&cluster), &ChangeQuery::default(), &|_| {}).await.unwrap();
+    assert!(unreadable.failure.is_some());
+
+    cluster.restart(1).await;
+    cluster.start(&[2]).await;
+    let lines = lines_until(&admin(&cluster), "retention.ms: 7000").await;
+    assert!(!lines.iter().any(|line| line.contains(" gap ")), "{lines:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_and_denials_have_their_users_and_values_and_no_secret() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[]).await;
+    let (root, bob) = (admin_of(&broker, "admin"), admin_of(&broker, "bob"));
+    let set = async |admin: &Admin, resource: ConfigResource, key: &str, value: &str| {
+        admin.alter_configs([(resource, vec![ConfigChange::set(key, value)])], Execution::Apply).await
+    };
+    root.create_topics([NewTopic::new("before", 1, 1)], Execution::Apply).await;
+    set(&root, ConfigResource::brokers(), ON.0, ON.1).await;
+
+    root.create_topics([NewTopic::new("dry", 1, 1)], Execution::ValidateOnly).await;
+    root.create_topics([NewTopic::new("before", 1, 1)], Execution::Apply).await;
+    root.create_topics([NewTopic::new("open", 1, 1).config("retention.ms", "5000000")], Execution::Apply).await;
+    set(&root, ConfigResource::topic("open"), "retention.ms", "6000000").await;
+    broker.allow("bob", Operation::Describe, ResourceType::Topic, "open").await;
+    bob.delete_topics(["open"]).await;
+    set(&bob, ConfigResource::brokers(), "listener.name.a.ssl.key.password", "hunter2").await;
+
+    let upsertion = alter_user_scram_credentials_request::Upsertion {
+        name: "carol".into(),
+        mechanism: 2,
+        iterations: 4_096,
+        salt: "hunter2".into(),
+        salted_password: vec![7; 64].into(),
+        ..Default::default()
+    };
+    let mut connection = Client::login(broker.sasl_address(), "admin").await;
+    connection.ask(0, &AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() }).await;
+    let carol = QuotaEntity([(QuotaEntityKind::User, Some("carol".to_owned()))].into());
+    root.alter_client_quotas([(carol, vec![("producer_byte_rate".to_owned(), Some(1e6))])], Execution::Apply).await;
+    root.alter_group_offsets("g", [(partition("open"), CommittedOffset::new(3))]).await.unwrap();
+    root.delete_groups(["g"]).await;
+    root.delete_topics(["before"]).await;
+
+    let expected = [
+        "User:admin done alter cluster broker defaults {} {vltava.history.enable: true}",
+        "User:admin done create topic open {} {partitions: 1, replication factor: 1, retention.ms: 5000000}",
+        "User:admin done alter topic open {retention.ms: 5000000} {retention.ms: 6000000}",
+        "User:admin done create acl User:bob {} {acl: ALLOW DESCRIBE on Topic open from host *}",
+        "User:bob denied delete topic open {partitions: 1, replication factor: 1, retention.ms: 6000000} {}",
+        "User:bob denied alter cluster broker defaults {} {listener.name.a.ssl.key.password: [hidden]}",
+        "User:admin done set-password user User:carol {} {SCRAM-SHA-512: 4096 iterations}",
+        "User:admin done alter quota User:carol {} {producer_byte_rate: 1000000}",
+        "User:admin done set-offsets group g {} {partition 0: 3}",
+        "User:admin done delete group g {open:0: 3} {}",
+        "User:admin done delete topic before {partitions: 1, replication factor: 1} {}",
+    ];
+    assert_eq!(lines_until(&root, "delete topic before").await, expected);
+    let of_bob = [
+        "[hidden] done create topic open {} {}",
+        "[hidden] done alter topic open {} {}",
+        "User:bob denied delete topic open {} {}",
+    ];
+    assert_eq!(lines_until(&bob, "denied").await, of_bob);
+
+    let denied = ChangeQuery { user: Some("bob".into()), name: Some("open".into()), limit: 9, ..ChangeQuery::default() };
+    let found = activity::history::read(&root, &denied, &|_| {}).await.unwrap().changes;
+    assert!(found.len() == 1 && found[0].outcome == outcome::DENIED && found[0].address == "127.0.0.1", "{found:?}");
+    let by_admin = ChangeQuery { user: Some("admin".into()), limit: 9, ..ChangeQuery::default() };
+    assert_eq!(activity::history::read(&bob, &by_admin, &|_| {}).await.unwrap().changes, []);
+
+    let forged = connection.ask(PRODUCE, &produce_request(CHANGE_HISTORY, 0, &["{}"])).await;
+    assert_eq!(forged.responses[0].partition_responses[0].error_code, ErrorCode::InvalidTopicException.code());
+    root.delete_acls([AclFilter::default()]).await;
+    lines_until(&root, "delete acl User:bob {acl: ALLOW DESCRIBE on Topic open from host *} {}").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_steady_commits_of_a_consumer_without_a_group_are_left_out() {
+    testkit::simulate();
+    let cluster = combined(1).set(ON.0, ON.1).start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    let mut client = Client::connect(cluster.address(1)).await;
+    let find = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
+    eventually_eq("there is a coordinator", async || client.ask(3, &find).await.error_code, 0).await;
+
+    for offset in [1, 2, 3, 4, 0] {
+        let partitions = vec![offset_commit_request::Partition { committed_offset: offset, ..Default::default() }];
+        let topics = vec![offset_commit_request::Topic { name: "t".into(), partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
+        assert_eq!(client.ask(8, &request).await.topics[0].partitions[0].error_code, 0);
+    }
+
+    let admin = admin(&cluster);
+    lines_until(&admin, "{partition 0: 4} {partition 0: 0}").await;
+    let offsets: Vec<BTreeMap<_, _>> = history(&admin).await.into_iter().skip(1).map(|it| it.after).collect();
+    assert_eq!(offsets.iter().map(|it| it["partition 0"].as_str()).collect::<Vec<_>>(), ["1", "0"]);
+}

@@ -1,0 +1,112 @@
+//! The writers and readers of topics, and the list of clients.
+
+use std::time::Duration;
+
+use activity::topics::{TopicUsage, Use};
+use security::{Operation, ResourceType};
+use testkit::{Client, TestBroker, TestCluster, now_ms, produce_request, wait_until};
+use vltava_client::{Consumer, Execution, NewTopic};
+
+use crate::cluster::changes::admin_of;
+use crate::cluster::support::*;
+
+async fn usage(cluster: &TestCluster, topic: &str) -> TopicUsage {
+    let read = async || activity::topics::with_users(&admin(cluster), &[topic.to_owned()]).await.ok();
+    let usage = wait_until("all active brokers report", read, |it| it.as_ref().is_some_and(|it| it.notes.is_empty())).await;
+    usage.and_then(|mut it| it.topics.remove(topic)).expect("the topic exists")
+}
+
+/// The client ids of the writers and of the readers.
+fn users(topic: &TopicUsage) -> (usize, Vec<&str>) {
+    let writers = topic.users.iter().filter(|it| it.last.written_ms.is_some()).count();
+    let readers = topic.users.iter().filter(|it| it.last.read_ms.is_some());
+    (writers, readers.map(|it| it.client_id.as_str()).collect())
+}
+
+fn reader(cluster: &TestCluster, client_id: &str, topic: &str) -> Consumer {
+    let mut config = consumer_config(cluster);
+    config.client.client_id = client_id.to_owned();
+    let mut consumer = Consumer::new(config).expect("a valid configuration");
+    consumer.assign([partition(topic)]).expect("no group");
+    consumer
+}
+
+#[tokio::test(start_paused = true)]
+async fn users_outlast_a_change_of_leader_a_restart_and_a_crash() {
+    testkit::simulate();
+    let mut cluster = brokers(2).start().await;
+    create(&cluster, "orders", &[1, 2], &[]).await;
+    write(&cluster, 1, "orders", &["a"]).await;
+    poll(&mut reader(&cluster, "spark", "orders"), 1).await;
+    poll(&mut reader(&cluster, "vltava-console", "orders"), 1).await;
+    assert_eq!(users(&usage(&cluster, "orders").await), (1, vec!["spark"]));
+
+    cluster.stop(1).await;
+    wait_for_successor(&cluster, "orders", 1).await;
+    poll(&mut reader(&cluster, "flink", "orders"), 1).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    cluster.kill(2).await;
+    cluster.start(&[1, 2]).await;
+
+    let orders = usage(&cluster, "orders").await;
+    assert_eq!(users(&orders), (1, vec!["flink", "spark"]));
+    assert!(orders.last.written_ms >= Some(orders.known_since_ms), "{orders:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing() {
+    testkit::simulate();
+    let mut cluster = brokers(2).start().await;
+    for topic in ["polled", "forgotten"] {
+        create(&cluster, topic, &[1], &[]).await;
+    }
+    let mut waiting = reader(&cluster, "patient", "polled");
+    for _ in 0..100 {
+        assert!(waiting.poll(Duration::from_secs(1)).await.unwrap().is_empty());
+    }
+
+    let [minute_ago, hour_ago] = [60_000, 3_600_000].map(|age_ms| now_ms() - age_ms);
+    assert_eq!(usage(&cluster, "polled").await.use_since(minute_ago), Use::Used);
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(hour_ago), Use::Unknown);
+
+    cluster.stop(2).await;
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown);
+    cluster.start(&[2]).await;
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_sees_only_its_topics_and_its_own_clients() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[]).await;
+    let (root, bob) = (admin_of(&broker, "admin"), admin_of(&broker, "bob"));
+    root.create_topics(["open", "secret"].map(|name| NewTopic::new(name, 1, 1)), Execution::Apply).await;
+    broker.allow("bob", Operation::Write, ResourceType::Topic, "open").await;
+
+    let mut connections = Vec::new();
+    for (user, version, topic) in [("admin", 12, "open"), ("admin", 12, "secret"), ("bob", 9, "open"), ("bob", 7, "open")] {
+        let mut client = Client::login(broker.sasl_address(), user).await;
+        client.ask(version, &produce_request(topic, 0, &["x"])).await;
+        connections.push(client);
+    }
+
+    let names = ["open", "secret"].map(str::to_owned);
+    let all = activity::topics::with_users(&root, &names).await.unwrap();
+    assert_eq!((all.topics["open"].users.len(), all.topics.len(), all.notes.len()), (2, 2, 0));
+    let seen = activity::topics::with_users(&bob, &names).await.unwrap();
+    assert_eq!((seen.topics["open"].users.len(), seen.notes.len()), (1, 1));
+    let clients = activity::clients::read(&bob).await.unwrap();
+    let everything = format!("{seen:?} {clients:?}");
+    assert!(!everything.contains("secret") && !everything.contains("User:admin"), "{everything}");
+
+    let clients = activity::clients::read(&root).await.unwrap().all;
+    let writer = clients.iter().find(|it| it.principal == "User:bob" && it.writes.contains("open")).unwrap();
+    let produce = activity::clients::oldest_versions(writer).into_iter().find(|it| it.api == "Produce").unwrap();
+    assert_eq!((produce.version, activity::clients::software(writer).as_str()), (7, "unknown"));
+    assert!(writer.rates[0] > 0.0, "{writer:?}");
+
+    let bytes = async |user: &str| broker.metric(&format!("vltava_user_produced_bytes_total{{user=\"{user}\"}}"));
+    let of_bob = wait_until("the metric has bob", async || bytes("bob").await, Option::is_some).await;
+    assert!(of_bob > Some(0.0) && of_bob == bytes("admin").await);
+}
