@@ -233,6 +233,27 @@ fn topics_are_deleted_by_name_or_id_and_take_their_configs_along() {
 }
 
 #[test]
+fn a_protected_topic_is_deleted_neither_by_name_nor_by_id() {
+    const KEY: &str = "vltava.deletion.protection.enable";
+    let mut cluster = Cluster::of(version("4.3"), 1);
+    let id = cluster.create_assigned("a", &[&[1]]);
+    cluster.create_assigned("b", &[&[1]]);
+    cluster.set_config(ConfigResource::topic("a"), KEY, Some("TRUE")).expect("it can be set");
+    cluster.fail_over();
+
+    let by_name = delete(&mut cluster, vec![(Some("a"), Uuid::ZERO), (Some("b"), Uuid::ZERO)]);
+    let by_id = delete(&mut cluster, vec![(None, id)]);
+    for refusal in [&by_name[0], &by_id[0]].map(|it| it.result.clone().unwrap_err()) {
+        assert_eq!(refusal.code, ErrorCode::PolicyViolation);
+        assert!(refusal.message.contains(&format!("--topic a --delete {KEY}")), "{refusal:?}");
+    }
+    assert_eq!(["a", "b"].map(|name| cluster.image().topic(name).is_some()), [true, false]);
+
+    cluster.set_config(ConfigResource::topic("a"), KEY, Some("false")).expect("it can be set");
+    assert_eq!(delete(&mut cluster, vec![(None, id)])[0].result, Ok(()));
+}
+
+#[test]
 fn deleting_topics_can_be_switched_off() {
     let mut cluster = Cluster::with_options(version("4.3"), |options| options.delete_topics = false);
     cluster.start(1);

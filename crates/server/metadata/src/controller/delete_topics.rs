@@ -1,4 +1,6 @@
 //! Topics are deleted, by name or by id (DeleteTopics, key 20). Their configurations go with them.
+//!
+//! A topic with `vltava.deletion.protection.enable=true` is rejected here, so that no client and no broker can delete it.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +9,9 @@ use types::{ErrorCode, Str, Uuid};
 
 use super::draft::Draft;
 use crate::Refusal;
+use crate::image::ConfigResource;
+
+const PROTECTION: &str = "vltava.deletion.protection.enable";
 
 /// Topics are deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +51,10 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: DeleteTopics) -> Vec<Delete
         if topic.result.is_ok() {
             topic.result = if times.get(&topic.topic_id).is_some_and(|times| *times > 1) {
                 Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
+            } else if let Some(name) = topic.name.as_ref().filter(|name| is_protected(draft, name)) {
+                let remedy = format!("vltava configs alter --topic {name} --delete {PROTECTION}");
+                let message = format!("Topic {name} is protected from deletion. To delete it, first run `{remedy}`.");
+                Err(Refusal::new(ErrorCode::PolicyViolation, message))
             } else {
                 let record = RemoveTopicRecord { topic_id: topic.topic_id, ..Default::default() };
                 draft.push(MetadataRecord::RemoveTopic(record));
@@ -56,6 +65,11 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: DeleteTopics) -> Vec<Delete
         results.push(topic);
     }
     results
+}
+
+fn is_protected(draft: &Draft<'_>, name: &Str) -> bool {
+    let value = draft.image().config(&ConfigResource::topic(name.clone()), PROTECTION);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 fn resolve(draft: &Draft<'_>, selector: TopicSelector) -> DeleteTopicsResult {
