@@ -17,6 +17,25 @@ pub struct GroupEvent {
     pub member_id: Option<Str>,
     /// What happened.
     pub kind: EventKind,
+    /// The client of the member that caused a rebalance. A member id need not show it.
+    pub client: Option<MemberClient>,
+}
+
+/// The client behind a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberClient {
+    /// The client id.
+    pub id: Str,
+    /// "/" and the client's address.
+    pub host: Str,
+    /// A consumer's `max.poll.interval.ms`. Members of share groups send none.
+    pub rebalance_timeout_ms: Option<i32>,
+}
+
+impl MemberClient {
+    pub(crate) fn new(id: &Str, host: &Str, rebalance_timeout_ms: Option<i32>) -> MemberClient {
+        MemberClient { id: id.clone(), host: host.clone(), rebalance_timeout_ms }
+    }
 }
 
 /// What happened to a group.
@@ -134,7 +153,17 @@ pub(crate) struct Events(Vec<GroupEvent>);
 impl Events {
     pub(crate) fn push(&mut self, group_id: &str, member_id: Option<&str>, kind: EventKind) {
         if self.0.len() < MAX_EVENTS {
-            self.0.push(GroupEvent { group_id: group_id.into(), member_id: member_id.map(Str::from), kind });
+            let member_id = member_id.map(Str::from);
+            self.0.push(GroupEvent { group_id: group_id.into(), member_id, kind, client: None });
+        }
+    }
+
+    /// Adds the client to the latest event of this member.
+    pub(crate) fn identify(&mut self, member_id: &str, client: Option<MemberClient>) {
+        // A rebalance that completes at once is followed by its new generation.
+        let mut latest = self.0.iter_mut().rev().take(2);
+        if let Some(event) = latest.find(|event| event.member_id.as_deref() == Some(member_id)) {
+            event.client = client;
         }
     }
 

@@ -64,7 +64,7 @@ pub use consumer::{
 pub use coordinator::GroupCoordinator;
 pub use delete_groups::{DeleteGroups, DeletedGroup};
 pub use describe::{DescribeGroups, DescribedGroup, DescribedMember};
-pub use events::{EventKind, GroupEvent, RebalanceReason, Timeout};
+pub use events::{EventKind, GroupEvent, MemberClient, RebalanceReason, Timeout};
 pub use list::{GroupType, ListGroups, ListedGroup};
 pub use offsets::{
     CommitOffsets, CommitPartition, CommitTopic, CommittedTopic, DeleteOffsets, DeleteOffsetsAnswer, DeletedOffsets,

@@ -1,14 +1,23 @@
 //! The recent rebalances of the groups that this broker coordinates, with their reasons, for DescribeActivity.
+//!
+//! A rebalance in the response has a JSON object in the tagged field `TRAFFIC_TAG`, with the member's `client_id` and
+//! `host`. If the group keeps rebalancing, its newest one also has the report `repeats`.
+
+mod repeats;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use groups::{EventKind, GroupEvent, RebalanceReason};
+use groups::{EventKind, GroupEvent, MemberClient, RebalanceReason};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use types::{Str, TimestampMs};
 use wire::describe_activity_response::Rebalance;
+use wire::tags::TRAFFIC_TAG;
 
 use observe::escape::shortened;
+
+use self::repeats::Streak;
 
 /// Rebalances that are kept for all groups together, and for one group. A further one replaces the oldest.
 const MAX_REBALANCES: usize = 1_000;
@@ -28,6 +37,31 @@ struct Entry {
     reason: RebalanceReason,
     /// What the member sent in LeaveGroup (KIP-800).
     client_reason: Option<Str>,
+    client: Option<MemberClient>,
+    /// The group's streak, including this rebalance.
+    streak: Streak,
+}
+
+impl Entry {
+    fn to_response(&self, repeats: Option<Value>, now: Duration, now_ms: TimestampMs) -> Rebalance {
+        let reason = match &self.client_reason {
+            Some(client_reason) => format!("{}: {client_reason}", self.reason),
+            None => self.reason.to_string(),
+        };
+        let mut rebalance = Rebalance {
+            at_ms: now_ms - now.saturating_sub(self.at).as_millis() as i64,
+            epoch: self.epoch,
+            member_id: self.member_id.clone(),
+            reason: reason.into(),
+            ..Rebalance::default()
+        };
+
+        let client_id = self.client.as_ref().map(|client| client.id.as_str());
+        let host = self.client.as_ref().map(|client| client.host.trim_start_matches('/'));
+        let details = json!({ "client_id": client_id, "host": host, "repeats": repeats });
+        rebalance.unknown_tags.push(TRAFFIC_TAG, details.to_string().into());
+        rebalance
+    }
 }
 
 impl Rebalances {
@@ -41,13 +75,16 @@ impl Rebalances {
         };
         let group_id = Str::from(shortened(&event.group_id));
         let member_id = event.member_id.as_deref().map(|id| shortened(id).into());
+        let client = event.client.as_ref().map(|it| MemberClient { id: shortened(&it.id).into(), ..it.clone() });
+
         let mut recent = self.0.lock();
+        let streak = Streak::after(recent.iter().find(|it| it.group_id == group_id), reason, now);
         let of_group = recent.iter().enumerate().filter(|(_, it)| it.group_id == group_id);
         if let Some(oldest) = of_group.map(|(index, _)| index).nth(MAX_PER_GROUP - 1) {
             recent.remove(oldest);
         }
         recent.truncate(MAX_REBALANCES - 1);
-        recent.push_front(Entry { group_id, member_id, at: now, epoch, reason, client_reason: None });
+        recent.push_front(Entry { group_id, member_id, at: now, epoch, reason, client_reason: None, client, streak });
     }
 
     /// Adds a member's own reason to the rebalance that its LeaveGroup request started.
@@ -63,22 +100,18 @@ impl Rebalances {
     /// The rebalances of each of these groups, newest first. `now` and `now_ms` are the same moment.
     pub fn of_groups(&self, group_ids: &[Str], now: Duration, now_ms: TimestampMs) -> Vec<Vec<Rebalance>> {
         let indices: BTreeMap<&str, usize> = group_ids.iter().map(|id| shortened(id)).zip(0..).collect();
-        let mut found = vec![Vec::new(); group_ids.len()];
-        for entry in self.0.lock().iter() {
+        let recent = self.0.lock();
+        let mut found: Vec<Vec<&Entry>> = vec![Vec::new(); group_ids.len()];
+        for entry in recent.iter() {
             let Some(&index) = indices.get(entry.group_id.as_str()) else { continue };
-            let reason = match &entry.client_reason {
-                Some(client_reason) => format!("{}: {client_reason}", entry.reason),
-                None => entry.reason.to_string(),
-            };
-            found[index].push(Rebalance {
-                at_ms: now_ms - now.saturating_sub(entry.at).as_millis() as i64,
-                epoch: entry.epoch,
-                member_id: entry.member_id.clone(),
-                reason: reason.into(),
-                ..Rebalance::default()
-            });
+            found[index].push(entry);
         }
-        found
+
+        let respond = |entries: &Vec<&Entry>| {
+            let mut repeats = repeats::report(entries, now);
+            entries.iter().map(|entry| entry.to_response(repeats.take(), now, now_ms)).collect()
+        };
+        found.iter().map(respond).collect()
     }
 }
 
@@ -88,7 +121,8 @@ mod tests {
 
     fn add(rebalances: &Rebalances, group_id: &str, epoch: i32) {
         let kind = EventKind::ConsumerRebalance { epoch, reason: RebalanceReason::Left };
-        rebalances.add(&GroupEvent { group_id: group_id.into(), member_id: Some("m".into()), kind }, Duration::ZERO);
+        let event = GroupEvent { group_id: group_id.into(), member_id: Some("m".into()), kind, client: None };
+        rebalances.add(&event, Duration::ZERO);
     }
 
     #[test]

@@ -78,16 +78,18 @@ impl GroupTurn<'_> {
         for leaving in members {
             let code = match self.member_to_leave(leaving) {
                 Ok(member_id) => {
+                    let client = self.client_of(&member_id);
                     self.drop_member(&member_id);
-                    first_to_leave.get_or_insert(member_id);
+                    first_to_leave.get_or_insert((member_id, client));
                     ErrorCode::None
                 }
                 Err(code) => code,
             };
             codes.push(code);
         }
-        if let Some(member_id) = first_to_leave.filter(|_| self.group.state() != GroupState::Empty) {
+        if let Some((member_id, client)) = first_to_leave.filter(|_| self.group.state() != GroupState::Empty) {
             self.rebalance_or_complete_join(RebalanceReason::Left, &member_id);
+            self.events.identify(&member_id, client);
         }
         codes
     }

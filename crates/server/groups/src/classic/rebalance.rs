@@ -17,6 +17,9 @@ impl GroupTurn<'_> {
     pub(crate) fn prepare_rebalance(&mut self, reason: RebalanceReason, member_id: Option<&str>) {
         let started = EventKind::ClassicRebalance { generation: self.group.generation, reason };
         self.events.push(&self.group.id, member_id, started);
+        if let Some(member_id) = member_id {
+            self.events.identify(member_id, self.client_of(member_id));
+        }
         if self.group.state() == GroupState::CompletingRebalance {
             self.fail_syncs(ErrorCode::RebalanceInProgress);
         }

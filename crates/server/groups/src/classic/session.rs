@@ -12,8 +12,10 @@ impl GroupTurn<'_> {
         }
         if self.group.pending_joins.contains(member_id) || self.group.members.contains(member_id) {
             let was_member = self.group.members.contains(member_id);
+            let client = self.client_of(member_id);
             self.time_out_member(member_id, Timeout::Session);
             self.go_on_without_member(member_id, was_member);
+            self.events.identify(member_id, client);
         }
     }
 

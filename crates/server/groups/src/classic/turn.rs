@@ -98,6 +98,11 @@ impl GroupTurn<'_> {
         }
     }
 
+    pub(crate) fn client_of(&self, member_id: &str) -> Option<crate::MemberClient> {
+        let member = self.group.members.get(member_id)?;
+        Some(crate::MemberClient::new(&member.client_id, &member.client_host, Some(member.rebalance_timeout_ms)))
+    }
+
     /// Removes a member that has missed a deadline.
     pub(crate) fn time_out_member(&mut self, member_id: &str, timeout: Timeout) {
         self.events.push(&self.group.id, Some(member_id), EventKind::MemberTimedOut(timeout));

@@ -69,6 +69,12 @@ impl<'a> Turn<'a> {
         if let Some((reason, member_id)) = &draft.rebalance {
             let raised = EventKind::ConsumerRebalance { epoch: draft.group().epoch, reason: *reason };
             self.soft.events.push(&draft.id, member_id.as_deref(), raised);
+            if let Some(id) = member_id {
+                let member = draft.group().member(id).or_else(|| self.consumer_group(&draft.id)?.member(id));
+                let client = member
+                    .map(|it| crate::MemberClient::new(&it.client_id, &it.client_host, Some(it.rebalance_timeout_ms)));
+                self.soft.events.identify(id, client);
+            }
         }
         let id = draft.id.clone();
         let (mut records, changed) = draft.finish();

@@ -104,6 +104,10 @@ impl Turn<'_> {
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::ShareRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);
+            let before = self.share_group(&draft.id).and_then(|group| group.members.get(member_id));
+            let member = draft.group.members.get(member_id).or(before);
+            let client = member.map(|it| crate::MemberClient::new(&it.client_id, &it.client_host, None));
+            self.soft.events.identify(member_id, client);
         }
         self.out.records.append(&mut draft.records);
         self.share_drafts.insert(draft.id, Some(draft.group));

@@ -92,6 +92,11 @@ impl Turn<'_> {
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::StreamsRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);
+            let before = self.streams_group(&draft.id).and_then(|group| group.members.get(member_id));
+            let member = draft.group.members.get(member_id).or(before).map(|member| &member.metadata);
+            let client = member
+                .map(|it| crate::MemberClient::new(&it.client_id, &it.client_host, Some(it.rebalance_timeout_ms)));
+            self.soft.events.identify(member_id, client);
         }
         self.out.records.append(&mut draft.records);
         self.streams_drafts.insert(draft.id, Some(draft.group));
