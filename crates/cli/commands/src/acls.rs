@@ -1,6 +1,7 @@
 //! `vltava acls list|add|remove|explain`: who may do what.
 
 mod explain;
+mod remove;
 
 use std::process::ExitCode;
 
@@ -29,7 +30,7 @@ pub struct Acls {
 enum Verb {
     List(List),
     Add(Add),
-    Remove(Remove),
+    Remove(remove::Remove),
     Explain(explain::Explain),
 }
 
@@ -58,34 +59,6 @@ struct Add {
     resources: Resources,
     #[command(flatten)]
     entry: Entry,
-}
-
-/// Remove ACLs.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  vltava acls remove --principal User:alice --topic orders           all ACLs of this principal on this topic
-  vltava acls remove --principal User:alice --operation write --topic orders")]
-struct Remove {
-    #[command(flatten)]
-    resources: Resources,
-    /// Treat the resource names as prefixes.
-    #[arg(long)]
-    prefixed: bool,
-    /// The principal, such as User:alice; may be repeated.
-    #[arg(long, value_name = "KIND:NAME", value_parser = principal)]
-    principal: Vec<String>,
-    /// Only for this operation; may be repeated.
-    #[arg(long, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
-    operation: Vec<Granted>,
-    /// Only ACLs with exactly this host, such as 10.0.0.1 or `*`.
-    #[arg(long, value_name = "ADDRESS")]
-    host: Option<String>,
-    /// Only allow ACLs.
-    #[arg(long, conflicts_with = "deny")]
-    allow: bool,
-    /// Only deny ACLs.
-    #[arg(long)]
-    deny: bool,
 }
 
 /// The resources of the ACLs. Each flag may be repeated; `*` matches all names.
@@ -272,41 +245,6 @@ fn principal_warning(principal: &str) -> Option<String> {
     let (kind, name) = principal.split_once(':')?;
     let known = ["User", "Group"].into_iter().find(|known| known.eq_ignore_ascii_case(kind))?;
     (known != kind).then(|| format!("{principal} does not match {known}:{name}, because the type is case-sensitive."))
-}
-
-impl Remove {
-    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        fn each<T: Clone>(values: &[T]) -> Vec<Option<T>> {
-            if values.is_empty() { vec![None] } else { values.iter().cloned().map(Some).collect() }
-        }
-        let pattern = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
-        let permission = self.allow.then_some(AclPermission::Allow).or(self.deny.then_some(AclPermission::Deny));
-        let mut filters = Vec::new();
-        for (kind, name) in self.resources.some()? {
-            for principal in each(&self.principal) {
-                filters.extend(each(&self.operation).into_iter().map(|operation| AclFilter {
-                    kind: Some(kind),
-                    name: Some(name.to_owned()),
-                    pattern: PatternFilter::Exactly(pattern),
-                    principal: principal.clone(),
-                    host: self.host.clone(),
-                    operation,
-                    permission,
-                }));
-            }
-        }
-        let (mut report, mut removed) = (Report::new(), Vec::new());
-        for (filter, outcome) in admin.delete_acls(filters).await {
-            match outcome {
-                Ok(gone) => removed.extend(gone),
-                Err(error) => report.fail("entries of", filter.name.unwrap_or_default(), &error),
-            }
-        }
-        removed.sort();
-        removed.dedup();
-        tell(&mut report, &removed, "no matching ACLs");
-        Ok(report)
-    }
 }
 
 fn tell(report: &mut Report, acls: &[Acl], empty: &str) {

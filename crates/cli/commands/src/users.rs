@@ -6,9 +6,10 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use terminal::connect::Connect;
 use terminal::exit::Failure;
-use terminal::output::{Report, Table};
+use terminal::output::{Report, Table, counted};
 use terminal::password::Password;
-use vltava_client::{Admin, ScramChange, ScramMechanism};
+use types::ErrorCode;
+use vltava_client::{Admin, AdminError, ScramChange, ScramMechanism};
 
 /// Manage SCRAM users and their credentials.
 #[derive(Debug, Args)]
@@ -64,6 +65,7 @@ struct Set {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava users delete alice
+  vltava users delete alice --disconnect       also closes the user's connections
   vltava users delete alice --mechanism SCRAM-SHA-256")]
 struct Delete {
     /// The user.
@@ -72,6 +74,9 @@ struct Delete {
     /// Only the credential for this mechanism; may be repeated [default: all of the user's credentials].
     #[arg(long, value_name = "MECHANISM", value_parser = mechanism)]
     mechanism: Vec<ScramMechanism>,
+    /// Close the user's connections to all brokers, also if the credentials were deleted before.
+    #[arg(long, conflicts_with = "mechanism")]
+    disconnect: bool,
 }
 
 fn mechanism(text: &str) -> Result<ScramMechanism, String> {
@@ -129,22 +134,56 @@ impl Set {
 
 impl Delete {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let mut mechanisms = self.mechanism;
+        let mut mechanisms = self.mechanism.clone();
         if mechanisms.is_empty() {
             let known = admin.describe_scram_credentials([self.user.as_str()]).await?;
             for outcome in known.into_values() {
                 match outcome {
                     Ok(credentials) => mechanisms.extend(credentials.into_keys()),
-                    Err(error) => {
-                        let mut report = Report::new();
-                        report.fail("user", &self.user, &error);
-                        return Ok(report);
-                    }
+                    Err(error) => return Ok(self.without_credentials(admin, &error).await),
                 }
             }
         }
         let changes = mechanisms.into_iter().map(|mechanism| (self.user.clone(), ScramChange::Delete(mechanism)));
-        alter(admin, changes.collect(), "deleted").await
+        let mut report = alter(admin, changes.collect(), "deleted").await?;
+        if report.has_failures() {
+            return Ok(report);
+        }
+
+        if self.disconnect {
+            self.close_connections(admin, &mut report).await;
+        } else if self.mechanism.is_empty() {
+            terminal::note("the user's open connections stay open; to close them, run this again with --disconnect");
+        } else {
+            terminal::note("the user's open connections stay open");
+        }
+        Ok(report)
+    }
+
+    /// A user that was deleted before can still have connections. A name that has none either is probably mistyped.
+    async fn without_credentials(&self, admin: &Admin, error: &AdminError) -> Report {
+        let mut report = Report::new();
+        let is_absent = error.code() == Some(ErrorCode::ResourceNotFound);
+        if !(self.disconnect && is_absent && self.close_connections(admin, &mut report).await > 0) {
+            report.fail("user", &self.user, error);
+        }
+        report
+    }
+
+    /// Returns the number of closed connections.
+    async fn close_connections(&self, admin: &Admin, report: &mut Report) -> u64 {
+        match activity::disconnect::user(admin, &self.user).await {
+            Ok(result) => {
+                report.line(format!("user {}: closed {}", self.user, counted(result.closed, "connection")));
+                report.set("closed_connections", result.closed);
+                result.remaining.iter().for_each(|reason| report.refuse("connections of", &self.user, reason));
+                result.closed
+            }
+            Err(error) => {
+                report.fail("connections of", &self.user, &error);
+                0
+            }
+        }
     }
 }
 

@@ -137,6 +137,15 @@ impl Holdings {
         }
     }
 
+    /// Closes this connection without sending its pending responses. Returns false if it is closed or closing already.
+    pub fn close(&self, id: u64) -> bool {
+        let holder = self.0.holders.lock().get(&id).cloned();
+        let Some(holder) = holder.filter(|holder| !holder.cut.is_cancelled()) else { return false };
+        holder.cut.cancel();
+        holder.socket.shut_down();
+        true
+    }
+
     /// How many connections there are, without those that were told to leave.
     pub(crate) fn count(&self) -> usize {
         self.0.holders.lock().len()

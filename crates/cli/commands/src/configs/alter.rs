@@ -2,17 +2,21 @@
 
 use clap::Args;
 use config::Scope;
+use runtime::Clock;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::Report;
+use terminal::output::{Report, size};
 use terminal::parse;
 use vltava_client::{Admin, ConfigChange, ConfigResource, ConfigResourceKind, Execution};
 
 use super::{Owner, kind_name, title};
+use crate::topics::question;
 
 /// Alter the configuration. Other keys keep their values.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(after_help = "On a terminal, a lower retention shows the records that it will delete, and asks first.
+
+Examples:
   vltava configs alter --topic orders --set retention.ms=86400000 --delete segment.bytes
   vltava configs alter --topic orders --append cleanup.policy=compact
   vltava configs alter --broker-defaults --set log.retention.ms=86400000
@@ -25,6 +29,9 @@ pub(crate) struct Alter {
     /// Validate the request without applying it.
     #[arg(long)]
     validate_only: bool,
+    /// Do not ask on a terminal, even if a lower retention deletes records.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// The changes to apply.
@@ -66,6 +73,10 @@ impl Alter {
         }
         let resources = self.owner.resources();
         warn_of_unknown(&resources, &names);
+        if !self.yes && question::can_ask() {
+            self.confirm_loss(admin, &resources, &changes).await?;
+        }
+
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let all = resources.into_iter().map(|resource| (resource, changes.clone()));
         let (mut report, mut altered) = (Report::new(), Vec::new());
@@ -93,6 +104,32 @@ impl Alter {
         }
         report.set("resources", Value::Array(altered));
         Ok(report)
+    }
+
+    /// Shows what a lower retention deletes, and asks unless the request is only validated.
+    async fn confirm_loss(
+        &self,
+        admin: &Admin,
+        resources: &[ConfigResource],
+        changes: &[ConfigChange],
+    ) -> Result<(), Failure> {
+        terminal::progress("checking whether the change deletes records");
+        let preview = activity::retention::preview(admin, resources, changes, Clock::system().now_ms()).await;
+        terminal::end_progress();
+        if preview.topics.is_empty() {
+            return Ok(());
+        }
+
+        for (name, loss) in &preview.topics {
+            question::show(&question::section(format!("{name} gets a lower retention"), &loss.lines(size::format)));
+        }
+        question::show(&preview.notes);
+        if self.validate_only {
+            return Ok(());
+        }
+        let doubts = self.changes.set.iter().filter_map(|(key, typed)| health::doubts::setting(key, typed));
+        question::show(&Vec::from_iter(doubts));
+        question::confirm("Change the configuration and delete these records?", "nothing was changed")
     }
 }
 

@@ -1,5 +1,6 @@
 //! `vltava groups describe [GROUP…]`: offsets and lag, or members.
 
+use activity::rebalances::{self, Repeats};
 use clap::Args;
 use conditions::Subject;
 use serde_json::{Value, json};
@@ -32,7 +33,9 @@ impl Describe {
         let names = named_or_all(admin, &self.groups, &mut report).await?;
         let subjects: Vec<_> =
             names.iter().map(|id| Subject { group: Some(id.clone()), ..Subject::default() }).collect();
-        for (id, outcome) in admin.describe_groups(names).await {
+        let groups = admin.describe_groups(names).await;
+        let repeating = rebalances::repeating(admin, &Vec::from_iter(groups.values().flatten())).await;
+        for (id, outcome) in groups {
             let described = match outcome {
                 Ok(group) => positions(admin, &group).await.map(|lags| (group, lags)),
                 Err(error) => Err(error),
@@ -43,8 +46,13 @@ impl Describe {
                         report.line("");
                     }
                     let total = Total::of(admin, &lags).await;
+                    let mut document = document(&group, &lags, &total);
                     self.tell(&mut report, &group, &lags, &total);
-                    documents.push(document(&group, &lags, &total));
+                    if let Some(repeats) = repeating.get(&id) {
+                        report.line(format!("the group keeps rebalancing: {}", repeats.text()));
+                    }
+                    document["keeps_rebalancing"] = repeating.get(&id).map(Repeats::to_json).into();
+                    documents.push(document);
                 }
                 Err(error) => report.fail("group", id, &error),
             }

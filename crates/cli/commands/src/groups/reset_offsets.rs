@@ -18,7 +18,7 @@ use super::{csv, is_share_group, named_or_all, partitions_of};
 /// Reset a group's offsets, to reprocess or skip records.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without --execute, the command only shows the new offsets. The group must have no active members.
+    after_help = "Without --execute, the command only shows the new and the current offsets. The group must have no active members.
 
 Examples:
   vltava groups reset-offsets billing --topic orders --to-earliest
@@ -115,6 +115,8 @@ struct Row {
     group: String,
     key: TopicPartition,
     planned: PlannedOffset,
+    /// The group's offset, in a preview.
+    current: Option<i64>,
 }
 
 impl ResetOffsets {
@@ -192,10 +194,13 @@ impl ResetOffsets {
             true => admin.alter_group_offsets(group, committed(offsets)).await?,
             false => BTreeMap::new(),
         };
+        let current = if self.execute { BTreeMap::new() } else { current_offsets(admin, group, is_share).await };
+
         let mut rows = Vec::new();
         for (key, outcome) in planned {
+            let current = current.get(&key).copied();
             match outcome.and_then(|planned| set.remove(&key).unwrap_or(Ok(())).map(|()| planned)) {
-                Ok(planned) => rows.push(Row { group: group.to_owned(), key, planned }),
+                Ok(planned) => rows.push(Row { group: group.to_owned(), key, planned, current }),
                 Err(error) => report.fail("offset of", key, &error),
             }
         }
@@ -226,10 +231,13 @@ impl ResetOffsets {
                 report.line("nothing was changed: add --execute to set these offsets");
             }
         }
-        let rows = rows.iter().map(|Row { group, key, planned }| {
+        let rows = rows.iter().map(|Row { group, key, planned, current }| {
             let mut row = json!({
                 "topic": *key.topic, "partition": key.partition, "offset": planned.offset, "asked_for": planned.wanted,
             });
+            if !self.execute {
+                row["current_offset"] = (*current).into();
+            }
             if self.all_groups {
                 row["group"] = group.as_str().into();
             }
@@ -243,14 +251,17 @@ impl ResetOffsets {
     }
 
     fn table(&self, rows: &[Row]) -> Table {
-        const COLUMNS: [&str; 5] = ["GROUP", "TOPIC", "PARTITION", "NEW OFFSET", "ASKED FOR"];
+        // The current offset comes last, because scripts read the other columns by their position.
+        const COLUMNS: [&str; 6] = ["GROUP", "TOPIC", "PARTITION", "NEW OFFSET", "ASKED FOR", "CURRENT OFFSET"];
         // A group that was named need not be named again.
         let first = usize::from(!self.all_groups);
-        let mut table = Table::new(&COLUMNS[first..]);
-        for Row { group, key, planned } in rows {
+        let end = COLUMNS.len() - usize::from(self.execute);
+
+        let mut table = Table::new(&COLUMNS[first..end]);
+        for Row { group, key, planned, current } in rows {
             let place = [group.clone(), key.topic.to_string(), key.partition.to_string()];
-            let cells = place.into_iter().chain([planned.offset.to_string(), dash(planned.wanted)]);
-            table.row(cells.skip(first));
+            let cells = place.into_iter().chain([planned.offset.to_string(), dash(planned.wanted), dash(*current)]);
+            table.row(cells.take(end).skip(first));
         }
         table
     }
@@ -280,6 +291,16 @@ impl ResetOffsets {
         };
         Ok(partitions.into_iter().map(|key| (key, target)).collect())
     }
+}
+
+/// The committed offsets, or a share group's start offsets. Those that cannot be read are missing.
+async fn current_offsets(admin: &Admin, group: &str, is_share: bool) -> BTreeMap<TopicPartition, i64> {
+    if is_share {
+        let listed = admin.list_share_group_offsets(group).await.unwrap_or_default();
+        return listed.into_iter().filter_map(|(key, it)| Some((key, it.ok()?.start_offset?))).collect();
+    }
+    let listed = admin.list_group_offsets(group, None).await.unwrap_or_default();
+    listed.into_iter().filter_map(|(key, it)| Some((key, it.ok()??.offset))).collect()
 }
 
 /// True if the coordinator does not know the group. Older brokers describe such a group as dead.

@@ -1,5 +1,6 @@
 //! `vltava topics delete NAME…`.
 
+use activity::deletion::{self, Doomed};
 use clap::Args;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
@@ -8,17 +9,22 @@ use types::ErrorCode;
 use vltava_client::Admin;
 
 use super::patterns::{is_pattern, matching, no_match};
+use super::question;
 
 /// The default names of the topics in which Connect keeps its state.
 const CONNECT_TOPICS: [&str; 3] = ["connect-configs", "connect-offsets", "connect-status"];
 
 /// Delete topics and all their records.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(
+    after_help = "On a terminal, the command shows the clients and groups of a topic that is in use, and asks first.
+
+Examples:
   vltava topics delete orders
   vltava topics delete orders payments --if-exists
   vltava topics delete '^test-'                 lists the matching topics
-  vltava topics delete '^test-' --execute")]
+  vltava topics delete '^test-' --execute"
+)]
 pub(crate) struct Delete {
     /// Names of the topics. A name that starts with ^ is a regular expression, and needs --execute.
     #[arg(required = true, value_name = "TOPIC")]
@@ -29,6 +35,9 @@ pub(crate) struct Delete {
     /// Delete the topics that a pattern matches. Without it, a command with a pattern only lists them.
     #[arg(long)]
     execute: bool,
+    /// Do not ask on a terminal, even if a topic is in use.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Delete {
@@ -36,11 +45,12 @@ impl Delete {
         let (mut report, mut topics) = (Report::new(), Vec::new());
         let names = self.names(admin).await?;
         if !self.execute && !names.is_empty() && self.topics.iter().any(|it| is_pattern(it)) {
-            names.iter().for_each(|name| report.line(format!("{name}: would be deleted")));
-            report.line("nothing was deleted: add --execute to delete these topics");
-            report.set("topics", names.iter().map(|name| json!({ "name": name, "deleted": false })).collect::<Value>());
-            return Ok(report);
+            return Ok(list(admin, &names).await);
         }
+        if !self.yes && question::can_ask() {
+            confirm(admin, &names).await?;
+        }
+
         for (name, outcome) in admin.delete_topics(names).await {
             match outcome {
                 Ok(()) => {
@@ -84,6 +94,57 @@ impl Delete {
         names.dedup();
         Ok(names)
     }
+}
+
+/// The preview of a pattern. A terminal also gets the topics' users.
+async fn list(admin: &Admin, names: &[String]) -> Report {
+    let preview = match terminal::is_displayed() {
+        true => read_users(admin, names).await,
+        false => deletion::Preview::default(),
+    };
+
+    let mut report = Report::new();
+    for name in names {
+        match preview.topics.get(name) {
+            Some(topic) if topic.is_protected => report.line(format!("{name}: is protected from deletion")),
+            Some(topic) if topic.is_in_use => {
+                let lines = question::section(format!("{name}: would be deleted, and is in use"), &topic.users);
+                lines.iter().for_each(|line| report.line(line));
+            }
+            _ => report.line(format!("{name}: would be deleted")),
+        }
+    }
+    preview.notes.iter().for_each(|note| report.line(note));
+    report.line("nothing was deleted: add --execute to delete these topics");
+    report.set("topics", names.iter().map(|name| json!({ "name": name, "deleted": false })).collect::<Value>());
+    report
+}
+
+async fn read_users(admin: &Admin, names: &[String]) -> deletion::Preview {
+    terminal::progress("looking for the topics' clients and groups");
+    let preview = deletion::preview(admin, names).await;
+    terminal::end_progress();
+    preview
+}
+
+/// Asks if a topic is or may be in use.
+async fn confirm(admin: &Admin, names: &[String]) -> Result<(), Failure> {
+    let preview = read_users(admin, names).await;
+    let is_at_risk = |topic: &Doomed| !topic.is_protected && (topic.is_in_use || topic.is_uncertain);
+    if !preview.topics.values().any(is_at_risk) {
+        return Ok(());
+    }
+
+    for (name, topic) in preview.topics.iter().filter(|(_, topic)| is_at_risk(topic)) {
+        let state = if topic.is_in_use { "is in use" } else { "may be in use" };
+        question::show(&question::section(format!("{name} {state}"), &topic.users));
+    }
+    question::show(&preview.notes);
+    let subject = match names {
+        [name] => terminal::visible(name),
+        _ => format!("{} topics", names.len()),
+    };
+    question::confirm(&format!("Delete {subject} with all records?"), "nothing was deleted")
 }
 
 /// Rejects a pattern such as `^p*`, which looks like a prefix and matches every name.

@@ -11,6 +11,7 @@ mod layout;
 pub(crate) mod list;
 pub(crate) mod offsets;
 pub(crate) mod patterns;
+pub(crate) mod question;
 pub(crate) mod table_service;
 
 use std::process::ExitCode;

@@ -94,7 +94,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
     let partitions = listing.page_of(rows).into_iter().map(row).collect();
     let lag = Lag::of(&positions);
     let trend = trends.pop().unwrap_or_default().unless_partial(&lag);
-    let head = Head::new(&group, "offsets");
+    let head = Head::marked(&context, &group, "offsets").await;
     let page = Offsets {
         group: head,
         lag,
@@ -162,7 +162,8 @@ pub(super) async fn members(context: Context) -> Outcome {
         }
     };
     let members = listing.page_of(members).into_iter().map(row).collect();
-    context.page(&group.group_id, &Members { group: Head::new(&group, "members"), members, listing })
+    let head = Head::marked(&context, &group, "members").await;
+    context.page(&group.group_id, &Members { group: head, members, listing })
 }
 
 fn by_topic(partitions: &[TopicPartition]) -> Vec<String> {
@@ -198,13 +199,16 @@ struct Rebalance {
     at_ms: i64,
     epoch: i32,
     member_id: Option<String>,
+    client_id: Option<String>,
+    host: Option<String>,
     reason: String,
 }
 
 pub(super) async fn rebalances(context: Context) -> Outcome {
     let group = describe(&context).await?;
     let rebalances = recent_rebalances(&context, &group).await;
-    context.page(&group.group_id, &Rebalances { group: Head::new(&group, "rebalances"), rebalances })
+    let head = Head::marked(&context, &group, "rebalances").await;
+    context.page(&group.group_id, &Rebalances { group: head, rebalances })
 }
 
 async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Option<Vec<Rebalance>> {
@@ -221,11 +225,10 @@ async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Optio
         return None;
     }
     let group = context.partial("The rebalances", response)?.groups.pop()?;
-    let rebalances = group.rebalances.into_iter().map(|it| Rebalance {
-        at_ms: it.at_ms,
-        epoch: it.epoch,
-        member_id: it.member_id.map(Into::into),
-        reason: it.reason.into(),
+    let rebalances = group.rebalances.into_iter().map(|it| {
+        let (client_id, host) = activity::rebalances::client(&it).unzip();
+        let member_id = it.member_id.map(Into::into);
+        Rebalance { at_ms: it.at_ms, epoch: it.epoch, member_id, client_id, host, reason: it.reason.into() }
     });
     Some(rebalances.collect())
 }

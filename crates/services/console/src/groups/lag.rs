@@ -59,6 +59,13 @@ impl Position {
         (!self.is_share && self.lag_records? > 0 && next < self.end?).then_some(next)
     }
 
+    /// For an offset without a link to the next record: where a list of the records around it starts, newest first.
+    pub(super) fn nearby_record(&self) -> Option<i64> {
+        let log = self.start?..self.end?;
+        let offset = self.committed?.min(log.end - 1);
+        log.contains(&offset).then_some(offset)
+    }
+
     /// Nothing before this offset can be read any more.
     pub(super) fn skip_to(&mut self, offset: i64) {
         self.set_measured(self.measured.zip(self.end).map(|(lag, end)| lag.at_most(end - offset)));

@@ -12,6 +12,7 @@ mod selection;
 mod summaries;
 mod trend;
 
+use activity::rebalances::Repeats;
 use serde::Serialize;
 use vltava_client::{AdminError, ErrorCode, GroupDescription, GroupKind};
 
@@ -64,6 +65,20 @@ async fn describe(context: &Context) -> Result<GroupDescription, Error> {
     })
 }
 
+/// The mark of a group that keeps rebalancing.
+#[derive(Serialize)]
+struct Rebalancing {
+    cause: String,
+    /// How often, and the likely cause with its remedy.
+    text: String,
+}
+
+impl From<Repeats> for Rebalancing {
+    fn from(repeats: Repeats) -> Rebalancing {
+        Rebalancing { text: repeats.text(), cause: repeats.cause }
+    }
+}
+
 /// What every page of one group shows at its top.
 #[derive(Serialize)]
 struct Head {
@@ -75,6 +90,7 @@ struct Head {
     coordinator: Option<i32>,
     epoch: Option<i32>,
     member_count: usize,
+    keeps_rebalancing: Option<Rebalancing>,
     #[serde(skip)]
     link: String,
     #[serde(skip)]
@@ -92,9 +108,16 @@ impl Head {
             coordinator: group.coordinator,
             epoch: group.epoch,
             member_count: group.members.len(),
+            keeps_rebalancing: None,
             link: link(&group.group_id),
             tab,
         }
+    }
+
+    /// With the mark of a group that keeps rebalancing.
+    async fn marked(context: &Context, group: &GroupDescription, tab: &'static str) -> Head {
+        let repeats = activity::rebalances::repeating(&context.admin(), &[group]).await.remove(&group.group_id);
+        Head { keeps_rebalancing: repeats.map(Rebalancing::from), ..Head::new(group, tab) }
     }
 
     fn is_share(&self) -> bool {

@@ -3,12 +3,14 @@
 //! With DescribeActivity each broker searches and pages its own groups, so the responses do not grow with the number of
 //! groups. Brokers without that API return all their groups with ListGroups.
 
+use activity::rebalances::Repeats;
 use serde::Serialize;
 use types::SharedSort;
 use vltava_client::{ErrorCode, GroupFilter};
 use wire::DescribeActivityRequest;
 use wire::activity_tags::{self, GROUPS_OF_TOPIC};
 
+use super::Rebalancing;
 use crate::frame::{Context, Error};
 
 /// A group without its offsets.
@@ -19,6 +21,7 @@ pub(super) struct Summary {
     pub(super) protocol_type: String,
     pub(super) state: String,
     pub(super) member_count: Option<usize>,
+    pub(super) keeps_rebalancing: Option<Rebalancing>,
 }
 
 /// Groups in the order of their ids.
@@ -51,6 +54,7 @@ async fn paged_by_brokers(
     let brokers: Vec<i32> = admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect();
     let mut request = DescribeActivityRequest {
         include_groups: true,
+        include_rebalances: true,
         filter: search.into(),
         after: after.map(Into::into),
         limit: i32::try_from(limit).unwrap_or(i32::MAX),
@@ -78,6 +82,7 @@ async fn paged_by_brokers(
         }
         found.total += usize::try_from(response.group_count).unwrap_or(0);
         found.groups.extend(response.groups.into_iter().map(|group| Summary {
+            keeps_rebalancing: Repeats::of(&group).map(Rebalancing::from),
             id: group.group_id.into(),
             kind: group.group_type.to_lowercase(),
             protocol_type: group.protocol_type.into(),
@@ -105,6 +110,7 @@ async fn all(context: &Context, search: &str) -> Result<Found, Error> {
         protocol_type: group.protocol_type,
         state: group.state,
         member_count: None,
+        keeps_rebalancing: None,
     });
     let (mut groups, topic): (Vec<Summary>, _) = (summaries.collect(), context.name("topic"));
     if !topic.is_empty() {

@@ -73,6 +73,10 @@ impl Entry {
     fn delete_link(&self) -> Link {
         self.fields().into_iter().fold(Link::to("security/delete-acl"), |link, (name, value)| link.with(name, value))
     }
+
+    fn principal_link(&self) -> Link {
+        delete_all_link(&self.principal)
+    }
 }
 
 #[derive(Serialize, Template)]
@@ -262,4 +266,53 @@ pub(super) async fn delete(context: Context) -> Outcome {
         return context.redirect("security/acls", "Deleted the ACL.");
     }
     context.rejected("Delete an ACL", &page)
+}
+
+pub(super) fn delete_all_link(principal: &str) -> Link {
+    Link::to("security/delete-acls").with("principal", principal)
+}
+
+/// All ACLs of one principal.
+#[derive(Serialize, Template)]
+#[template(path = "security/delete-acls.html")]
+struct DeleteAll {
+    principal: String,
+    acls: Vec<Entry>,
+    form: Form,
+}
+
+impl DeleteAll {
+    async fn load(context: &Context) -> Result<(DeleteAll, AclFilter), Error> {
+        let form = context.form();
+        let principal = form.raw("principal").to_owned();
+        if principal.is_empty() {
+            return Err(Error::invalid("The request names no principal."));
+        }
+
+        let filter =
+            AclFilter { principal: Some(principal.clone()), pattern: PatternFilter::Any, ..Default::default() };
+        let described = match context.admin().describe_acls(&filter).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Vec::new(),
+            described => described?,
+        };
+        let mut acls: Vec<Entry> = described.iter().map(Entry::of).collect();
+        acls.sort();
+        Ok((DeleteAll { principal, acls, form }, filter))
+    }
+
+    fn has_deny(&self) -> bool {
+        self.acls.iter().any(|acl| named(&PERMISSIONS, acl.permission) == Some(AclPermission::Deny))
+    }
+}
+
+pub(super) async fn confirm_delete_all(context: Context) -> Outcome {
+    context.page("Delete a principal's ACLs", &DeleteAll::load(&context).await?.0)
+}
+
+pub(super) async fn delete_all(context: Context) -> Outcome {
+    let (mut page, filter) = DeleteAll::load(&context).await?;
+    if page.form.confirm(&page.principal) && succeeded(context.admin().delete_acls([filter]).await, &mut page.form)? {
+        return context.redirect("security/acls", &format!("Deleted the ACLs of {}.", page.principal));
+    }
+    context.rejected("Delete a principal's ACLs", &page)
 }

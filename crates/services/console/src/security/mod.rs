@@ -23,6 +23,8 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::change("/security/create-acl", acls::create),
         Route::get("/security/delete-acl", acls::confirm_delete),
         Route::change("/security/delete-acl", acls::delete),
+        Route::get("/security/delete-acls", acls::confirm_delete_all),
+        Route::change("/security/delete-acls", acls::delete_all),
         Route::get("/security/quotas", quotas::list),
         Route::get("/security/create-quota", quotas::show_new),
         Route::change("/security/create-quota", quotas::create),

@@ -46,6 +46,10 @@ impl User {
     fn acls_link(&self) -> Link {
         Link::to("security/acls").with("q", format!("User:{}", self.name))
     }
+
+    fn delete_acls_link(&self) -> Link {
+        super::acls::delete_all_link(&format!("User:{}", self.name))
+    }
 }
 
 #[derive(Serialize, Template)]
@@ -158,7 +162,20 @@ pub(super) async fn delete(context: Context) -> Outcome {
     let (user, mut form) = (User::named(&context).await?, context.form());
     let changes = user.mechanisms().into_iter().map(ScramChange::Delete).collect();
     if form.confirm(&user.name) && alter(&context, &user.name, changes, &mut form).await? {
-        return context.redirect("security", &format!("Deleted the user {}.", user.name));
+        let done = format!("Deleted the user {}.", user.name);
+        if form.is_checked("disconnect") {
+            return disconnect(&context, &user.name, &done).await;
+        }
+        return context.redirect("security", &format!("{done} Its open connections stay open."));
     }
     Page::with_defaults(Some(user), form).respond(&context)
+}
+
+async fn disconnect(context: &Context, name: &str, done: &str) -> Outcome {
+    let (closed, remaining) = match activity::disconnect::user(&context.admin(), name).await {
+        Ok(result) => (result.closed, result.remaining),
+        Err(error) => (0, vec![error.to_string()]),
+    };
+    let warnings: Vec<String> = remaining.iter().map(|reason| format!("Connections may be open: {reason}")).collect();
+    context.redirect_with("security", &format!("{done} Closed {}.", fmt::plural(closed, "connection")), &warnings)
 }

@@ -1,4 +1,6 @@
 //! A topic's configuration with the source of each value, and the form that sets or resets one key.
+//!
+//! The form has the field `preview`, with which a change that deletes records is shown first. Scripts do not send it.
 
 use askama::Template;
 use serde::Serialize;
@@ -19,6 +21,9 @@ struct Page {
     #[serde(skip)]
     edited: Option<Entry>,
     form: Form,
+    /// What the submitted change would delete.
+    #[serde(skip)]
+    loss: Vec<String>,
 }
 
 #[derive(Clone, Serialize)]
@@ -84,6 +89,13 @@ pub(super) async fn submit(context: Context) -> Outcome {
             format!("{key} is now {}.", form.get("value")),
         ),
     };
+    if form.is_checked("preview") {
+        let loss = loss(&context, name, &change).await;
+        if !loss.is_empty() {
+            return context.page(name, &Page { loss, ..load(&context, &key, form).await? });
+        }
+    }
+
     let changes = [(ConfigResource::topic(name), vec![change])];
     let Err(error) = only(context.admin().alter_configs(changes, Execution::Apply).await) else {
         let doubt = health::doubts::setting(&key, form.get("value")).filter(|_| !form.is_checked("reset"));
@@ -97,6 +109,15 @@ pub(super) async fn submit(context: Context) -> Outcome {
     }
 }
 
+/// Lines about the records that a lower retention deletes. Empty if it deletes none.
+async fn loss(context: &Context, topic: &str, change: &ConfigChange) -> Vec<String> {
+    let resources = [ConfigResource::topic(topic)];
+    let changes = std::slice::from_ref(change);
+    let preview = activity::retention::preview(&context.admin(), &resources, changes, context.now_ms()).await;
+    let lines = preview.topics.values().flat_map(|loss| loss.lines(fmt::bytes));
+    lines.chain(preview.notes).collect()
+}
+
 async fn load(context: &Context, edited: &str, form: Form) -> Result<Page, Error> {
     let name = context.name("topic");
     let options = DescribeConfigs { documentation: true, ..DescribeConfigs::default() };
@@ -108,5 +129,5 @@ async fn load(context: &Context, edited: &str, form: Form) -> Result<Page, Error
     let listing = Listing::new(context, "");
     entries.retain(|entry| listing.matches(&entry.key));
     entries.shared_sort_by_key(|entry| !entry.is_set_on_topic);
-    Ok(Page { name: name.to_owned(), entries, listing, edited, form })
+    Ok(Page { name: name.to_owned(), entries, listing, edited, form, loss: Vec::new() })
 }

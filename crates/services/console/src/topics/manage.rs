@@ -6,6 +6,7 @@ use askama::Template;
 use serde::Serialize;
 use vltava_client::{ErrorCode, Execution, NewPartitions, TopicPartition};
 
+use super::deletion::{self, Doomed};
 use super::{describe, link, only, reject, until_visible};
 use crate::frame::{Context, Error, Form, Outcome, fmt, url};
 
@@ -19,6 +20,9 @@ struct Page {
     partitions: usize,
     is_internal: bool,
     is_of_a_service: bool,
+    deletion: Doomed,
+    /// What is unknown about the topic's users.
+    notes: Vec<String>,
     grow: Form,
     empty: Form,
     delete: Form,
@@ -26,7 +30,10 @@ struct Page {
 
 async fn load(context: &Context) -> Result<Page, Error> {
     let topic = describe(context).await?;
+    let (mut doomed, notes) = deletion::preview(context, std::slice::from_ref(&topic.name)).await;
     Ok(Page {
+        deletion: doomed.pop().unwrap_or_default(),
+        notes,
         is_of_a_service: context.config().service_topics.contains(&topic.name),
         name: topic.name,
         partitions: topic.partitions.len(),

@@ -1,0 +1,59 @@
+//! Closes a user's connections on all brokers.
+
+use types::{ErrorCode, NodeId};
+use vltava_client::{Admin, AdminError};
+use wire::DescribeActivityRequest;
+use wire::tags::DISCONNECT_TAG;
+
+/// What the brokers have done.
+#[derive(Debug, Default)]
+pub struct Disconnected {
+    /// The connections that they have closed.
+    pub closed: u64,
+    /// Why other connections are or may be still open, each as a sentence with the remedy.
+    pub remaining: Vec<String>,
+}
+
+/// Closes the connections of `User:name`, whose SCRAM credentials must be deleted. It needs Alter on the cluster.
+pub async fn user(admin: &Admin, name: &str) -> Result<Disconnected, AdminError> {
+    // Brokers before Kafka 4.0 do not list the fenced ones.
+    let cluster = match admin.describe_cluster(true).await {
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
+        described => described?,
+    };
+    let mut result = Disconnected::default();
+    for fenced in cluster.nodes.iter().filter(|it| it.is_fenced) {
+        let id = fenced.node.id;
+        result.remaining.push(format!("broker {id} is fenced; unless it is stopped, disconnect again when it is back"));
+    }
+
+    let brokers: Vec<NodeId> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
+    let mut request = DescribeActivityRequest::default();
+    request.unknown_tags.push(DISCONNECT_TAG, format!("User:{name}").into());
+
+    let cannot = "which cannot close them; remove the user's ACLs, or restart that broker";
+    for (id, response) in admin.describe_activity(&brokers, &request).await {
+        let problem = match response {
+            Ok(response) => {
+                let closed = wire::activity_tags::text(&response.unknown_tags, DISCONNECT_TAG);
+                let closed: Option<u64> = closed.and_then(|number| number.parse().ok());
+                result.closed += closed.unwrap_or(0);
+                match (closed, response.client_count) {
+                    (None, _) => format!("runs an earlier version of Vltava, {cannot}"),
+                    (_, 0) => continue,
+                    (_, kept) => format!(
+                        "keeps {kept} that come from nodes of the cluster; these nodes cannot reconnect until they have \
+                         valid credentials, so create the user again, or give them another one"
+                    ),
+                }
+            }
+            Err(error) => match error.code() {
+                Some(ErrorCode::ClusterAuthorizationFailed) => return Err(error),
+                Some(ErrorCode::UnsupportedVersion) => format!("runs Apache Kafka, {cannot}"),
+                _ => format!("did not close them ({error}); disconnect again"),
+            },
+        };
+        result.remaining.push(format!("broker {id} {problem}"));
+    }
+    Ok(result)
+}

@@ -1,0 +1,86 @@
+//! What coordinators report about rebalances: the client behind each, and whether a group keeps rebalancing.
+//!
+//! The coordinator finds the likely cause (`coordinators/coordinator/rebalances/repeats.rs`).
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use types::NodeId;
+use vltava_client::{Admin, GroupDescription};
+use wire::DescribeActivityRequest;
+use wire::describe_activity_response::{Group, Rebalance};
+use wire::tags::TRAFFIC_TAG;
+
+/// A group that keeps rebalancing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Repeats {
+    /// How often it has rebalanced, apart from joins.
+    pub times: u64,
+    /// The time since the first of these rebalances.
+    pub within_ms: i64,
+    /// A name for programs, such as `poll-interval`.
+    pub cause: String,
+    /// The cause and its remedy, as a clause. It can contain a client id.
+    pub explanation: String,
+}
+
+impl Repeats {
+    /// The report in a group that was requested with its rebalances.
+    pub fn of(group: &Group) -> Option<Repeats> {
+        let details = details(group.rebalances.first()?)?;
+        let report = &details["repeats"];
+        let repeats = Repeats {
+            times: report["times"].as_u64()?,
+            within_ms: report["within_ms"].as_i64()?,
+            cause: report["cause"].as_str()?.to_owned(),
+            explanation: report["explanation"].as_str()?.to_owned(),
+        };
+        // Short runs of a tool or a job disturb nobody.
+        (group.member_count > 0 || repeats.cause != "restarts").then_some(repeats)
+    }
+
+    /// Such as "4 times in the last 20 min; likely cause: …".
+    pub fn text(&self) -> String {
+        let span = crate::topics::span(self.within_ms);
+        format!("{} times in the last {span}; likely cause: {}", self.times, self.explanation)
+    }
+
+    /// For programs.
+    pub fn to_json(&self) -> Value {
+        json!({ "times": self.times, "within_ms": self.within_ms, "cause": self.cause, "explanation": self.explanation })
+    }
+}
+
+/// The client id and the address of the member that caused a rebalance.
+pub fn client(rebalance: &Rebalance) -> Option<(String, String)> {
+    let details = details(rebalance)?;
+    Some((details["client_id"].as_str()?.to_owned(), details["host"].as_str()?.to_owned()))
+}
+
+fn details(rebalance: &Rebalance) -> Option<Value> {
+    serde_json::from_str(wire::activity_tags::text(&rebalance.unknown_tags, TRAFFIC_TAG)?).ok()
+}
+
+/// The groups that keep rebalancing, by id. A coordinator that runs Apache Kafka reports none.
+pub async fn repeating(admin: &Admin, groups: &[&GroupDescription]) -> BTreeMap<String, Repeats> {
+    let mut by_coordinator: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+    for group in groups {
+        let Some(coordinator) = group.coordinator else { continue };
+        by_coordinator.entry(coordinator).or_default().push(group.group_id.as_str().into());
+    }
+
+    let mut found = BTreeMap::new();
+    for (coordinator, ids) in by_coordinator {
+        let request = DescribeActivityRequest {
+            include_groups: true,
+            include_rebalances: true,
+            names: Some(ids),
+            limit: i32::MAX,
+            ..DescribeActivityRequest::default()
+        };
+        let responses = admin.describe_activity(&[coordinator], &request).await;
+        let groups = responses.values().flatten().flat_map(|response| &response.groups);
+        found.extend(groups.filter_map(|group| Some((group.group_id.to_string(), Repeats::of(group)?))));
+    }
+    found
+}
