@@ -46,7 +46,7 @@ EDGES = [
     ("timetz", "01:00+02"), ("time", "24:00"), ("timestamp", "294276-12-31"), ("interval", "1 mon"),
     ("interval", "1 day"), ("interval", "178000000 years"), ("int[]", "{{1},{2}}"), ("int[]", "[0:0]={1}"),
     ("mood[]", "{NULL}"), ("timetz[]", "{01:00+02}"), ("polygon", "((0,0),(1,1),(0,0))"),
-    ("text", "__debezium_unavailable_value"),
+    ("text", "__debezium_unavailable_value"), ("numeric", "1.50"),
 ]
 EDGES_SINCE_17 = [("numeric", "-Infinity"), ("interval", "infinity")]
 KEYS = {"int": "{}", "text": "'k ' || {}", "uuid": "md5({}::text)::uuid", "date": "date '2024-01-01' + {}",

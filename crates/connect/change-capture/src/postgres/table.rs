@@ -232,6 +232,14 @@ impl Table {
             conversion.checks_loss.store(false, Ordering::Relaxed);
             self.report_value(conversion, "changed", format_args!("a value has lost {loss}"));
         }
+        // A copy is still equal to its source, so this raises no condition.
+        if conversion.checks_loss.load(Ordering::Relaxed)
+            && matches!(&conversion.codec, Codec::Numeric(numeric) if numeric.drops_zeros(text))
+        {
+            conversion.checks_loss.store(false, Ordering::Relaxed);
+            let message = "a value has lost its trailing zeros; declare a scale, or set `decimal.handling.mode=string`";
+            self.warn_of(conversion, "zeros", message);
+        }
         if conversion.placeholder.as_ref() == Some(value) {
             let message = "a value equals `unavailable.value.placeholder`, so sinks ignore it; choose another one";
             self.warn_of(conversion, "placeholder", message);

@@ -54,6 +54,11 @@ impl Numeric {
         }
     }
 
+    /// Whether the value stays equal, but loses zeros after its point.
+    pub(in crate::postgres) fn drops_zeros(&self, text: &str) -> bool {
+        matches!(self.form, Form::Variable) && text.ends_with('0') && text.contains('.')
+    }
+
     pub(super) fn loss(&self, text: &str) -> Option<&'static str> {
         let is_exact = match (self.form, self.money_digits) {
             (Form::Double, None) => digits::fits::<f64>(text),
