@@ -70,6 +70,7 @@ async fn csv_and_indented_json_become_records_and_are_warned_of_as_lines() {
 
     assert!(user.run("produce orders order.json").succeeded().err.contains("--json-values"));
     assert!(user.run("produce orders excel.csv").succeeded().err.contains("--csv"));
+    assert!(user.run("produce orders excel.csv --csv --key id").succeeded().err.contains("not a column"));
     for flag in ["--csv", "--json-values"] {
         user.run(&format!("produce orders /dev/zero {flag}")).failed_with("line 1: ");
     }

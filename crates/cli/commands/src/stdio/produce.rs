@@ -166,6 +166,9 @@ impl Produce {
         max_request_size: usize,
         stop: &mut Stop,
     ) -> Result<(), Failure> {
+        if let Some(key) = self.key.as_ref().filter(|_| self.csv) {
+            terminal::warn(&format!("every row gets the key '{key}', because --key is a text and not a column"));
+        }
         let format = LineFormat {
             key: self.key_separator.is_some(),
             key_separator: self.key_separator.clone().unwrap_or_default(),
