@@ -1,4 +1,4 @@
-"""Kafka's tools and librdkafka use a cluster, and the manual's commands show them. Then an Apache Kafka broker joins."""
+"""The manual's commands show Kafka's tools and librdkafka at work. Then an Apache Kafka broker joins."""
 
 import json
 import os
@@ -55,7 +55,8 @@ def test_commands_show_real_clients_and_say_what_they_cannot_know(folder):
         assert sorted(it["client_id"] for it in users) == ["checkout", "spark"]
         reader.close()
 
-        tools.output(GROUPS, *server, "--group", "g", "--topic", "orders", "--reset-offsets", "--to-offset", "1", "--execute")
+        reset = ["--reset-offsets", "--to-offset", "1", "--execute"]
+        tools.output(GROUPS, *server, "--group", "g", "--topic", "orders", *reset)
         expected = [("create", "orders", {"partitions": "1", "replication factor": "1"}),
                     ("alter", "orders", {"retention.ms": "86400000"}), ("set-offsets", "g", {"partition 0": "1"})]
         wait_for("the history", actions, until=lambda it: it == expected)
@@ -64,6 +65,7 @@ def test_commands_show_real_clients_and_say_what_they_cannot_know(folder):
 
         with both:
             tools.output(TOPICS, "--bootstrap-server", kafka.address, "--create", "--topic", "quiet")
-            for words in ("clients", "top", "topics describe orders --long", "topics list --unused 1s", "cluster history"):
+            commands = ["clients", "top", "topics describe orders --long", "topics list --unused 1s", "cluster history"]
+            for words in commands:
                 assert "broker 2 runs Apache Kafka" in vltava(words)["unknown"][0], words
             assert vltava("topics list --unused 1s")["topics"] == []

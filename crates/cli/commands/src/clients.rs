@@ -22,9 +22,9 @@ const SHOWN_TOPICS: usize = 3;
 
 /// List the clients: user, client id, address, software, API versions, rates and topics.
 #[derive(Debug, Args)]
-#[command(after_help = "A row is all connections with one user, client id and address. Rates are bytes per second of the
-last 10 to 20 seconds. OLDEST APIS are the requests whose versions are furthest behind. Without Describe on
-the cluster, you see only your own user's clients.
+#[command(after_help = "A row is all connections with one user, client id and address. Rates are bytes per \
+second of the last 10 to 20 seconds. OLDEST APIS are the requests whose versions are furthest behind. Without \
+Describe on the cluster, you see only your own user's clients.
 
 Examples:
   vltava clients
@@ -107,7 +107,16 @@ impl Selection {
         all.truncate(self.limit.map_or(usize::MAX, |limit| limit as usize));
 
         let mut table = Table::new(&[
-            "USER", "CLIENT ID", "ADDRESS", "SOFTWARE", "OLDEST APIS", "CONNS", "IN/S", "OUT/S", "THROTTLED", "TOPICS",
+            "USER",
+            "CLIENT ID",
+            "ADDRESS",
+            "SOFTWARE",
+            "OLDEST APIS",
+            "CONNS",
+            "IN/S",
+            "OUT/S",
+            "THROTTLED",
+            "TOPICS",
         ]);
         for client in &all {
             table.row(row(client));
@@ -135,7 +144,8 @@ impl Selection {
 
 fn row(client: &Client) -> [String; 10] {
     let versions = oldest_versions(client);
-    let versions: Vec<String> = versions.iter().take(SHOWN_VERSIONS).map(|it| format!("{} v{}", it.api, it.version)).collect();
+    let versions: Vec<String> =
+        versions.iter().take(SHOWN_VERSIONS).map(|it| format!("{} v{}", it.api, it.version)).collect();
     let throttled = if client.throttled_ms > 0 { format!("{} ms", client.throttled_ms) } else { String::new() };
 
     let cells = [
@@ -163,7 +173,8 @@ pub(crate) fn topics_cell(client: &Client) -> String {
             more => Some(format!("{verb} {} and {more} more", shown.join(", "))),
         }
     };
-    let parts: Vec<String> = [part("writes", &client.writes), part("reads", &client.reads)].into_iter().flatten().collect();
+    let parts: Vec<String> =
+        [part("writes", &client.writes), part("reads", &client.reads)].into_iter().flatten().collect();
     parts.join("; ")
 }
 

@@ -29,8 +29,8 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Show the busiest topics, clients and groups, live.
 #[derive(Debug, Args)]
-#[command(after_help = "Rates are per second of the last 10 to 20 seconds. Ctrl-C ends it. Into a pipe, or with --json, it
-prints once.
+#[command(after_help = "Rates are per second of the last 10 to 20 seconds. Ctrl-C ends it. Into a pipe, or \
+with --json, it prints once.
 
 Examples:
   vltava top
@@ -110,7 +110,8 @@ fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
     if reports.of_brokers.is_empty() {
         return "no broker reports its traffic".to_owned();
     }
-    let [bytes_in, bytes_out, records] = [0, 1, 2].map(|index| topics.iter().map(|(_, it)| it.rates[index]).sum::<f32>());
+    let [bytes_in, bytes_out, records] =
+        [0, 1, 2].map(|index| topics.iter().map(|(_, it)| it.rates[index]).sum::<f32>());
     let [bytes_in, bytes_out] = [bytes_in, bytes_out].map(|bytes| terminal::output::size::format(bytes as u64));
     format!("{}  in {bytes_in}/s, {} records/s  out {bytes_out}/s", time::format(reports.now_ms), records as u64)
 }
@@ -142,7 +143,14 @@ fn tell_clients(report: &mut Report, mut clients: Vec<Client>, rows: usize) {
     for client in &clients {
         let [bytes_in, bytes_out, _] = client.rates.map(|rate| bytes_cell(rate as i64));
         let topics = crate::clients::topics_cell(client);
-        table.row([client.client_id.clone(), client.principal.clone(), client.host.clone(), bytes_in, bytes_out, topics]);
+        table.row([
+            client.client_id.clone(),
+            client.principal.clone(),
+            client.host.clone(),
+            bytes_in,
+            bytes_out,
+            topics,
+        ]);
     }
     report.line("");
     report.table(&table, "no client has traffic");

@@ -73,6 +73,11 @@ impl GroupCoordinator {
         topics.flat_map(|(topic, open)| open.iter().map(move |(&partition, _)| (topic, partition)))
     }
 
+    /// A group's committed offset in one partition.
+    pub fn committed_offset(&self, group_id: &str, topic: &str, partition: i32) -> Option<i64> {
+        self.offsets.get(group_id, topic, partition).map(|committed| committed.offset)
+    }
+
     /// The committed offsets of a group by topic and partition, without those of an earlier topic of the same name.
     pub fn committed_offsets<'a>(
         &'a self,

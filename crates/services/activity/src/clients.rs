@@ -74,7 +74,11 @@ pub fn oldest_versions(client: &Client) -> Vec<Version> {
     for (&key, &version) in &client.oldest_versions {
         // Clients try old versions of this one on purpose, before they know what the broker supports.
         let Some(api) = Api::from_code(key).filter(|api| *api != Api::ApiVersions) else { continue };
-        versions.push(Version { api: api.name(), version, behind: api.stable_versions().end().saturating_sub(version) });
+        versions.push(Version {
+            api: api.name(),
+            version,
+            behind: api.stable_versions().end().saturating_sub(version),
+        });
     }
     versions.shared_sort_by(|a, b| b.behind.cmp(&a.behind));
     versions

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use traffic::Query;
-pub use traffic::changes::{Change, ChangeQuery, kind, outcome};
 use traffic::changes::ChangePage;
+pub use traffic::changes::{Change, ChangeQuery, kind, outcome};
 use types::{CHANGE_HISTORY, NodeId, Offset};
 use vltava_client::{Admin, AdminError};
 
@@ -79,7 +79,8 @@ fn take_leaders_page(reports: &mut Reports) -> Option<(NodeId, ChangePage)> {
 
 fn notes(reports: &Reports) -> Vec<String> {
     let mut notes = reports.notes("changes that it receives may be missing");
-    let disabled: Vec<String> = pages(reports).filter(|(_, page)| !page.is_enabled).map(|(id, _)| id.to_string()).collect();
+    let disabled: Vec<String> =
+        pages(reports).filter(|(_, page)| !page.is_enabled).map(|(id, _)| id.to_string()).collect();
     if !disabled.is_empty() {
         notes.push(format!(
             "the history is off on broker {}; turn it on with `vltava configs alter --broker-defaults --set \

@@ -78,7 +78,12 @@ impl TopicUsage {
         format!("{written}; {read}")
     }
 
-    fn direction(&self, [verb, noun]: [&str; 2], time: fn(LastUse) -> Option<TimestampMs>, now_ms: TimestampMs) -> String {
+    fn direction(
+        &self,
+        [verb, noun]: [&str; 2],
+        time: fn(LastUse) -> Option<TimestampMs>,
+        now_ms: TimestampMs,
+    ) -> String {
         let Some(at_ms) = time(self.last) else {
             return format!("no {noun} in the last {}", span(now_ms - self.known_since_ms));
         };
@@ -151,7 +156,9 @@ pub fn combine(reports: &mut Reports) -> Usage {
         parts.extend(report.usage.take().map(|part| (*id, part)));
     }
     if parts.values().any(|part| part.hides_users) {
-        usage.notes.push("other users' clients are hidden, because listing them needs Describe on the cluster".to_owned());
+        usage
+            .notes
+            .push("other users' clients are hidden, because listing them needs Describe on the cluster".to_owned());
     }
     // The others may not have noticed a silent broker yet.
     let is_complete = reports.silent.is_empty();

@@ -13,8 +13,9 @@ use vltava_client::{
     QuotaEntity, QuotaEntityKind, SecurityProtocol,
 };
 use wire::{
-    AlterUserScramCredentialsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest, OffsetCommitRequest,
-    alter_user_scram_credentials_request, incremental_alter_configs_request, offset_commit_request,
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, CreateTopicsRequest, FindCoordinatorRequest,
+    IncrementalAlterConfigsRequest, OffsetCommitRequest, alter_user_scram_credentials_request, create_topics_request,
+    incremental_alter_configs_request, offset_commit_request,
 };
 
 use crate::cluster::support::*;
@@ -78,7 +79,8 @@ async fn every_change_is_recorded_once_or_a_gap_follows() {
     testkit::simulate();
     for seed in 1..=3 {
         let random = Random::seeded(seed);
-        let builder = brokers(3).set(ON.0, ON.1).set("offsets.topic.replication.factor", "3").set("min.insync.replicas", "2");
+        let builder =
+            brokers(3).set(ON.0, ON.1).set("offsets.topic.replication.factor", "3").set("min.insync.replicas", "2");
         let mut cluster = builder.start().await;
         create(&cluster, "t", &[1], &[]).await;
 
@@ -100,15 +102,18 @@ async fn every_change_is_recorded_once_or_a_gap_follows() {
         }
 
         let is_complete = |changes: &Vec<Change>| {
-            let has_gaps = (1..=3).all(|id| changes.iter().filter(|it| it.is_gap() && it.node == id).count() == crashes[id as usize]);
-            has_gaps && acknowledged.iter().all(|(broker, value, earlier_crashes)| {
-                let recorded = changes.iter().filter(|it| it.after.get("retention.ms") == Some(value)).count();
-                recorded == 1 || (recorded == 0 && crashes[*broker as usize] > *earlier_crashes)
-            })
+            let has_gaps = (1..=3)
+                .all(|id| changes.iter().filter(|it| it.is_gap() && it.node == id).count() == crashes[id as usize]);
+            has_gaps
+                && acknowledged.iter().all(|(broker, value, earlier_crashes)| {
+                    let recorded = changes.iter().filter(|it| it.after.get("retention.ms") == Some(value)).count();
+                    recorded == 1 || (recorded == 0 && crashes[*broker as usize] > *earlier_crashes)
+                })
         };
         assert!(acknowledged.len() > 30, "seed {seed}");
         let admin = admin(&cluster);
-        wait_until(&format!("the history is complete with seed {seed}"), async || history(&admin).await, is_complete).await;
+        wait_until(&format!("the history is complete with seed {seed}"), async || history(&admin).await, is_complete)
+            .await;
     }
 }
 
@@ -170,6 +175,7 @@ async fn changes_and_denials_have_their_users_and_values_and_no_secret() {
 
     let expected = [
         "User:admin done alter cluster broker defaults {} {vltava.history.enable: true}",
+        "  the history may have been off before this time gap  {} {}",
         "User:admin done create topic open {} {partitions: 1, replication factor: 1, retention.ms: 5000000}",
         "User:admin done alter topic open {retention.ms: 5000000} {retention.ms: 6000000}",
         "User:admin done create acl User:bob {} {acl: ALLOW DESCRIBE on Topic open from host *}",
@@ -183,17 +189,22 @@ async fn changes_and_denials_have_their_users_and_values_and_no_secret() {
     ];
     assert_eq!(lines_until(&root, "delete topic before").await, expected);
     let of_bob = [
+        "  the history may have been off before this time gap  {} {}",
         "[hidden] done create topic open {} {}",
         "[hidden] done alter topic open {} {}",
         "User:bob denied delete topic open {} {}",
     ];
     assert_eq!(lines_until(&bob, "denied").await, of_bob);
 
-    let denied = ChangeQuery { user: Some("bob".into()), name: Some("open".into()), limit: 9, ..ChangeQuery::default() };
+    let denied =
+        ChangeQuery { user: Some("bob".into()), name: Some("open".into()), limit: 9, ..ChangeQuery::default() };
     let found = activity::history::read(&root, &denied, &|_| {}).await.unwrap().changes;
-    assert!(found.len() == 1 && found[0].outcome == outcome::DENIED && found[0].address == "127.0.0.1", "{found:?}");
+    assert!(
+        found.len() == 2 && found[1].is_gap() && found[0].outcome == outcome::DENIED && found[0].address == "127.0.0.1",
+        "{found:?}"
+    );
     let by_admin = ChangeQuery { user: Some("admin".into()), limit: 9, ..ChangeQuery::default() };
-    assert_eq!(activity::history::read(&bob, &by_admin, &|_| {}).await.unwrap().changes, []);
+    assert!(activity::history::read(&bob, &by_admin, &|_| {}).await.unwrap().changes.iter().all(Change::is_gap));
 
     let forged = connection.ask(PRODUCE, &produce_request(CHANGE_HISTORY, 0, &["{}"])).await;
     assert_eq!(forged.responses[0].partition_responses[0].error_code, ErrorCode::InvalidTopicException.code());
@@ -221,4 +232,42 @@ async fn the_steady_commits_of_a_consumer_without_a_group_are_left_out() {
     lines_until(&admin, "{partition 0: 4} {partition 0: 0}").await;
     let offsets: Vec<BTreeMap<_, _>> = history(&admin).await.into_iter().skip(1).map(|it| it.after).collect();
     assert_eq!(offsets.iter().map(|it| it["partition 0"].as_str()).collect::<Vec<_>>(), ["1", "0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_time_without_the_history_and_its_deletion_leave_gaps() {
+    testkit::simulate();
+    let mut cluster = combined(1).set(ON.0, ON.1).start().await;
+    create(&cluster, "recorded", &[1], &[]).await;
+    for value in ["false", "true"] {
+        cluster.set(1, ON.0, value);
+        cluster.restart(1).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    let admin = admin(&cluster);
+    assert_eq!(lines_until(&admin, "ran without the history").await.len(), 2);
+
+    admin.delete_topics([CHANGE_HISTORY]).await;
+    assert_eq!(lines_until(&admin, "the earlier history was deleted").await.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_with_the_software_name_of_a_node_is_recorded() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[ON]).await;
+    let mut client = Client::connect(broker.sasl_address()).await;
+    let (client_software_name, client_software_version) = ("vltava-node".into(), "1".into());
+    client.ask(3, &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() }).await;
+    let mut client = client.authenticated("admin").await;
+
+    let topic = create_topics_request::Topic {
+        name: "t".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    client.ask(7, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() }).await;
+    lines_until(&admin_of(&broker, "admin"), "create topic t").await;
+    let forged = client.ask(PRODUCE, &produce_request(CHANGE_HISTORY, 0, &["{}"])).await;
+    assert_eq!(forged.responses[0].partition_responses[0].error_code, ErrorCode::InvalidTopicException.code());
 }

@@ -2,6 +2,7 @@
 
 mod activity;
 mod bad_input;
+mod changes;
 mod client_views;
 mod clients;
 mod controller_only;
@@ -26,4 +27,5 @@ pub(crate) mod secured;
 mod silent_brokers;
 mod support;
 mod throttles;
+mod topic_users;
 mod voters;

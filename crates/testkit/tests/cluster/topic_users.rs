@@ -12,7 +12,8 @@ use crate::cluster::support::*;
 
 async fn usage(cluster: &TestCluster, topic: &str) -> TopicUsage {
     let read = async || activity::topics::with_users(&admin(cluster), &[topic.to_owned()]).await.ok();
-    let usage = wait_until("all active brokers report", read, |it| it.as_ref().is_some_and(|it| it.notes.is_empty())).await;
+    let usage =
+        wait_until("all active brokers report", read, |it| it.as_ref().is_some_and(|it| it.notes.is_empty())).await;
     usage.and_then(|mut it| it.topics.remove(topic)).expect("the topic exists")
 }
 
@@ -72,8 +73,16 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
 
     cluster.stop(2).await;
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown);
+    let (disk, path) = (cluster.disk(2).clone(), cluster.data(2).join("vltava-usage"));
+    let earlier = disk.read(&path).unwrap();
     cluster.start(&[2]).await;
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
+
+    // The file is now as a run of Apache Kafka would have left it.
+    cluster.stop(2).await;
+    disk.write_durably(&path, &earlier).unwrap();
+    cluster.start(&[2]).await;
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown);
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,7 +94,9 @@ async fn a_caller_sees_only_its_topics_and_its_own_clients() {
     broker.allow("bob", Operation::Write, ResourceType::Topic, "open").await;
 
     let mut connections = Vec::new();
-    for (user, version, topic) in [("admin", 12, "open"), ("admin", 12, "secret"), ("bob", 9, "open"), ("bob", 7, "open")] {
+    for (user, version, topic) in
+        [("admin", 12, "open"), ("admin", 12, "secret"), ("bob", 9, "open"), ("bob", 7, "open")]
+    {
         let mut client = Client::login(broker.sasl_address(), user).await;
         client.ask(version, &produce_request(topic, 0, &["x"])).await;
         connections.push(client);

@@ -22,6 +22,8 @@ const MIN_REPLACED_BYTES: usize = 1 << 20;
 enum Line {
     /// The format and the ledger's start.
     Header(u32, TimestampMs),
+    /// The incarnation id of a process.
+    Run(String),
     Broker(NodeId, Span),
     /// The topic's id, when it was first seen, its last use, and the last use of a displaced user.
     Topic(String, TimestampMs, LastUse, Option<TimestampMs>),
@@ -61,6 +63,7 @@ impl Ledger {
         let checked = |at_ms: TimestampMs| (0..1 << 50).contains(&at_ms).then_some(at_ms);
         match line {
             Line::Header(..) => return None,
+            Line::Run(id) => self.note_run(id.parse().ok()?),
             Line::Broker(id, span) => {
                 let now = Span { first_ms: checked(span.first_ms)?, last_ms: checked(span.last_ms)? };
                 self.brokers.insert(id, Stored { now, saved: None });
@@ -100,6 +103,9 @@ impl Ledger {
     pub fn save_all(&mut self) -> Save {
         let mut content = Vec::new();
         write_line(&Line::Header(FORMAT, self.since_ms), &mut content);
+        for id in &self.runs {
+            write_line(&Line::Run(id.to_string()), &mut content);
+        }
         self.write_lines(true, &mut content);
         self.file_bytes = Some((content.len(), content.len()));
         Save::Replace(content)
@@ -121,7 +127,10 @@ impl Ledger {
         for (id, topic) in &mut self.topics {
             if writes_all || is_outdated(topic.last.saved, topic.last.now) {
                 topic.last.saved = Some(topic.last.now);
-                write_line(&Line::Topic(id.to_string(), topic.first_seen_ms, topic.last.now, topic.omitted_ms), content);
+                write_line(
+                    &Line::Topic(id.to_string(), topic.first_seen_ms, topic.last.now, topic.omitted_ms),
+                    content,
+                );
             }
             for user in topic.users.iter_mut().filter(|user| writes_all || is_outdated(user.saved, user.now.last)) {
                 user.saved = Some(user.now.last);

@@ -22,6 +22,9 @@ const SIZES_INTERVAL_MS: TimestampMs = DAY_MS / 4;
 /// A shorter time says nothing about a day.
 const MIN_GROWTH_WINDOW_MS: TimestampMs = 600_000;
 
+/// The processes that the ledger remembers. Those that fail before they register add up.
+const MAX_RUNS: usize = 100;
+
 /// A value, and the one that the file has.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stored<T, S = T> {
@@ -50,6 +53,8 @@ pub(super) struct Sizes {
 #[derive(Debug)]
 pub struct Ledger {
     pub(super) since_ms: TimestampMs,
+    /// The incarnation ids of the last processes that have kept this ledger, the oldest first.
+    pub(super) runs: Vec<Uuid>,
     pub(super) brokers: BTreeMap<NodeId, Stored<Span>>,
     pub(super) topics: BTreeMap<Uuid, Topic>,
     /// The oldest first.
@@ -64,12 +69,34 @@ impl Ledger {
     pub fn new(since_ms: TimestampMs) -> Ledger {
         Ledger {
             since_ms,
+            runs: Vec::new(),
             brokers: BTreeMap::new(),
             topics: BTreeMap::new(),
             sizes: VecDeque::new(),
             user_bytes: 0,
             file_bytes: None,
         }
+    }
+
+    /// Notes a process that keeps this ledger. It must be saved before that process registers.
+    pub fn note_run(&mut self, incarnation: Uuid) {
+        self.runs.drain(..self.runs.len().saturating_sub(MAX_RUNS - 1));
+        self.runs.push(incarnation);
+        self.file_bytes = None;
+    }
+
+    /// Takes the process that was registered as this broker before. If it did not keep this ledger, as after a time on
+    /// Apache Kafka or with a restored directory, its clients are unknown.
+    pub fn check_predecessor(&mut self, incarnation: Option<Uuid>, now_ms: TimestampMs) {
+        if incarnation.is_none_or(|id| !self.runs.contains(&id)) {
+            self.claim_only_since(now_ms);
+        }
+    }
+
+    /// Keeps what the ledger has, but no longer claims that it is complete before this time.
+    pub fn claim_only_since(&mut self, now_ms: TimestampMs) {
+        self.since_ms = now_ms;
+        self.file_bytes = None;
     }
 
     /// Notes that another broker is active.
@@ -108,7 +135,8 @@ impl Ledger {
             return;
         }
 
-        let user = User { principal: principal.to_owned(), client_id: client_id.to_owned(), host: host.to_owned(), last };
+        let user =
+            User { principal: principal.to_owned(), client_id: client_id.to_owned(), host: host.to_owned(), last };
         self.user_bytes += memory_of(&user);
         topic.users.push(Stored { now: user, saved: None });
 
@@ -155,7 +183,8 @@ impl Ledger {
     /// Notes the bytes of this broker's replicas of each topic.
     pub fn note_sizes(&mut self, bytes: BTreeMap<Uuid, u64>, at_ms: TimestampMs) {
         self.sizes.push_back(Sizes { at_ms, bytes, is_saved: false });
-        while self.sizes.get(1).is_some_and(|second| at_ms / SIZES_INTERVAL_MS - second.at_ms / SIZES_INTERVAL_MS >= 4) {
+        while self.sizes.get(1).is_some_and(|second| at_ms / SIZES_INTERVAL_MS - second.at_ms / SIZES_INTERVAL_MS >= 4)
+        {
             self.sizes.pop_front();
         }
     }

@@ -136,7 +136,9 @@ pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<TimestampM
     for (broker, span) in reports.values().flat_map(|report| &report.brokers) {
         match reports.get(broker) {
             None => since_ms = since_ms.max(span.last_ms),
-            Some(report) if report.since_ms > span.first_ms + START_SLACK_MS => since_ms = since_ms.max(report.since_ms),
+            Some(report) if report.since_ms > span.first_ms + START_SLACK_MS => {
+                since_ms = since_ms.max(report.since_ms)
+            }
             Some(_) => {}
         }
     }

@@ -98,7 +98,8 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
             let since_ms = known_since(&ledgers().map(|(id, ledger)| (id, ledger.report())).collect()).unwrap();
             for (number, used_ms) in last_uses.iter().enumerate() {
                 let Some(used_ms) = used_ms.filter(|used_ms| *used_ms > since_ms) else { continue };
-                let reported = ledgers().filter_map(|(_, it)| it.topic(topic(number), &|_| true)?.last.written_ms).max();
+                let reported =
+                    ledgers().filter_map(|(_, it)| it.topic(topic(number), &|_| true)?.last.written_ms).max();
                 assert!(reported >= Some(used_ms - PRECISION_MS), "seed {seed}, topic {number}");
                 checked_uses += 1;
             }

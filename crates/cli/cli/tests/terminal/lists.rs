@@ -48,7 +48,7 @@ async fn topics_sort_by_size_and_a_short_history_lists_none_as_unused() {
     assert!(names.out.is_empty() && names.err.contains("the use of 1 topic is unknown"), "{names:?}");
     let table = shown(&user, "topics list --unused 30d").join("\n");
     assert!(table.contains("unknown (history of ") && !table.contains("orders"), "{table}");
-    user.run("topics list --unused 30ms").failed_with("at least a second");
+    assert!(user.run("topics list --unused 30ms").err.contains("at least a second"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,8 +11,8 @@ use super::snapshot::require_brokers;
 
 /// Show the latest administrative changes and denied attempts, with their users.
 #[derive(Debug, Args)]
-#[command(after_help = "The brokers record changes while vltava.history.enable is true. You see those of the resources that you
-may describe. A line with GAP stands where changes may be missing.
+#[command(after_help = "The brokers record changes while vltava.history.enable is true. You see those of the \
+resources that you may describe. A line with GAP stands where changes may be missing.
 
 Examples:
   vltava cluster history
@@ -82,7 +82,15 @@ impl History {
             _ => (self.kind, self.name),
         };
         let limit = self.limit as usize;
-        ChangeQuery { kind, name, user: self.user, only_denied: self.denied, since_ms: self.since, before_offset: None, limit }
+        ChangeQuery {
+            kind,
+            name,
+            user: self.user,
+            only_denied: self.denied,
+            since_ms: self.since,
+            before_offset: None,
+            limit,
+        }
     }
 }
 
@@ -106,6 +114,9 @@ fn print(report: &mut Report, change: &Change) {
     }
     if !change.client.is_empty() {
         line += &format!(" ({})", change.client);
+    }
+    if let Some(service) = &change.reported_by {
+        line += &format!(", reported by {service}");
     }
     report.line(line);
 

@@ -23,12 +23,14 @@ const TIERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Describe topics: partitions, leaders, replicas, offsets, sizes, configuration, writers and readers.
 #[derive(Debug, Args)]
-#[command(after_help = "On a terminal, or with --long, it also lists who wrote and read each topic in the last 30 days.
+#[command(
+    after_help = "On a terminal, or with --long, it also lists who wrote and read each topic in the last 30 days.
 
 Examples:
   vltava topics describe orders
   vltava topics describe --under-replicated          under-replicated partitions of all topics
-  vltava topics describe orders --json")]
+  vltava topics describe orders --json"
+)]
 pub(crate) struct Describe {
     /// Topic names [default: all topics except internal topics].
     #[arg(value_name = "TOPIC")]

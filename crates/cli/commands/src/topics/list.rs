@@ -15,9 +15,10 @@ use crate::usage::{add_to_document, ago, bytes_cell, tell_unknown};
 
 /// List topics.
 #[derive(Debug, Args)]
-#[command(after_help = "A pipe gets only the names, unless --long is given. RECORDS counts offsets, so it includes
-transaction markers and compacted records. SIZE is that of one replica on the brokers' disks, and GROWTH/DAY
-its change in about the last day. LAST USE is the last write or read by a client other than the console.
+#[command(after_help = "A pipe gets only the names, unless --long is given. RECORDS counts offsets, so it \
+includes transaction markers and compacted records. SIZE is that of one replica on the brokers' disks, and \
+GROWTH/DAY its change in about the last day. LAST USE is the last write or read by a client other than the \
+console.
 
 Examples:
   vltava topics list
@@ -108,6 +109,9 @@ impl List {
         let has_internal = !self.exclude_internal && self.unused.is_none();
         let mut topics = Vec::new();
         for topic in admin.list_topics().await?.into_iter().filter(|it| has_internal || !it.is_internal) {
+            if self.unused.is_some() && topic.name == storage::CATALOG_TOPIC {
+                continue;
+            }
             let document = json!({ "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal });
             topics.push(Listed { name: topic.name, document, used: None });
         }
@@ -117,8 +121,17 @@ impl List {
 
     /// The long table. By name, it has the user's own topics first. Its values are also added to the documents.
     fn table(&self, topics: &mut [Listed], details: &BTreeMap<String, Details>, usage: &Usage) -> Table {
-        let mut table =
-            Table::new(&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE", "GROWTH/DAY", "IN/S", "OUT/S", "LAST USE"]);
+        let mut table = Table::new(&[
+            "TOPIC",
+            "PARTITIONS",
+            "REPLICAS",
+            "RECORDS",
+            "SIZE",
+            "GROWTH/DAY",
+            "IN/S",
+            "OUT/S",
+            "LAST USE",
+        ]);
         let mut topics: Vec<&mut Listed> = topics.iter_mut().collect();
         topics.shared_sort_by_key(|topic| self.sort == Order::Name && topic.name.starts_with('_'));
 
@@ -171,7 +184,8 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
 
     let remedy = if keeps_unknown { "" } else { "; --long lists them" };
     let topics = counted(unknown, "topic");
-    (unknown > 0).then(|| format!("the use of {topics} is unknown: the history is shorter than {}{remedy}", span(duration_ms)))
+    (unknown > 0)
+        .then(|| format!("the use of {topics} is unknown: the history is shorter than {}{remedy}", span(duration_ms)))
 }
 
 fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> String {

@@ -68,7 +68,10 @@ impl Table {
     fn is_numeric(&self, column: usize) -> bool {
         let mut numbers = self.cells(column).filter(|cell| *cell != "-").peekable();
         numbers.peek().is_some()
-            && numbers.all(|cell| cell.parse::<f64>().is_ok() || (cell.contains(' ') && size::parse(cell.trim_start_matches('-')).is_some()))
+            && numbers.all(|cell| {
+                cell.parse::<f64>().is_ok()
+                    || (cell.contains(' ') && size::parse(cell.trim_start_matches('-')).is_some())
+            })
     }
 }
 

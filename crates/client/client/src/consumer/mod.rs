@@ -263,7 +263,8 @@ impl Consumer {
         let regex =
             regex.map_err(|error| ConsumerError::WrongUse(format!("the subscription pattern is invalid: {error}")))?;
         // A coordinator leaves nothing out.
-        let internal = [types::CONSUMER_OFFSETS, types::TRANSACTION_STATE, types::SHARE_GROUP_STATE, types::CHANGE_HISTORY];
+        let internal =
+            [types::CONSUMER_OFFSETS, types::TRANSACTION_STATE, types::SHARE_GROUP_STATE, types::CHANGE_HISTORY];
         let finds_too_much = self.config.exclude_internal_topics && internal.iter().any(|topic| regex.is_match(topic));
         let for_coordinator = (!finds_too_much).then(|| pattern.to_owned());
         self.subscribe_to(Subscribed::Pattern { regex, for_coordinator, matched: None }, Interest::All)

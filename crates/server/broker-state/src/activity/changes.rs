@@ -2,17 +2,23 @@
 //!
 //! A request only adds to this queue, so it never waits for the topic. What exceeds a limit is replaced by one gap.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use traffic::DAY_MS;
 use traffic::changes::{Change, outcome};
 use types::{NodeId, TimestampMs, Uuid};
 
 const MAX_QUEUED_BYTES: usize = 16 << 20;
-/// A client without any permission must not push the real changes out of the topic's retention.
-const MAX_DENIALS_PER_MINUTE: usize = 600;
+/// Anyone can be denied, and any consumer can set its offsets. Neither must push the other changes out of the topic's
+/// retention, so each user has this budget a day for each of the two.
+const USER_BYTES_PER_DAY: usize = 1 << 20;
+/// The same for the changes that a service reports.
+const SERVICE_BYTES_PER_DAY: usize = 16 << 20;
+/// Further users share one budget.
+const MAX_BUDGETS: usize = 64;
 
 #[derive(Debug)]
 pub struct Changes {
@@ -33,8 +39,9 @@ struct State {
     last_number: u64,
     /// The last entry is the gap for a full queue.
     is_dropping: bool,
-    minute: TimestampMs,
-    denials_in_minute: usize,
+    day: TimestampMs,
+    /// The bytes of that day, by the kind of budget and its user.
+    spent: BTreeMap<(&'static str, String), usize>,
 }
 
 impl Changes {
@@ -44,35 +51,45 @@ impl Changes {
 
     pub fn add(&self, change: Change, now_ms: TimestampMs) {
         let mut state = self.state.lock();
-        let denials = if change.outcome == outcome::DENIED { state.count_denial(now_ms) } else { 0 };
-
         if state.bytes >= MAX_QUEUED_BYTES {
             if !state.is_dropping {
-                let cause = format!("node {} could not write the history, and has dropped changes", self.node);
-                self.push(&mut state, Change::gap(&cause, now_ms));
+                self.push_gap(&mut state, "could not write the history, and has dropped changes", now_ms);
                 state.is_dropping = true;
             }
-        } else if denials <= MAX_DENIALS_PER_MINUTE {
-            self.push(&mut state, change);
-        } else if denials == MAX_DENIALS_PER_MINUTE + 1 {
-            let cause = format!("node {} omits the further denied attempts of this minute", self.node);
-            self.push(&mut state, Change::gap(&cause, now_ms));
+            return;
+        }
+
+        let budget = budget_of(&change);
+        let json = self.encode(&mut state, change);
+        let Some((subject, limit)) = budget else { return self.push(&mut state, json) };
+        let (subject, spent_before) = state.spend(subject, json.len(), now_ms);
+        if spent_before + json.len() <= limit {
+            self.push(&mut state, json);
+        } else if spent_before <= limit {
+            self.push_gap(&mut state, &format!("omits the further {subject} of this day (UTC)"), now_ms);
         }
     }
 
-    fn push(&self, state: &mut State, mut change: Change) {
+    fn encode(&self, state: &mut State, mut change: Change) -> Vec<u8> {
         change.node = self.node;
         if change.id.is_empty() {
             state.last_number += 1;
             change.id = format!("{}-{}", self.incarnation, state.last_number);
         }
         change.shorten();
+        serde_json::to_vec(&change).expect("a change has only numbers and text")
+    }
 
-        let json = serde_json::to_vec(&change).expect("a change has only numbers and text");
+    fn push(&self, state: &mut State, json: Vec<u8>) {
         state.bytes += json.len();
         state.queue.push_back(json);
         state.is_dropping = false;
         self.added.notify_one();
+    }
+
+    fn push_gap(&self, state: &mut State, cause: &str, now_ms: TimestampMs) {
+        let json = self.encode(state, Change::gap(&format!("node {} {cause}", self.node), now_ms));
+        self.push(state, json);
     }
 
     /// Whether a service may hand over more changes. It keeps them itself otherwise, which leaves room for the node's own.
@@ -113,14 +130,34 @@ impl Changes {
     }
 }
 
+/// Whose budget a change counts towards, and its size. `None` for what needs an administrator's rights.
+fn budget_of(change: &Change) -> Option<((&'static str, String), usize)> {
+    match &change.reported_by {
+        _ if change.outcome == outcome::DENIED => Some((("denied attempts", change.user.clone()), USER_BYTES_PER_DAY)),
+        Some(service) => Some((("reports", service.clone()), SERVICE_BYTES_PER_DAY)),
+        None if change.topic.is_some() => Some((("changes of offsets", change.user.clone()), USER_BYTES_PER_DAY)),
+        None => None,
+    }
+}
+
 impl State {
-    fn count_denial(&mut self, now_ms: TimestampMs) -> usize {
-        if self.minute != now_ms / 60_000 {
-            self.minute = now_ms / 60_000;
-            self.denials_in_minute = 0;
+    /// Adds to a budget. Returns its description for a gap, and the bytes that it had before.
+    fn spend(&mut self, (what, user): (&'static str, String), bytes: usize, now_ms: TimestampMs) -> (String, usize) {
+        if self.day != now_ms / DAY_MS {
+            self.day = now_ms / DAY_MS;
+            self.spent.clear();
         }
-        self.denials_in_minute += 1;
-        self.denials_in_minute
+        let mut key = (what, user);
+        if self.spent.len() >= MAX_BUDGETS && !self.spent.contains_key(&key) {
+            key.1.clear();
+        }
+
+        // Every reader sees a gap, so it names no user.
+        let description = format!("{what} of {}", if key.1.is_empty() { "some users" } else { "one user" });
+        let spent = self.spent.entry(key).or_default();
+        let before = *spent;
+        *spent += bytes;
+        (description, before)
     }
 }
 
@@ -156,15 +193,22 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_denials_leaves_one_gap_and_displaces_no_change() {
+    fn a_flood_leaves_one_gap_and_displaces_nothing_else() {
         let changes = Changes::new(1, Uuid::ZERO);
-        let with = |outcome: &str| Change { outcome: outcome.to_owned(), ..Change::new("delete", "topic", "t") };
-        (0..100_000).for_each(|_| changes.add(with(outcome::DENIED), 0));
-        changes.add(with(outcome::DONE), 0);
-        changes.add(with(outcome::DENIED), 60_000);
+        let by = |user: &str, outcome: &str| {
+            let mut change = Change::new("set-offsets", "group", "g");
+            change.set("key", None, Some("\u{1}".repeat(2_000)));
+            Change { user: user.to_owned(), outcome: outcome.to_owned(), topic: Some("t".to_owned()), ..change }
+        };
+        for outcome in [outcome::DENIED, outcome::DONE] {
+            (0..1_000).for_each(|_| changes.add(by("noisy", outcome), 0));
+        }
+        assert!(changes.state.lock().bytes < 2 * USER_BYTES_PER_DAY + 1_000);
+        assert_eq!(take(&changes, usize::MAX).iter().filter(|it| it.is_gap()).count(), 2);
 
-        let written = take(&changes, usize::MAX);
-        let last: Vec<&str> = written[MAX_DENIALS_PER_MINUTE..].iter().map(|it| it.outcome.as_str()).collect();
-        assert_eq!(last, ["", outcome::DONE, outcome::DENIED]);
+        changes.add(by("quiet", outcome::DENIED), 0);
+        changes.add(Change { topic: None, ..by("noisy", outcome::DONE) }, 0);
+        changes.add(by("noisy", outcome::DENIED), DAY_MS);
+        assert_eq!(take(&changes, usize::MAX).iter().filter(|it| !it.is_gap()).count(), 3);
     }
 }

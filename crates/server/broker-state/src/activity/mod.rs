@@ -144,7 +144,8 @@ impl RecentActivity {
 fn note_user(ledger: &mut Ledger, client: &Identity, topic: Uuid, counts: Counts, now_ms: TimestampMs) {
     // Someone who looks at a topic in the console does not depend on it.
     let is_reader = counts.has_fetched && client.client_id.as_str() != traffic::CONSOLE_CLIENT_ID;
-    let last = LastUse { written_ms: (counts.produced_bytes > 0).then_some(now_ms), read_ms: is_reader.then_some(now_ms) };
+    let last =
+        LastUse { written_ms: (counts.produced_bytes > 0).then_some(now_ms), read_ms: is_reader.then_some(now_ms) };
     if last != LastUse::default() {
         ledger.note_user(topic, [&client.principal, &client.client_id, &client.host], last);
     }

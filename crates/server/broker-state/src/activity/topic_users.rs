@@ -9,17 +9,19 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use metadata::ClusterImage;
-use replicas::cluster::Cluster;
 use parking_lot::{Mutex, MutexGuard};
+use replicas::cluster::Cluster;
 use replicas::partition::{Partitions, Topic};
 use runtime::{Disk, Open};
 use storage::LogDirectory;
 use traffic::usage::{Ledger, Save};
-use types::{NodeId, TimestampMs};
+use types::{NodeId, TimestampMs, Uuid};
 
 use super::SAMPLE_INTERVAL_MS;
 
 const FILE: &str = "vltava-usage";
+/// The file's name after a save has failed. It then lacks uses.
+const STALE_FILE: &str = "vltava-usage.stale";
 /// Several times the size of the largest ledger.
 const MAX_FILE_BYTES: usize = 256 << 20;
 
@@ -42,9 +44,37 @@ impl TopicUsers {
     pub fn open(node: NodeId, directory: &LogDirectory, now_ms: TimestampMs) -> TopicUsers {
         let disk = directory.disk().clone();
         let path = directory.path().join(FILE);
-        let content = disk.read_bounded(&path, MAX_FILE_BYTES).unwrap_or_default();
-        let ledger = Mutex::new(Ledger::load(&content, now_ms));
-        TopicUsers { node, disk, path, ledger, followed: Mutex::default(), writing: Mutex::default(), interval: AtomicI64::new(0) }
+        let ledger = Mutex::new(match disk.read_bounded(&path, MAX_FILE_BYTES) {
+            Ok(content) => Ledger::load(&content, now_ms),
+            Err(_) => {
+                let stale = disk.read_bounded(&path.with_file_name(STALE_FILE), MAX_FILE_BYTES).unwrap_or_default();
+                let mut ledger = Ledger::load(&stale, now_ms);
+                ledger.claim_only_since(now_ms);
+                ledger
+            }
+        });
+        TopicUsers {
+            node,
+            disk,
+            path,
+            ledger,
+            followed: Mutex::default(),
+            writing: Mutex::default(),
+            interval: AtomicI64::new(0),
+        }
+    }
+
+    /// Stores that this process keeps the ledger. Waits for the disk.
+    pub fn begin_run(&self, incarnation: Uuid) {
+        self.write(|ledger| {
+            ledger.note_run(incarnation);
+            ledger.save()
+        });
+    }
+
+    /// Takes the incarnation id of the registration that this process has replaced.
+    pub fn check_predecessor(&self, incarnation: Option<Uuid>, now_ms: TimestampMs) {
+        self.ledger.lock().check_predecessor(incarnation, now_ms);
     }
 
     /// The ledger, with the topics and the active brokers of the present image.
@@ -95,6 +125,8 @@ impl TopicUsers {
         let Some(save) = prepare(&mut self.ledger.lock()) else { return };
         if let Err(error) = self.perform(save) {
             self.ledger.lock().save_failed();
+            // Even a full disk allows this, and the next start must not trust the file.
+            let _ = self.disk.rename(&self.path, &self.path.with_file_name(STALE_FILE));
             // A disk that is full or has failed has its own condition.
             tracing::debug!(path = %self.path.display(), %error, "cannot write the users of the topics");
         }
@@ -102,7 +134,11 @@ impl TopicUsers {
 
     fn perform(&self, save: Save) -> io::Result<()> {
         match save {
-            Save::Replace(content) => self.disk.write_replacing(&self.path, &content),
+            Save::Replace(content) => {
+                self.disk.write_replacing(&self.path, &content)?;
+                let stale = self.path.with_file_name(STALE_FILE);
+                if self.disk.exists(&stale) { self.disk.remove_file(&stale) } else { Ok(()) }
+            }
             Save::Append(position, content) => {
                 self.disk.open(&self.path, Open::ReadWrite)?.write_all_at(&[IoSlice::new(&content)], position)
             }

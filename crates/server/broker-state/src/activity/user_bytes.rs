@@ -39,7 +39,8 @@ impl UserBytes {
 
     /// Each user's name with its bytes produced and fetched. As in Kafka's quota metrics, the name lacks `User:`.
     pub fn all(&self) -> impl Iterator<Item = (&str, [u64; 2])> {
-        let named = self.by_principal.iter().map(|(name, (sums, _))| (name.strip_prefix("User:").unwrap_or(name), *sums));
+        let named =
+            self.by_principal.iter().map(|(name, (sums, _))| (name.strip_prefix("User:").unwrap_or(name), *sums));
         named.chain([(OTHER_USERS, self.others)])
     }
 }

@@ -36,6 +36,10 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn write(node: Arc<Node>, group: Group) {
     let changes = &node.activity.changes;
     if !is_enabled(&node) {
+        if node.cluster.image().topic(CHANGE_HISTORY).is_some() {
+            let worker = node.clone();
+            let _ = group.blocking(move || leave_gap(&worker)).await;
+        }
         changes.wait().await;
     }
     let worker = node.clone();
@@ -82,7 +86,11 @@ async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Res
     let batch = builder.build().map_err(|error| error.to_string())?;
 
     // A node in a container may be unable to reach the address that it advertises.
-    let code = if leader == node.id { append_here(node, &batch).await } else { produce(brokers, leader, topic_id, batch).await? };
+    let code = if leader == node.id {
+        append_here(node, &batch).await
+    } else {
+        produce(brokers, leader, topic_id, batch).await?
+    };
     match code {
         ErrorCode::None => Ok(()),
         ErrorCode::TopicAuthorizationFailed | ErrorCode::InvalidTopicException => {
@@ -109,7 +117,8 @@ async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {
     let origin = Origin::Coordinator { transaction_version: 0 };
     match partition.append_own(None, batch, origin, None) {
         Ok(appended) => {
-            let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk: false };
+            let records =
+                Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk: false };
             partition.acknowledged(records, tasks::now() + TIMEOUT).await
         }
         Err(error) => error.code(),
@@ -118,11 +127,13 @@ async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {
 
 async fn produce(brokers: &BrokerClient, leader: NodeId, topic_id: Uuid, batch: Bytes) -> Result<ErrorCode, String> {
     let partition = PartitionData { index: 0, records: Some(batch.into()), ..PartitionData::default() };
-    let topic = TopicData { name: CHANGE_HISTORY.into(), topic_id, partition_data: vec![partition], ..TopicData::default() };
+    let topic =
+        TopicData { name: CHANGE_HISTORY.into(), topic_id, partition_data: vec![partition], ..TopicData::default() };
     let timeout_ms = TIMEOUT.as_millis() as i32;
     let request = ProduceRequest { acks: -1, timeout_ms, topic_data: vec![topic], ..ProduceRequest::default() };
 
-    let response = brokers.ask(leader, &request).await.map_err(|error| format!("cannot reach broker {leader}: {error}"))?;
+    let response =
+        brokers.ask(leader, &request).await.map_err(|error| format!("cannot reach broker {leader}: {error}"))?;
     let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
     Ok(result.map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code)))
 }
@@ -136,9 +147,10 @@ fn file(node: &Node) -> (&Disk, PathBuf) {
 fn take_over_file(node: &Node) {
     let (disk, path) = file(node);
     let now_ms = node.clock.now_ms();
-    let crash = format!("node {} did not stop cleanly, so its last changes before this start may be missing", node.id);
+    let crash =
+        format!("node {} crashed or ran without the history, so changes before this time may be missing", node.id);
 
-    // The gap is an empty file, which is also what a power failure can leave of any other.
+    // A gap is an empty line. An empty file is also what a power failure can leave of any other.
     if let Ok(content) = disk.read_bounded(&path, MAX_FILE_BYTES) {
         for line in content.split(|byte| *byte == b'\n') {
             let change = serde_json::from_slice(line).unwrap_or_else(|_| Change::gap(&crash, now_ms));
@@ -148,6 +160,19 @@ fn take_over_file(node: &Node) {
     node.activity.changes.owns_file.store(true, Ordering::Relaxed);
     if let Err(error) = disk.write_durably(&path, b"") {
         tracing::warn!(path = %path.display(), %error, "cannot write a file, so the history will not show a crash of this node");
+    }
+}
+
+/// Adds a gap to the file of a node that runs without the history.
+fn leave_gap(node: &Node) {
+    let (disk, path) = file(node);
+    let content = match disk.read_bounded(&path, MAX_FILE_BYTES) {
+        Ok(content) if content.is_empty() || content.ends_with(b"\n") => return,
+        Ok(content) => [&content[..], b"\n"].concat(),
+        Err(_) => Vec::new(),
+    };
+    if let Err(error) = disk.write_durably(&path, &content) {
+        tracing::debug!(path = %path.display(), %error, "cannot note that the history is off");
     }
 }
 

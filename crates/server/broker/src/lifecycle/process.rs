@@ -13,7 +13,7 @@ use tasks::{BoxFuture, Group};
 use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
-use super::{history, StartError, background, membership, quorum_wait, run_record, voter_list};
+use super::{StartError, background, history, membership, quorum_wait, run_record, voter_list};
 
 /// Before a handover, followers get this long to fetch the leader's last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
@@ -96,6 +96,9 @@ impl Process {
             let _ = self.background.blocking(move || run_record::record_boot(&worker)).await;
         }
         if node.broker.is_some() {
+            let worker = node.clone();
+            let _ =
+                self.background.blocking(move || worker.activity.topic_users.begin_run(worker.incarnation_id)).await;
             let registration = membership::registration(node, addresses, self.clean_broker_epoch);
             membership::register_broker(node, &registration).await?;
             self.background.spawn(run_record::keep_recorded(node.clone(), self.background.clone()));

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use broker_state::node::Node;
 use config::key;
-use traffic::changes::{Change, outcome};
-use types::ErrorCode;
+use traffic::changes::{Change, kind, outcome};
+use types::{CHANGE_HISTORY, ErrorCode};
 
 use super::Context;
 
@@ -37,7 +37,7 @@ impl Context {
     ///
     /// The changes count if the history is on before or after the request, so turning it on or off is recorded.
     pub fn begin_changes(&self) -> Option<PendingChanges> {
-        if self.is_forwarded() || self.is_from_node() {
+        if self.is_forwarded() || (self.session.is_for_controllers() && self.is_from_node()) {
             return None;
         }
         let caller = Change {
@@ -48,7 +48,13 @@ impl Context {
             ..Change::default()
         };
         let was_enabled = self.keeps_history();
-        Some(PendingChanges { node: self.node.clone(), caller, was_enabled, changes: BTreeMap::new(), is_truncated: false })
+        Some(PendingChanges {
+            node: self.node.clone(),
+            caller,
+            was_enabled,
+            changes: BTreeMap::new(),
+            is_truncated: false,
+        })
     }
 }
 
@@ -112,7 +118,11 @@ impl PendingChanges {
         }
 
         let Change { at_ms, user, address, client, .. } = self.caller.clone();
+        let gap = gap_of(&change).filter(|_| outcome != outcome::DENIED);
         self.add(Change { at_ms, user, address, client, outcome: outcome.to_owned(), ..change });
+        if let Some(cause) = gap {
+            self.add(Change::gap(cause, at_ms));
+        }
     }
 
     fn add(&self, change: Change) {
@@ -128,6 +138,20 @@ impl Drop for PendingChanges {
         if self.is_truncated {
             self.add(Change::gap(&format!("a request had more than {MAX_CHANGES} changes"), self.caller.at_ms));
         }
+    }
+}
+
+/// Why a change leaves the history itself incomplete.
+fn gap_of(change: &Change) -> Option<&'static str> {
+    let key = key!("vltava.history.enable");
+    let was_on = change.before.get(key).is_some_and(|value| value == "true");
+    match change.after.get(key) {
+        _ if change.kind == kind::TOPIC && change.name == CHANGE_HISTORY && change.action == "delete" => {
+            Some("the earlier history was deleted")
+        }
+        Some(value) if value == "true" => Some("the history may have been off before this time"),
+        Some(_) => Some("the history was turned off"),
+        None => was_on.then_some("the history may be off from this time on"),
     }
 }
 

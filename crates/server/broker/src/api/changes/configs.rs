@@ -46,7 +46,8 @@ impl Administrative for IncrementalAlterConfigsRequest {
 
         for asked in self.resources.iter().filter(|_| !self.validate_only) {
             let Some(change) = change_of(pending, asked.resource_type, &asked.resource_name) else { continue };
-            let resource = ConfigResource { kind: ResourceType(asked.resource_type), name: asked.resource_name.clone() };
+            let resource =
+                ConfigResource { kind: ResourceType(asked.resource_type), name: asked.resource_name.clone() };
 
             for config in &asked.configs {
                 let Some(operation) = ConfigOperation::from_code(config.config_operation) else { continue };
@@ -78,7 +79,8 @@ impl Administrative for AlterConfigsRequest {
         let image = context.node.cluster.image();
         for asked in self.resources.iter().filter(|_| !self.validate_only) {
             let Some(change) = change_of(pending, asked.resource_type, &asked.resource_name) else { continue };
-            let resource = ConfigResource { kind: ResourceType(asked.resource_type), name: asked.resource_name.clone() };
+            let resource =
+                ConfigResource { kind: ResourceType(asked.resource_type), name: asked.resource_name.clone() };
 
             let mut wanted: BTreeMap<&str, Option<&str>> = BTreeMap::new();
             for key in image.configs_of(&resource).into_iter().flat_map(|configs| configs.keys()) {

@@ -1,21 +1,35 @@
 //! Deletions of groups and offsets, and the offsets of share groups. OffsetCommit is in `request-path`.
 
-use request_path::api::groups::offset_changes::committed_offsets;
+use request_path::api::groups::offset_changes::committed_offset;
 use request_path::request::{Context, PendingChanges, partition_key};
-use traffic::changes::kind;
+use security::{Operation, Resource};
+use traffic::changes::{Change, kind};
+use types::CONSUMER_OFFSETS;
 use wire::{AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest, OffsetDeleteRequest};
 
 use super::Administrative;
 
+/// The offsets that one request's deleted groups keep in the history.
+const MAX_OFFSETS: usize = 10_000;
+
+/// Adds a group's offsets to its deletion, and returns their number.
+fn add_offsets(context: &Context, id: &str, change: &mut Change, limit: usize) -> Option<usize> {
+    let partitions = context.node.cluster.image().topic(CONSUMER_OFFSETS)?.partitions.len();
+    context.node.broker().groups.look_at(id, partitions, |ledger, soft| {
+        for (topic, partition, committed) in ledger.committed_offsets(soft, id).take(limit) {
+            change.set(&format!("{topic}:{partition}"), Some(committed.offset.to_string()), None);
+        }
+        Some(change.before.len())
+    })
+}
+
 impl Administrative for DeleteGroupsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let mut offsets_left = MAX_OFFSETS;
         for id in &self.groups_names {
             let Some(change) = pending.change(id, "delete", kind::GROUP, id) else { return };
-            if !change.before.is_empty() {
-                continue;
-            }
-            for ((topic, partition), offset) in committed_offsets(context, id) {
-                change.set(&format!("{topic}:{partition}"), Some(offset.to_string()), None);
+            if change.before.is_empty() && context.would_allow(Operation::Delete, Resource::group(id)) {
+                offsets_left -= add_offsets(context, id, change, offsets_left).unwrap_or(0);
             }
         }
     }
@@ -29,13 +43,14 @@ impl Administrative for DeleteGroupsRequest {
 
 impl Administrative for OffsetDeleteRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
-        let committed = committed_offsets(context, &self.group_id);
         for topic in &self.topics {
-            let Some(change) = pending.change(&topic.name, "delete-offsets", kind::GROUP, &self.group_id) else { return };
+            let Some(change) = pending.change(&topic.name, "delete-offsets", kind::GROUP, &self.group_id) else {
+                return;
+            };
             change.topic = Some(topic.name.to_string());
             for partition in &topic.partitions {
-                let before = committed.get(&(topic.name.clone(), partition.partition_index));
-                change.set(&partition_key(partition.partition_index), before.map(i64::to_string), None);
+                let before = committed_offset(context, &self.group_id, &topic.name, partition.partition_index);
+                change.set(&partition_key(partition.partition_index), before.map(|offset| offset.to_string()), None);
             }
         }
     }
@@ -55,7 +70,9 @@ impl Administrative for OffsetDeleteRequest {
 impl Administrative for AlterShareGroupOffsetsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         for topic in &self.topics {
-            let Some(change) = pending.change(&topic.topic_name, "set-offsets", kind::GROUP, &self.group_id) else { return };
+            let Some(change) = pending.change(&topic.topic_name, "set-offsets", kind::GROUP, &self.group_id) else {
+                return;
+            };
             change.topic = Some(topic.topic_name.to_string());
             for partition in &topic.partitions {
                 change.set(&partition_key(partition.partition_index), None, Some(partition.start_offset.to_string()));
@@ -77,7 +94,9 @@ impl Administrative for AlterShareGroupOffsetsRequest {
 impl Administrative for DeleteShareGroupOffsetsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         for topic in &self.topics {
-            let Some(change) = pending.change(&topic.topic_name, "delete-offsets", kind::GROUP, &self.group_id) else { return };
+            let Some(change) = pending.change(&topic.topic_name, "delete-offsets", kind::GROUP, &self.group_id) else {
+                return;
+            };
             change.topic = Some(topic.topic_name.to_string());
         }
     }

@@ -26,7 +26,11 @@ pub(super) trait Administrative: wire::Request {
 }
 
 /// Runs a handler, and records what it has changed or denied.
-pub(super) async fn record<R, O, F>(context: Context, request: R, handler: impl FnOnce(Context, R) -> F) -> Outcome<R::Response>
+pub(super) async fn record<R, O, F>(
+    context: Context,
+    request: R,
+    handler: impl FnOnce(Context, R) -> F,
+) -> Outcome<R::Response>
 where
     R: Administrative,
     O: Into<Outcome<R::Response>>,

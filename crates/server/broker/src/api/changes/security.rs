@@ -53,7 +53,8 @@ impl Administrative for DeleteAclsRequest {
             let principal = filter.principal_filter.as_deref().unwrap_or(ANY);
             let Some(change) = pending.change(&place.to_string(), "delete", kind::ACL, principal) else { return };
 
-            let codes = [filter.permission_type, filter.operation, filter.resource_type_filter, filter.pattern_type_filter];
+            let codes =
+                [filter.permission_type, filter.operation, filter.resource_type_filter, filter.pattern_type_filter];
             let name = filter.resource_name_filter.as_deref().unwrap_or(ANY);
             change.set(ACL, Some(acl_text(codes, name, filter.host_filter.as_deref().unwrap_or(ANY))), None);
         }

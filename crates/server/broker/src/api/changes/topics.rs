@@ -2,6 +2,7 @@
 
 use metadata::ConfigResource;
 use request_path::request::{Context, PendingChanges, partition_key};
+use security::{Operation, Resource};
 use traffic::changes::{Change, kind};
 use wire::create_topics_request::Topic as NewTopic;
 use wire::{
@@ -116,7 +117,9 @@ impl Administrative for DeleteRecordsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         for topic in &self.topics {
             // Kafka Streams deletes what it has read from these topics every 30 seconds.
-            if topic.name.ends_with("-repartition") {
+            if topic.name.ends_with("-repartition")
+                && context.would_allow(Operation::Delete, Resource::topic(&topic.name))
+            {
                 continue;
             }
             let Some(change) = pending.change(&topic.name, "delete-records", kind::TOPIC, &topic.name) else { return };
@@ -129,7 +132,11 @@ impl Administrative for DeleteRecordsRequest {
                     Some(partition) if asked.offset == -1 => partition.high_watermark(),
                     _ => before.map_or(asked.offset, |before| before.max(asked.offset)),
                 };
-                change.set(&partition_key(asked.partition_index), before.map(|it| it.to_string()), Some(after.to_string()));
+                change.set(
+                    &partition_key(asked.partition_index),
+                    before.map(|it| it.to_string()),
+                    Some(after.to_string()),
+                );
             }
         }
     }
@@ -171,7 +178,9 @@ impl Administrative for AlterReplicaLogDirsRequest {
         let node = &context.node;
         for directory in &self.dirs {
             for topic in &directory.topics {
-                let Some(change) = pending.change(&topic.name, "move-replicas", kind::TOPIC, &topic.name) else { return };
+                let Some(change) = pending.change(&topic.name, "move-replicas", kind::TOPIC, &topic.name) else {
+                    return;
+                };
                 let local = node.broker().partitions.topic(&topic.name);
 
                 for &number in &topic.partitions {

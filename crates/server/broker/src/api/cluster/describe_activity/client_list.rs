@@ -34,7 +34,12 @@ pub(super) fn list(context: &Context, query: &ClientQuery) -> (Vec<Client>, bool
         let is_present = client.connections > 0 || client.bytes_per_second() > 0.0;
         if is_present && only_principal.as_deref().is_none_or(|own| own == identity.principal.as_str()) {
             let Identity { client_id, principal, host } = identity;
-            list.push(Client { client_id: client_id.to_string(), principal: principal.to_string(), host: host.to_string(), ..client });
+            list.push(Client {
+                client_id: client_id.to_string(),
+                principal: principal.to_string(),
+                host: host.to_string(),
+                ..client
+            });
         }
     }
     list.shared_sort_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
@@ -47,7 +52,8 @@ pub(super) fn list(context: &Context, query: &ClientQuery) -> (Vec<Client>, bool
 fn connected(context: &Context) -> BTreeMap<Identity, Client> {
     let mut clients: BTreeMap<Identity, Client> = BTreeMap::new();
     context.node.activity.clients.for_each(&mut |connection, usage| {
-        let identity = Identity { client_id: connection.client_id, principal: connection.principal, host: connection.host };
+        let identity =
+            Identity { client_id: connection.client_id, principal: connection.principal, host: connection.host };
         clients.entry(identity).or_default().add(Client {
             software_name: connection.software_name.to_string(),
             software_version: connection.software_version.to_string(),

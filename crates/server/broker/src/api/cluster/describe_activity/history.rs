@@ -144,7 +144,8 @@ fn read_batch(
     for record in Records::new(&bytes).map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         let parsed = record.value.and_then(|value| serde_json::from_slice(&value).ok());
-        let unreadable = || Change { id: record.offset.to_string(), ..Change::gap("a record is no change", header.max_timestamp()) };
+        let unreadable =
+            || Change { id: record.offset.to_string(), ..Change::gap("a record is no change", header.max_timestamp()) };
         if record.offset < end {
             changes.push((record.offset, parsed.unwrap_or_else(unreadable)));
         }
@@ -160,7 +161,9 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
         kind::TOPIC => Resource::topic(&change.name),
         kind::GROUP => Resource::group(&change.name),
         // The rule of Connect's REST API.
-        kind::CONNECTOR if !context.would_allow(Operation::Alter, Resource::CLUSTER) => Resource::group(&connector_group),
+        kind::CONNECTOR if !context.would_allow(Operation::Alter, Resource::CLUSTER) => {
+            Resource::group(&connector_group)
+        }
         _ => Resource::CLUSTER,
     };
     let may_describe_topic = |topic: &str| context.would_allow(Operation::Describe, Resource::topic(topic));
@@ -170,9 +173,12 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
 
     // Describe is enough for offsets, ACLs and credentials, as in the APIs that list them.
     let is_group_deletion = change.kind == kind::GROUP && change.action == "delete";
-    let needs_only_describe = change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
+    let needs_only_describe =
+        change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
     if is_group_deletion {
         change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
+    } else if change.kind == kind::CLUSTER && change.action.starts_with("elect") {
+        change.after.retain(|topic, _| may_describe_topic(topic));
     } else if !needs_only_describe && !context.would_allow(Operation::DescribeConfigs, resource) {
         change.before.clear();
         change.after.clear();

@@ -108,9 +108,7 @@ fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pa
         let local = topic.local.upgrade();
         let counts = local.as_ref().map_or(unknown_topics, |local| local.counts());
         counts.fetch_requests.add(topic.partitions as u64);
-        if is_first_fetch
-            && let (Some(local), Access::Allowed) = (&local, &topic.access)
-        {
+        if is_first_fetch && let (Some(local), Access::Allowed) = (&local, &topic.access) {
             fetch.context.count_fetched(local, 0);
         }
     }
