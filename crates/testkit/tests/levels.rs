@@ -11,10 +11,10 @@ const LEVELS: &[(u8, &[&str])] = &[
     (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
     (3, &["records", "replication", "storage", "store", "net", "oauth", "aws", "kerberos"]),
     (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http"]),
-    (5, &["formats", "access", "health", "redrive", "selection"]),
+    (5, &["formats", "access", "activity", "health", "redrive", "selection"]),
     (6, &["iceberg", "replicas", "streams", "registry", "proxy", "connect-api", "planner"]),
-    (7, &["metadata-link", "connect", "connector-support", "console", "tables"]),
-    (8, &["log-upkeep", "change-capture"]),
+    (7, &["metadata-link", "connect", "connector-support", "console", "tables", "manifests"]),
+    (8, &["operator", "log-upkeep", "change-capture"]),
     (9, &["controller", "coordinators", "object-storage", "mirrors", "connectors"]),
     (10, &["broker-state"]),
     (11, &["request-path"]),
@@ -280,7 +280,7 @@ const CONNECT: Layers = &[
     &["subprocess"],
     &["builtin"],
     &["catalog"],
-    &["first_record"],
+    &["changes", "first_record"],
     &["assess", "key_warnings", "trial", "validate"],
     &["herder"],
     &["group", "rest"],
@@ -307,10 +307,12 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["conditions", "csv"],
+    &["conditions", "csv", "usage"],
     &["groups", "quorum", "schemas", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "demo", "features", "log",
-      "logdirs", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
+      "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
+    &["clients"],
+    &["top"],
 ];
 
 const NODE: Layers = &[

@@ -69,6 +69,9 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
   {{- range $key, $topic := pick $keys "kafkastore.topic" "config.storage.topic" "offset.storage.topic" "status.storage.topic" -}}
     {{- $acls = append $acls (print "--operation=create,read,write,describe-configs --topic=" (include "vltava.word" $topic)) -}}
   {{- end -}}
+  {{- if has $name (list "connect" "registry") -}}
+    {{- $acls = append $acls "--operation=write --topic=__vltava_history" -}}
+  {{- end -}}
   {{- if eq $name "tables" -}}
     {{- $acls = append $acls (print "--operation=read --group=" (include "vltava.word" (get $keys "group.id"))) -}}
   {{- else if eq $name "proxy" -}}

@@ -13,11 +13,13 @@
 //! | When is a condition raised? | `tasks/monitor.rs`, `herder/conditions.rs`, `stall`, `cause` |
 //! | Which plug-ins are there? | `builtin`, `plugins` |
 //! | How are secrets resolved and hidden? | `providers`, `secrets` |
+//! | What does the cluster's history get? | `changes`, `rest/denials.rs` |
 
 mod assess;
 mod builtin;
 mod catalog;
 mod cause;
+mod changes;
 mod converters;
 mod error;
 mod files;

@@ -16,7 +16,7 @@ use crate::herder::{Existing, Health, Internal, Setup};
 use crate::requests::NewConnector;
 use crate::rest::{self, Routes, Service};
 use crate::worker_config::AdminRoutes;
-use crate::{Mode, Plugins, WorkerConfig, WorkerError, lifecycle, stall};
+use crate::{Mode, Plugins, WorkerConfig, WorkerError, changes, lifecycle, stall};
 
 /// How often [`Worker::create_connector`] sends its request while the group has no reachable leader.
 const MAX_CREATE_ATTEMPTS: u32 = 60;
@@ -71,6 +71,7 @@ impl Worker {
             catalog,
             url: url.clone(),
             conditions,
+            reporter: service.reporter.clone(),
             health,
             opened,
             stop: stop.clone(),
@@ -119,7 +120,11 @@ impl Worker {
             error = self.failed() => return Err(error),
         };
         if herder.config.mode == Mode::Standalone {
-            return herder.put_connector(new, Existing::Reject).await.map(drop).map_err(rejected);
+            return herder
+                .put_connector(&changes::from_file(), new, Existing::Reject)
+                .await
+                .map(drop)
+                .map_err(rejected);
         }
         // The leader may also die or be fenced during the request. Repeating the declaration changes nothing.
         let may_pass = |status: StatusCode| status == StatusCode::CONFLICT || status.is_server_error();
@@ -149,6 +154,7 @@ impl Worker {
         if let Some(server) = self.admin_server {
             server.stop().await;
         }
+        self.service.reporter.flush().await;
     }
 }
 

@@ -15,10 +15,12 @@
 //! | How is a password or a token verified? | `login.rs`; remembered in `verifier.rs` |
 //! | Which logins does `--check` try? | `check.rs` |
 //! | Where do the ACLs come from? | `acls.rs` |
+//! | Which caller does the history of changes name? | `origin.rs` |
 
 mod acls;
 mod check;
 mod login;
+mod origin;
 mod restrictions;
 mod service;
 mod settings;
@@ -31,6 +33,7 @@ use vltava_http::{Access, Credentials, Grant, HttpError};
 
 pub use check::LoginCheck;
 pub use login::log_in;
+pub use origin::Origin;
 pub use service::Service;
 pub use settings::{HttpSettings, is_http_key};
 

@@ -13,8 +13,10 @@
 //! | When is a schema registered or deleted? | `decide/` |
 //! | Against which versions is a schema checked? | `parse.rs` |
 //! | Which node writes? | `store/writer.rs` |
+//! | What does the cluster's history get? | `changes.rs` |
 
 mod api;
+mod changes;
 mod config;
 mod decide;
 mod error;
@@ -86,5 +88,6 @@ impl Registry {
     /// Completes the running requests and stops.
     pub async fn stop(self) {
         self.server.stop().await;
+        self.store.reporter.flush().await;
     }
 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use access::Origin;
+use activity::history::Change;
 use connect_api::{ConfigError, ConnectorType, Properties};
 use serde_json::Value;
 use tokio::sync::{OwnedMutexGuard, SemaphorePermit};
@@ -10,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_client::{Admin, AdminConfig};
 
 use super::{Health, Herder, Leader};
+use crate::changes;
 use crate::error::{ApiError, ApiResult};
 use crate::job::Job;
 use crate::offset_admin::{self, OffsetsError};
@@ -22,6 +25,8 @@ use crate::tasks::Client;
 const REBALANCE_WAIT: Duration = Duration::from_secs(30);
 /// How often a worker checks whether the tasks of a stopped connector have ended.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a change of offsets waits for their present values, which only the history of changes needs.
+const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a new configuration does to an existing connector of its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,12 +90,28 @@ impl Herder {
         })
     }
 
+    /// Writes the records of a user's request, and reports the change to the cluster's history unless it has no values.
+    async fn write_change(&self, records: Vec<ConfigRecord>, change: Change) -> ApiResult<()> {
+        if change.differences().next().is_none() {
+            return self.write(records).await;
+        }
+        let pending = self.reporter.begin(change);
+        self.write(records).await?;
+        pending.done();
+        Ok(())
+    }
+
     pub(crate) fn connector(&self, name: &str) -> ApiResult<StoredConnector> {
         self.configs.read(|state| state.connectors.get(name).cloned()).ok_or_else(|| ApiError::unknown_connector(name))
     }
 
     /// Validates and stores a configuration. Returns whether the connector is new.
-    pub(crate) async fn put_connector(&self, new: NewConnector, existing: Existing) -> ApiResult<bool> {
+    pub(crate) async fn put_connector(
+        &self,
+        origin: &Origin,
+        new: NewConnector,
+        existing: Existing,
+    ) -> ApiResult<bool> {
         let NewConnector { name, mut config, initial_state } = new;
         let check = || match (self.connector(&name).ok(), existing) {
             (Some(_), Existing::Reject) => Err(ApiError::conflict(format!("Connector {name} already exists"))),
@@ -110,9 +131,13 @@ impl Herder {
         self.check_resource_is_free(&name, &config, stored.as_deref()).await?;
         let is_left_over = self.configs.read(|state| state.target(&name)) != TargetState::Started;
         let target = initial_state.or(is_left_over.then_some(TargetState::Started)).filter(|_| stored.is_none());
+
+        let before = stored.clone().unwrap_or_default();
+        let mut change = changes::of_config(origin, &self.catalog, &name, &before, &config);
+        changes::set_target(&mut change, None, initial_state.filter(|_| stored.is_none()));
         let mut records = Vec::from_iter(target.map(|target| ConfigRecord::Target(name.clone(), Some(target))));
         records.push(ConfigRecord::Connector(name.clone(), Some(config)));
-        self.write(records).await?;
+        self.write_change(records, change).await?;
         tracing::info!(connector = name, is_new = stored.is_none(), "stored a connector's configuration");
         Ok(stored.is_none())
     }
@@ -143,11 +168,13 @@ impl Herder {
         Ok(())
     }
 
-    pub(crate) async fn delete_connector(&self, name: &str) -> ApiResult<()> {
+    pub(crate) async fn delete_connector(&self, origin: &Origin, name: &str) -> ApiResult<()> {
         let _lock = self.locks.lock(name).await;
         let _permit = self.lead().await?;
         let config = self.connector(name)?.config;
-        self.write(vec![ConfigRecord::Connector(name.into(), None), ConfigRecord::Target(name.into(), None)]).await?;
+        let records = vec![ConfigRecord::Connector(name.into(), None), ConfigRecord::Target(name.into(), None)];
+        let change = changes::of_config(origin, &self.catalog, name, &config, &Properties::new());
+        self.write_change(records, change).await?;
         self.statuses.reset_topics(name);
         tracing::info!(connector = name, "deleted a connector");
         if let Err(error) = crate::offsets::topic_ids::TopicIds::of(&self.environment.offsets, name).clear().await {
@@ -162,7 +189,7 @@ impl Herder {
         Ok(())
     }
 
-    pub(crate) async fn set_target(&self, name: &str, target: TargetState) -> ApiResult<()> {
+    pub(crate) async fn set_target(&self, origin: &Origin, name: &str, target: TargetState) -> ApiResult<()> {
         let _lock = self.locks.lock(name).await;
         let _permit = self.lead().await?;
         let has_tasks = !self.connector(name)?.tasks.is_empty();
@@ -170,7 +197,8 @@ impl Herder {
         if target == TargetState::Stopped && has_tasks {
             records.push(ConfigRecord::Commit(name.into(), 0));
         }
-        self.write(records).await
+        let before = self.configs.read(|state| state.target(name));
+        self.write_change(records, changes::of_target(origin, name, Some(before), target)).await
     }
 
     pub(crate) async fn restart(&self, name: &str, restart: Restart) -> ApiResult<()> {
@@ -254,7 +282,12 @@ impl Herder {
     }
 
     /// Alters the offsets of a stopped connector, or resets them if there is no `request`.
-    pub(crate) async fn change_offsets(&self, name: &str, request: Option<&Value>) -> ApiResult<Value> {
+    pub(crate) async fn change_offsets(
+        &self,
+        origin: &Origin,
+        name: &str,
+        request: Option<&Value>,
+    ) -> ApiResult<Value> {
         self.check_is_leader().await?;
         self.check_is_stopped(name)?;
         // A stopping task commits once more, which would overwrite the new offsets.
@@ -266,10 +299,20 @@ impl Herder {
         }
         let _lock = self.reserve(name).await?;
         self.check_is_stopped(name)?;
+
+        let listed = timeout(LIST_OFFSETS_TIMEOUT, offset_admin::list(&self.environment, name, &config)).await;
+        let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
+        let pending = self.reporter.begin(changes::of_offsets(origin, name, &listed, request, &secrets));
         let outcome = match request {
             Some(request) => offset_admin::alter(&self.environment, name, &config, request).await,
             None => offset_admin::reset(&self.environment, name, &config).await,
         };
+        match &outcome {
+            Ok(_) => pending.done(),
+            Err(OffsetsError::Invalid(_)) => pending.discard(),
+            // Some of the offsets may have changed.
+            Err(OffsetsError::Failed(_)) => drop(pending),
+        }
         outcome.map_err(|error| offsets_error(error, &secrets))
     }
 

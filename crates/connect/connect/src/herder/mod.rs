@@ -23,6 +23,7 @@ mod task;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
+use activity::reporter::Reporter;
 use runtime::Clock;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -92,6 +93,7 @@ pub(crate) struct Herder {
     pub(crate) leader: watch::Sender<Leader>,
     /// Makes the worker join its group again.
     pub(crate) rejoin: Notify,
+    reporter: Arc<Reporter>,
     generation: AtomicI32,
     /// Has one permit, so that the leader checks and writes for one request at a time.
     writes: Semaphore,

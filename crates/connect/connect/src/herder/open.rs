@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use activity::reporter::Reporter;
 use conditions::Conditions;
 use conditions::table::services::WORKER_STALLED;
 use connect_api::{Error, ErrorKind, Properties, Result};
@@ -34,6 +35,7 @@ pub(crate) struct Setup {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) url: String,
     pub(crate) conditions: Conditions,
+    pub(crate) reporter: Arc<Reporter>,
     pub(crate) health: watch::Sender<Health>,
     /// Gets the herder when its stores are open.
     pub(crate) opened: watch::Sender<Option<Arc<Herder>>>,
@@ -126,6 +128,7 @@ async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
         health: setup.health.clone(),
         leader: watch::Sender::new(Leader::Unknown),
         rejoin: Notify::new(),
+        reporter: setup.reporter.clone(),
         generation: 0.into(),
         writes: Semaphore::new(1),
         locks: super::locks::ConnectorLocks::default(),

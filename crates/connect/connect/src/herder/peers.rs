@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use super::{Existing, Herder, NewConnector};
 use crate::error::{ApiError, ApiResult};
-use crate::requests;
 use crate::stores::config_state::SessionKey;
+use crate::{changes, requests};
 
 const SIGNATURE_HEADER: &str = "x-connect-authorization";
 /// Apache's limit on the time of a REST request.
@@ -86,7 +86,7 @@ impl Herder {
             }
             Internal::Fence => self.fence_zombies(name).await,
             Internal::Declare(body) => {
-                self.put_connector(NewConnector::parse(body)?, Existing::Replace).await.map(drop)
+                self.put_connector(&changes::from_file(), NewConnector::parse(body)?, Existing::Replace).await.map(drop)
             }
         }
     }

@@ -50,7 +50,7 @@ pub(super) async fn list(call: &Call) -> Reply {
 
 async fn put(call: &Call, new: NewConnector, existing: Existing) -> Reply {
     let (herder, name) = (call.herder().await?, new.name.clone());
-    let is_new = herder.put_connector(new, existing).await?;
+    let is_new = herder.put_connector(&call.origin(), new, existing).await?;
     let info = plugins::with_warnings(call, info(&herder, &name)?, &herder.connector(&name)?.config).await;
     if !is_new {
         return ok(&info);
@@ -96,12 +96,12 @@ pub(super) async fn tasks(call: &Call, name: &str) -> Reply {
 }
 
 pub(super) async fn delete(call: &Call, name: &str) -> Reply {
-    call.herder().await?.delete_connector(name).await?;
+    call.herder().await?.delete_connector(&call.origin(), name).await?;
     empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn set_target(call: &Call, name: &str, target: TargetState) -> Reply {
-    call.herder().await?.set_target(name, target).await?;
+    call.herder().await?.set_target(&call.origin(), name, target).await?;
     empty(if target == TargetState::Stopped { StatusCode::NO_CONTENT } else { StatusCode::ACCEPTED })
 }
 
@@ -130,9 +130,9 @@ pub(super) async fn offsets(call: &Call, name: &str) -> Reply {
 }
 
 pub(super) async fn alter_offsets(call: &Call, name: &str) -> Reply {
-    ok(&call.herder().await?.change_offsets(name, Some(&call.json()?)).await?)
+    ok(&call.herder().await?.change_offsets(&call.origin(), name, Some(&call.json()?)).await?)
 }
 
 pub(super) async fn reset_offsets(call: &Call, name: &str) -> Reply {
-    ok(&call.herder().await?.change_offsets(name, None).await?)
+    ok(&call.herder().await?.change_offsets(&call.origin(), name, None).await?)
 }

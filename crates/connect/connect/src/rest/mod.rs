@@ -2,6 +2,7 @@
 //! needs the leader, forwarding. `routes.rs` lists the routes with their permissions.
 
 mod connectors;
+mod denials;
 mod loggers;
 mod plugins;
 mod routes;
@@ -10,6 +11,8 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::Origin;
+use activity::reporter::Reporter;
 use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
@@ -35,6 +38,7 @@ pub(crate) struct Service {
     health: watch::Receiver<Health>,
     herder: watch::Receiver<Option<Arc<Herder>>>,
     loggers: Arc<loggers::Levels>,
+    pub(crate) reporter: Arc<Reporter>,
 }
 
 impl Service {
@@ -46,7 +50,8 @@ impl Service {
     ) -> Service {
         let loggers = Arc::new(loggers::Levels::new(config.loggers.clone()));
         tokio::spawn(loggers.clone().follow_cluster(herder.clone()));
-        Service { config, catalog, health, herder, loggers }
+        let reporter = Arc::new(Reporter::start("Connect", config.client.clone()));
+        Service { config, catalog, health, herder, loggers, reporter }
     }
 
     /// Returns `None` if the herder has ended.
@@ -172,7 +177,7 @@ impl Call {
             let status = if exists { StatusCode::METHOD_NOT_ALLOWED } else { StatusCode::NOT_FOUND };
             return Err(ApiError::new(status, format!("HTTP {status}")));
         };
-        permission.check(&self.caller)?;
+        permission.check(&self.caller).inspect_err(|_| denials::report(self, method, &path))?;
         match handler.await {
             Err(ApiError { leader: Some(leader), message, .. }) => self.forward(&leader, segments, &message).await,
             reply => reply,
@@ -194,6 +199,7 @@ impl Call {
         let target = format!("/{}?{}", path.join("/"), kept.chain([forward]).collect::<Vec<_>>().join("&"));
         let mut headers = copied(&self.headers, &[header::CONTENT_TYPE]);
         headers.extend(self.caller.authorization().map(|value| (header::AUTHORIZATION, value.clone())));
+        headers.extend(self.origin().headers());
         let (herder, body) = (self.service.herder().await?, self.body.bytes().clone());
         let (status, headers, body) = herder.peers.send(self.method.clone(), leader, &target, headers, body).await?;
         if status.is_success() {
@@ -206,6 +212,11 @@ impl Call {
 
     async fn herder(&self) -> ApiResult<Arc<Herder>> {
         self.service.herder().await
+    }
+
+    fn origin(&self) -> Origin {
+        let config_topic = self.service.config.topic_names().first().copied().unwrap_or_default();
+        Origin::of(&self.caller, &self.headers, config_topic)
     }
 
     fn json(&self) -> ApiResult<Value> {

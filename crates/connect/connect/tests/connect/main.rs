@@ -6,6 +6,7 @@ mod conditions;
 mod counter;
 mod group;
 mod harness;
+mod history;
 mod keys;
 mod metrics;
 mod rest;

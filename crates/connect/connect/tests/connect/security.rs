@@ -7,7 +7,7 @@ use vltava_http::{Operation, Resource};
 
 use crate::harness::{Api, QUICK_GROUPS, broker, config, counter};
 
-const JAAS: &str =
+pub const JAAS: &str =
     r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin-secret";"#;
 const CONNECTOR_READS: [&str; 7] = ["", "/config", "/status", "/tasks", "/tasks/0/status", "/topics", "/offsets"];
 const WRITES: [&str; 18] = [

@@ -8,6 +8,7 @@ mod subjects;
 
 use std::sync::Arc;
 
+use access::Origin;
 use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -19,10 +20,10 @@ use self::call::Call;
 use self::routes::{Handler, Read, Route};
 use crate::decide::Command;
 use crate::error::{Code, Result};
-use crate::permissions;
 use crate::records::to_json;
 use crate::state::State;
 use crate::store::Store;
+use crate::{changes, permissions};
 
 const MEDIA_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
@@ -62,6 +63,8 @@ async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
     let caller = Caller::from_request_parts(&mut parts, &()).await?;
     let (route, path) = routes::find(&parts.method, parts.uri.path())?;
     let query = parts.uri.query().map(Query::parse).unwrap_or_default();
+    let is_write = matches!(route.handler, Handler::Write(_) | Handler::Forwarded);
+    let origin = if is_write { Origin::of(&caller, &parts.headers, &store.config.topic) } else { Origin::default() };
     let body = Body::from_request(Request::from_parts(parts, body), &()).await?;
     let call = Call { caller, path, query, body, config: store.config.clone() };
     match route.handler {
@@ -69,8 +72,8 @@ async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
         Handler::Immutable(handler) | Handler::ByGuid(handler) | Handler::Quick(handler) | Handler::Slow(handler) => {
             read(store, route, handler, Arc::new(call)).await
         }
-        Handler::Write(handler) => Box::pin(write(store, handler, call)).await,
-        Handler::Forwarded => Box::pin(write_forwarded(store, call)).await,
+        Handler::Write(handler) => Box::pin(write(store, handler, call, origin)).await,
+        Handler::Forwarded => Box::pin(write_forwarded(store, call, origin)).await,
         Handler::ClusterId => {
             let clusters = json!({
                 "kafka-cluster": Box::pin(store.kafka_cluster_id()).await?,
@@ -106,7 +109,7 @@ async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Cal
     run(Box::pin(store.reader.latest()).await?.state).await
 }
 
-async fn write(store: &Store, handler: routes::Write, call: Call) -> Result<Vec<u8>> {
+async fn write(store: &Store, handler: routes::Write, call: Call, origin: Origin) -> Result<Vec<u8>> {
     let cached = store.reader.cached();
     let (state, is_latest) = match (cached, store.reader.latest_if_available().await) {
         (_, Some(latest)) => (latest, true),
@@ -114,10 +117,12 @@ async fn write(store: &Store, handler: routes::Write, call: Call) -> Result<Vec<
         (None, None) => (store.reader.latest().await?.state, true),
     };
     let command = handler(&call, &state)?;
-    permissions::require_command(&call.caller, &state, &command)?;
+    let permitted = permissions::require_command(&call.caller, &state, &command);
+    permitted.inspect_err(|_| store.reporter.denied(changes::tried(&origin, &command)))?;
+
     let Command::Register { subject, .. } = &command else {
         return store
-            .write(&call.caller, command)
+            .write(&call.caller, &origin, command)
             .await
             .map(|value| if value.is_null() { Vec::new() } else { to_json(&value) });
     };
@@ -125,7 +130,7 @@ async fn write(store: &Store, handler: routes::Write, call: Call) -> Result<Vec<
     let known = if is_latest { None } else { known_schema(store, state.clone(), command.clone()).await };
     let mut response = match known {
         Some(response) => response,
-        None => store.write(&call.caller, command).await?,
+        None => store.write(&call.caller, &origin, command).await?,
     };
     if call.query.get("format").is_some() {
         let state = store.reader.latest().await?.state;
@@ -141,11 +146,12 @@ async fn known_schema(store: &Store, state: Arc<State>, command: Command) -> Opt
     decision.records.is_empty().then_some(decision.response)
 }
 
-async fn write_forwarded(store: &Store, call: Call) -> Result<Vec<u8>> {
+/// A denial here is not reported, because the forwarding registry then makes the change itself.
+async fn write_forwarded(store: &Store, call: Call, origin: Origin) -> Result<Vec<u8>> {
     if call.path.parameter(0).parse() != Ok(store.instance.id) {
         return Err(Code::NotTheWriter.with("This registry is not the writer."));
     }
     let command: Command = call.json()?;
     permissions::require_command(&call.caller, &store.reader.latest().await?.state, &command)?;
-    Ok(to_json(&json!({"result": store.write_forwarded(command).await?})))
+    Ok(to_json(&json!({"result": store.write_forwarded(&origin, command).await?})))
 }

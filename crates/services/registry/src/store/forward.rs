@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use access::Origin;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
 use serde_json::Value;
 use vltava_http::{Caller, HttpError};
@@ -20,7 +21,13 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 impl Store {
     /// The inner result is the writer's verdict on the command. The outer error means that there is none.
-    pub(super) async fn forward(&self, writer: &Instance, caller: &Caller, command: &Command) -> Result<Result<Value>> {
+    pub(super) async fn forward(
+        &self,
+        writer: &Instance,
+        caller: &Caller,
+        origin: &Origin,
+        command: &Command,
+    ) -> Result<Result<Value>> {
         let failed = |cause: &dyn std::fmt::Display| {
             Code::ForwardingFailed.with(format!("cannot forward the write to {}: {cause}", writer.url))
         };
@@ -32,6 +39,7 @@ impl Store {
             }
         };
         let request = client.post(format!("{}/{}/{}", writer.url, FORWARD_PATH.join("/"), writer.id));
+        let request = request.headers(origin.headers());
         let mut request =
             request.timeout(FORWARD_TIMEOUT).header(CONTENT_TYPE, "application/json").body(to_json(command));
         if let Some(authorization) = caller.authorization() {

@@ -9,6 +9,7 @@ mod writer;
 
 use std::sync::{Arc, OnceLock};
 
+use activity::reporter::Reporter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Semaphore};
 use vltava_client::{Admin, AdminConfig, Producer};
@@ -36,6 +37,7 @@ pub(crate) struct Store {
     pub(crate) instance: Instance,
     pub(crate) reader: Reader,
     pub(crate) monitor: Monitor,
+    pub(crate) reporter: Reporter,
     admin: OnceLock<Admin>,
     cluster_id: OnceLock<String>,
     peers: OnceLock<reqwest::Client>,
@@ -57,6 +59,7 @@ impl Store {
             instance: Instance { id: u64::from_be_bytes(runtime::random_bytes()), url },
             reader: Reader::start(config.clone(), monitor.conditions.raiser()),
             monitor,
+            reporter: Reporter::start("Schema Registry", config.client.clone()),
             config,
             admin: OnceLock::new(),
             cluster_id: OnceLock::new(),

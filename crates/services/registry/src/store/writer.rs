@@ -10,6 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::Origin;
+use activity::history;
 use serde_json::Value;
 use types::Backoff;
 use vltava_client::{ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError, TransactionError};
@@ -17,6 +19,7 @@ use vltava_http::{Caller, HttpError};
 
 use super::reader::{CLUSTER_HEADER, REQUEST_TIMEOUT, Snapshot, WRITER_HEADER};
 use super::{Store, store_failed, topic};
+use crate::changes;
 use crate::decide::{self, Command, Decision};
 use crate::error::{Code, Result};
 use crate::records::{Change, Key, Record, to_json};
@@ -73,8 +76,8 @@ fn timed_out(cause: &dyn std::fmt::Display) -> HttpError {
 
 impl Store {
     /// Carries out a command that `caller` is authorized for, here or at the writer.
-    pub(crate) async fn write(&self, caller: &Caller, command: Command) -> Result<Value> {
-        let attempts = self.write_with_retries(caller, Arc::new(command));
+    pub(crate) async fn write(&self, caller: &Caller, origin: &Origin, command: Command) -> Result<Value> {
+        let attempts = self.write_with_retries(caller, origin, Arc::new(command));
         let outcome =
             tokio::time::timeout(WRITE_TIMEOUT, attempts).await.unwrap_or_else(|error| Err(timed_out(&error)));
         if outcome.is_err() {
@@ -84,9 +87,9 @@ impl Store {
     }
 
     /// Carries out a command that another registry has forwarded. It never makes this one the writer.
-    pub(crate) async fn write_forwarded(&self, command: Command) -> Result<Value> {
+    pub(crate) async fn write_forwarded(&self, origin: &Origin, command: Command) -> Result<Value> {
         let command = Arc::new(command);
-        let attempt = async { self.write_here(&mut *self.producer.lock().await, &command, None).await };
+        let attempt = async { self.write_here(&mut *self.producer.lock().await, origin, &command, None).await };
         match tokio::time::timeout(WRITE_TIMEOUT, attempt).await.map_err(|error| timed_out(&error))? {
             Ok(response) => Ok(response),
             Err(Failure::Fenced) => Err(Code::NotTheWriter.with("This registry is not the writer.")),
@@ -94,11 +97,11 @@ impl Store {
         }
     }
 
-    async fn write_with_retries(&self, caller: &Caller, command: Arc<Command>) -> Result<Value> {
+    async fn write_with_retries(&self, caller: &Caller, origin: &Origin, command: Arc<Command>) -> Result<Value> {
         let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let mut failures = 0;
         loop {
-            match self.attempt(caller, &command).await {
+            match self.attempt(caller, origin, &command).await {
                 Ok(response) => return Ok(response),
                 Err(Failure::Other(error)) => return Err(error),
                 Err(Failure::Fenced) => failures += 1,
@@ -109,7 +112,12 @@ impl Store {
         }
     }
 
-    async fn attempt(&self, caller: &Caller, command: &Arc<Command>) -> std::result::Result<Value, Failure> {
+    async fn attempt(
+        &self,
+        caller: &Caller,
+        origin: &Origin,
+        command: &Arc<Command>,
+    ) -> std::result::Result<Value, Failure> {
         // A command that fails or writes nothing needs neither the writer nor the topic.
         let Snapshot { state, writer, writer_cluster, .. } = self.reader.latest().await?;
         let decision = self.decide(&state, command).await?;
@@ -121,7 +129,7 @@ impl Store {
         let is_local = writer_cluster.map_or(!self.config.is_writer_eligible, |id| *id == *own_cluster);
         let other = writer.as_ref().filter(|writer| is_local && **writer != self.instance);
         let forwarding_error = match other {
-            Some(other) => match self.forward(other, caller, command).await {
+            Some(other) => match self.forward(other, caller, origin, command).await {
                 Ok(outcome) => {
                     self.monitor.written(&outcome);
                     return Ok(outcome?);
@@ -146,7 +154,7 @@ impl Store {
             let reason = forwarding_error.map_or_else(|| "no other writer is known".to_owned(), |error| error.message);
             tracing::info!(topic = self.config.topic, reason, "became the Schema Registry's writer");
         }
-        self.write_here(&mut producer, command, Some((state, decision))).await
+        self.write_here(&mut producer, origin, command, Some((state, decision))).await
     }
 
     /// The cluster's id. It is empty if the brokers do not have DescribeCluster.
@@ -170,6 +178,7 @@ impl Store {
     async fn write_here(
         &self,
         slot: &mut Option<Producer>,
+        origin: &Origin,
         command: &Arc<Command>,
         earlier: Option<(Arc<State>, Decision)>,
     ) -> std::result::Result<Value, Failure> {
@@ -189,7 +198,7 @@ impl Store {
             let skip = self.skip_lost_ids(&state).await?;
             if !skip.is_empty() {
                 let producer = slot.take().ok_or(Failure::Fenced)?;
-                let snapshot = self.commit(&producer, &skip, &[]).await?;
+                let snapshot = self.commit(&producer, &skip, &[], None).await?;
                 *slot = Some(producer);
                 decision = self.decide(&snapshot.state, command).await?;
             }
@@ -198,7 +207,8 @@ impl Store {
             // If the commit fails or is cancelled, its outcome is unknown. The slot then stays empty, and the next
             // write takes over again, which settles that outcome.
             let producer = slot.take().ok_or(Failure::Fenced)?;
-            self.commit(&producer, &decision.records, &[]).await?;
+            let change = changes::made(origin, &state, command, &decision.records);
+            self.commit(&producer, &decision.records, &[], change).await?;
             self.monitor.written(&Ok(()));
             *slot = Some(producer);
         }
@@ -223,21 +233,24 @@ impl Store {
         let (announcement, instance) = ([Record::new(Key::Noop, Change::Tombstone)], to_json(&self.instance));
         let cluster = self.own_cluster().await?.as_bytes();
         let headers = [(WRITER_HEADER, Some(&instance[..])), (CLUSTER_HEADER, Some(cluster))];
-        let snapshot = self.commit(&producer, &announcement, &headers).await?;
+        let snapshot = self.commit(&producer, &announcement, &headers, None).await?;
         let repairs = self.compute(move || Ok(decide::repairs(&snapshot.state))).await?;
         if !repairs.is_empty() {
-            self.commit(&producer, &repairs, &[]).await?;
+            self.commit(&producer, &repairs, &[], None).await?;
         }
         Ok(producer)
     }
 
     /// Writes records in one transaction, and returns when the reader has applied them. Every other registry that
     /// catches up afterwards finds them too, because the last stable offset has passed them.
+    ///
+    /// Only the registry that commits a `change` reports it, so a forwarded request is reported once.
     async fn commit(
         &self,
         producer: &Producer,
         records: &[Record],
         headers: &[(&str, Option<&[u8]>)],
+        change: Option<history::Change>,
     ) -> std::result::Result<Snapshot, Failure> {
         producer.begin_transaction()?;
         let mut deliveries = Vec::new();
@@ -252,7 +265,11 @@ impl Store {
         }
         // A broker may omit the offset of a batch that it had already. Taking over again aborts the transaction.
         let last = last.ok_or(Failure::Fenced)?;
+        let pending = change.map(|change| self.reporter.begin(change));
         producer.commit_transaction().await?;
+        if let Some(pending) = pending {
+            pending.done();
+        }
         Ok(self.reader.read_up_to(Some(last + 1)).await?)
     }
 }

@@ -2,6 +2,7 @@
 
 mod api;
 mod harness;
+mod history;
 mod nodes;
 mod security;
 mod speed;

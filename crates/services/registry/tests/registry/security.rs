@@ -10,7 +10,7 @@ use testkit::{Authority, TestBroker, eventually};
 
 use crate::harness::{Api, assert_fresh, record, start};
 
-async fn start_as(broker: &TestBroker, user: &str, set: &[(&str, &str)]) -> Registry {
+pub async fn start_as(broker: &TestBroker, user: &str, set: &[(&str, &str)]) -> Registry {
     let (servers, password) = (broker.sasl_address().to_string(), format!("{user}-secret"));
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
     let jaas = format!("{module} required username=\"{user}\" password=\"{password}\";");
@@ -30,7 +30,7 @@ fn with_password(registry: &Registry, user: &str, password: &str) -> Api {
     api
 }
 
-fn user(registry: &Registry, name: &str) -> Api {
+pub fn user(registry: &Registry, name: &str) -> Api {
     with_password(registry, name, &format!("{name}-secret"))
 }
 

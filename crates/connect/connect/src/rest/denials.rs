@@ -1,0 +1,67 @@
+//! Reports the denied requests that would have changed a connector.
+
+use activity::history::{Change, kind};
+use connect_api::Properties;
+use serde_json::Value;
+
+use super::Call;
+use crate::catalog::CLASS_KEY;
+use crate::changes;
+use crate::requests;
+use crate::secrets::Secrets;
+use crate::stores::config_state::TargetState;
+
+/// A larger body is not examined for a caller without the permission.
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+pub(super) fn report(call: &Call, method: &str, path: &[&str]) {
+    if let Some(change) = attempt(call, method, path) {
+        call.service.reporter.denied(change);
+    }
+}
+
+fn attempt(call: &Call, method: &str, path: &[&str]) -> Option<Change> {
+    let origin = call.origin();
+    let target = |name, target| changes::of_target(&origin, name, None, target);
+    let offsets =
+        |name, request: Option<&Value>| changes::of_offsets(&origin, name, &Value::Null, request, &Secrets::default());
+
+    Some(match (method, path) {
+        ("POST", ["connectors"]) => {
+            let body = body(call);
+            let name = body["name"].as_str().or(body["config"]["name"].as_str()).unwrap_or_default();
+            of_config(call, name.trim(), &body["config"], None)
+        }
+        ("PUT" | "PATCH", &["connectors", name, "config"]) => {
+            let herder = call.service.herder.borrow().clone();
+            let stored = herder.and_then(|herder| herder.connector(name).ok());
+            of_config(call, name, &body(call), stored.as_ref().map(|it| &*it.config))
+        }
+        ("DELETE", &["connectors", name]) => origin.change("delete", kind::CONNECTOR, name),
+        ("PUT", &["connectors", name, "pause"]) => target(name, TargetState::Paused),
+        ("PUT", &["connectors", name, "resume"]) => target(name, TargetState::Started),
+        ("PUT", &["connectors", name, "stop"]) => target(name, TargetState::Stopped),
+        ("PATCH", &["connectors", name, "offsets"]) => offsets(name, Some(&body(call))),
+        ("DELETE", &["connectors", name, "offsets"]) => offsets(name, None),
+        _ => return None,
+    })
+}
+
+fn body(call: &Call) -> Value {
+    if call.body.bytes().len() > MAX_BODY_BYTES { Value::Null } else { call.body.json().unwrap_or_default() }
+}
+
+fn of_config(call: &Call, name: &str, sent: &Value, stored: Option<&Properties>) -> Change {
+    let mut change = call.origin().change(if stored.is_some() { "alter" } else { "create" }, kind::CONNECTOR, name);
+    let sent = requests::properties(sent).unwrap_or_default();
+    let stored = stored.cloned().unwrap_or_default();
+
+    // A patch names no class, and the stored one tells which of its keys are passwords.
+    let mut config = sent.clone();
+    if let Some(class) = stored.get(CLASS_KEY) {
+        config.entry(CLASS_KEY.to_owned()).or_insert_with(|| class.clone());
+    }
+    change.after = changes::masked(&call.service.catalog, &config, &stored);
+    change.after.retain(|key, _| key != "name" && sent.contains_key(key));
+    change
+}

@@ -1,0 +1,17 @@
+//! Who uses a cluster, and who has changed it: the client's side of the reports in the crate `traffic`.
+//!
+//! Each function asks the brokers with the caller's credentials, and combines their reports. A broker that is down or
+//! runs Apache Kafka fails no call. The result then has a note that says what is unknown.
+
+mod brokers;
+pub mod clients;
+pub mod deletion;
+pub mod disconnect;
+pub mod history;
+mod readers;
+pub mod rebalances;
+pub mod reporter;
+pub mod retention;
+pub mod topics;
+
+pub use brokers::{Reports, ask_all};

@@ -1,0 +1,211 @@
+//! Reports a service's changes to the brokers, which add them to the history.
+//!
+//! A change never waits for its report. Reports wait in memory, and a gap stands for those that exceed a limit.
+
+mod queue;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use runtime::Clock;
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
+use traffic::changes::{Change, outcome};
+use types::{Backoff, CHANGE_HISTORY, ErrorCode};
+use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig};
+use wire::DescribeActivityRequest;
+use wire::tags::{CHANGES_REPORT_TAG, PRINCIPAL_TAG};
+
+use self::queue::Queue;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stopping service tries to send its last reports.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+
+/// Sends changes in the background. Dropping it discards those that still wait, as a crash would.
+pub struct Reporter {
+    shared: Arc<Shared>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Shared {
+    service: &'static str,
+    queue: Mutex<Queue>,
+    queued: Notify,
+    /// Locked while a batch is under way, so that a flush does not send it again.
+    sender: tokio::sync::Mutex<Sender>,
+}
+
+impl Reporter {
+    /// Connects with `client` when there is something to report. `service` names the reporter in gaps and in the log.
+    pub fn start(service: &'static str, client: ClientConfig) -> Reporter {
+        let queue = Queue::new(service, u64::from_be_bytes(runtime::random_bytes()));
+        let sender = Sender { client, admin: None, has_warned: false };
+        let shared = Arc::new(Shared { service, queue: queue.into(), queued: Notify::new(), sender: sender.into() });
+        let task = tokio::spawn(shared.clone().keep_sending());
+        Reporter { shared, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// Reports a change that was made.
+    pub fn done(&self, change: Change) {
+        self.report(change, outcome::DONE);
+    }
+
+    /// Reports an attempt that the caller's ACLs did not allow.
+    pub fn denied(&self, change: Change) {
+        self.report(change, outcome::DENIED);
+    }
+
+    /// Call this before the write that makes a change.
+    pub fn begin(&self, change: Change) -> Pending<'_> {
+        Pending { reporter: self, change: Some(change) }
+    }
+
+    /// Tries briefly to send what waits. Call it when the service stops.
+    pub async fn flush(&self) {
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.shared.send_all()).await;
+
+        let changes = self.shared.queue.lock().len();
+        if changes > 0 {
+            let service = self.shared.service;
+            tracing::warn!(service, changes, "stopping with changes that the cluster's history has not accepted");
+        }
+    }
+
+    fn report(&self, mut change: Change, outcome: &str) {
+        change.at_ms = Clock::system().now_ms();
+        change.outcome = outcome.to_owned();
+        change.shorten();
+        self.shared.queue.lock().push(change);
+        self.shared.queued.notify_one();
+    }
+}
+
+/// A change that is being written. If the write fails or is cancelled, dropping this reports it as unconfirmed.
+#[must_use]
+pub struct Pending<'a> {
+    reporter: &'a Reporter,
+    change: Option<Change>,
+}
+
+impl Pending<'_> {
+    /// The change was made.
+    pub fn done(mut self) {
+        if let Some(change) = self.change.take() {
+            self.reporter.done(change);
+        }
+    }
+
+    /// Reports nothing.
+    pub fn discard(mut self) {
+        self.change = None;
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if let Some(change) = self.change.take() {
+            self.reporter.report(change, outcome::UNCONFIRMED);
+        }
+    }
+}
+
+impl Shared {
+    async fn keep_sending(self: Arc<Shared>) {
+        loop {
+            self.queued.notified().await;
+            let mut backoff = RETRY;
+            while !self.send_all().await {
+                tokio::time::sleep(backoff.next_delay(u64::from_be_bytes(runtime::random_bytes()))).await;
+            }
+        }
+    }
+
+    /// Returns whether the queue is empty. It stops at the first batch that no broker accepts.
+    async fn send_all(&self) -> bool {
+        let mut sender = self.sender.lock().await;
+        loop {
+            let Some((count, json)) = self.queue.lock().batch() else { return true };
+            if let Err(error) = sender.send(json).await {
+                sender.warn_once(self.service, &error).await;
+                return false;
+            }
+            self.queue.lock().remove(count);
+        }
+    }
+}
+
+struct Sender {
+    client: ClientConfig,
+    admin: Option<Admin>,
+    has_warned: bool,
+}
+
+impl Sender {
+    /// Tries one broker after the other. It also succeeds if all run Apache Kafka, which has no history.
+    async fn send(&mut self, json: Vec<u8>) -> Result<(), AdminError> {
+        let admin = self.admin()?;
+        let mut request = DescribeActivityRequest::default();
+        request.unknown_tags.push(CHANGES_REPORT_TAG, json.into());
+        let is_unsupported = |error: &AdminError| error.code() == Some(ErrorCode::UnsupportedVersion);
+
+        let brokers = match admin.describe_cluster(false).await {
+            Ok(cluster) if cluster.nodes.is_empty() => return Err(AdminError::Unanswered("report_changes")),
+            Ok(cluster) => cluster.nodes,
+            Err(error) if is_unsupported(&error) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        let mut result = Ok(());
+        for id in brokers.iter().map(|it| it.node.id) {
+            match admin.describe_activity(&[id], &request).await.remove(&id) {
+                Some(Ok(_)) => return Ok(()),
+                Some(Err(error)) if is_denied(&error) => return Err(error),
+                Some(Err(error)) if !is_unsupported(&error) => result = Err(error),
+                Some(Err(_)) | None => {}
+            }
+        }
+        result
+    }
+
+    fn admin(&mut self) -> Result<Admin, AdminError> {
+        if let Some(admin) = &self.admin {
+            return Ok(admin.clone());
+        }
+        let admin = Admin::new(AdminConfig::new(self.client.clone()));
+        let admin = admin.map_err(|error| AdminError::Invalid(error.to_string()))?;
+        Ok(self.admin.insert(admin.within(REQUEST_TIMEOUT)).clone())
+    }
+
+    /// The service itself logs that the cluster is unavailable.
+    async fn warn_once(&mut self, service: &str, error: &AdminError) {
+        if !is_denied(error) || self.has_warned {
+            return;
+        }
+        let principal = self.principal().await.unwrap_or_else(|| "User:NAME".to_owned());
+        self.has_warned = true;
+        tracing::warn!(
+            service,
+            "the service may not report its changes to the cluster's history; grant the permission with \
+             `vltava acls add --principal '{principal}' --operation write --topic {CHANGE_HISTORY}`"
+        );
+    }
+
+    /// The service's principal, as a broker derives it from a password, a token or a certificate.
+    async fn principal(&self) -> Option<String> {
+        let admin = self.admin.as_ref()?;
+        let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|it| it.node.id));
+        let mut request = DescribeActivityRequest::default();
+        request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
+
+        let responses = admin.describe_activity(&brokers, &request).await;
+        let principal =
+            responses.values().flatten().find_map(|it| wire::activity_tags::text(&it.unknown_tags, PRINCIPAL_TAG));
+        principal.map(str::to_owned)
+    }
+}
+
+fn is_denied(error: &AdminError) -> bool {
+    error.code() == Some(ErrorCode::TopicAuthorizationFailed)
+}

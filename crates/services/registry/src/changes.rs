@@ -1,0 +1,125 @@
+//! Describes a write for the cluster's history of changes.
+//!
+//! A version appears with its id and without its text, which a permanent deletion must remove for good.
+
+use access::Origin;
+use activity::history::{Change, kind};
+use serde_json::{Map, Value, json};
+
+use crate::decide::Command;
+use crate::model::{Config, Definition, Mode};
+use crate::records::{self, Key, Record};
+use crate::state::{Selector, State, Version};
+use crate::subject;
+
+/// What the records of a command change. `None` if they repeat what the state has.
+pub(crate) fn made(origin: &Origin, state: &State, command: &Command, records: &[Record]) -> Option<Change> {
+    let mut change = without_values(origin, command);
+    for record in records {
+        add_record(&mut change, state, record);
+    }
+    Some(change).filter(|change| change.differences().next().is_some())
+}
+
+/// What a command would have set.
+pub(crate) fn tried(origin: &Origin, command: &Command) -> Change {
+    let mut change = without_values(origin, command);
+    match command {
+        Command::DeleteVersion { version, permanent, .. } => {
+            let version = match version {
+                Selector::Number(number) => number.to_string(),
+                Selector::Latest => "latest".to_owned(),
+            };
+            change.set("version", None, Some(version));
+            change.set("permanent", None, Some(permanent.to_string()));
+        }
+        Command::DeleteSubject { permanent, .. } => change.set("permanent", None, Some(permanent.to_string())),
+        Command::SetConfig { config, .. } => set_config(&mut change, None, Some(config)),
+        Command::SetMode { mode, .. } => set_mode(&mut change, None, Some(*mode)),
+        Command::Register { .. }
+        | Command::DeleteConfig { .. }
+        | Command::DeleteMode { .. }
+        | Command::DeleteContext { .. } => {}
+    }
+    change
+}
+
+fn without_values(origin: &Origin, command: &Command) -> Change {
+    let (action, name) = match command {
+        Command::Register { subject, .. } => ("register", subject.clone()),
+        Command::DeleteVersion { subject, .. } | Command::DeleteSubject { subject, .. } => ("delete", subject.clone()),
+        Command::SetConfig { scope, .. }
+        | Command::DeleteConfig { scope }
+        | Command::SetMode { scope, .. }
+        | Command::DeleteMode { scope } => ("alter", scope.clone()),
+        Command::DeleteContext { context } => ("delete", subject::join(context, "")),
+    };
+    origin.change(action, kind::SCHEMA, &name)
+}
+
+fn add_record(change: &mut Change, state: &State, record: &Record) {
+    use records::Change as New;
+    match (&record.key, &record.change) {
+        (Key::Schema(subject, number), New::Schema { id, definition, is_deleted }) => {
+            let after = version_text(*id, definition, *is_deleted);
+            set_version(change, (subject, *number), state.version(subject, *number), Some(after));
+        }
+        (Key::Schema(subject, number), New::Tombstone) => {
+            set_version(change, (subject, *number), state.version(subject, *number), None);
+        }
+        (Key::DeleteSubject(subject), New::DeleteUpTo(_)) => {
+            for version in state.versions(subject, false) {
+                let after = version_text(version.id, &version.definition, true);
+                set_version(change, (subject, version.number), Some(version), Some(after));
+            }
+        }
+        (Key::Config(scope), New::Config(config)) => set_config(change, state.own_config(scope), Some(config)),
+        (Key::Config(scope), New::Tombstone) => set_config(change, state.own_config(scope), None),
+        (Key::Mode(scope), New::Mode(mode)) => set_mode(change, state.own_mode(scope), Some(*mode)),
+        (Key::Mode(scope), New::Tombstone) => set_mode(change, state.own_mode(scope), None),
+        (Key::Context(context), New::Tombstone) => change.set("context", Some(context.clone()), None),
+        _ => {}
+    }
+}
+
+fn version_text(id: i32, definition: &Definition, is_deleted: bool) -> String {
+    let suffix = if is_deleted { ", soft-deleted" } else { "" };
+    format!("id {id}, {}{suffix}", text(&json!(definition.schema_type)))
+}
+
+fn set_version(change: &mut Change, (subject, number): (&str, i32), before: Option<&Version>, after: Option<String>) {
+    // The mode IMPORT removes the soft-deleted versions of all subjects in its scope.
+    let key = if subject == change.name { format!("version {number}") } else { format!("{subject} version {number}") };
+    change.set(&key, before.map(|it| version_text(it.id, &it.definition, it.is_deleted)), after);
+}
+
+fn set_mode(change: &mut Change, before: Option<Mode>, after: Option<Mode>) {
+    change.set("mode", before.map(|mode| text(&json!(mode))), after.map(|mode| text(&json!(mode))));
+}
+
+fn set_config(change: &mut Change, before: Option<&Config>, after: Option<&Config>) {
+    let before = fields(before);
+    let after = fields(after);
+    for field in before.keys().chain(after.keys()) {
+        let key = if field == "compatibilityLevel" { "compatibility" } else { field };
+        let old = before.get(field);
+        let new = after.get(field);
+        // Metadata and rules can hold secrets under any name.
+        if !old.or(new).is_some_and(Value::is_object) {
+            change.set(key, old.map(text), new.map(text));
+        } else if old != new {
+            change.set_secret(key, old.is_some(), new.is_some());
+        }
+    }
+}
+
+fn fields(config: Option<&Config>) -> Map<String, Value> {
+    match json!(config) {
+        Value::Object(fields) => fields,
+        _ => Map::new(),
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
