@@ -75,6 +75,7 @@ class Shop(Cluster):
             "vltava.store.url": (folder / "bucket").as_uri(),
             "broker.heartbeat.interval.ms": 500,
             "broker.session.timeout.ms": outlasting(6000),
+            "vltava.history.enable": "true",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS",
         })

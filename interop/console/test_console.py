@@ -215,7 +215,7 @@ class ConsoleTest(BrowserTest):
     def test_4_groups(self) -> None:
         self.open("topics/page-views")
         self.follow("Consumers")
-        expect(self.page.locator("tbody tr")).to_have_count(1)
+        expect(self.page.locator("#groups tbody tr")).to_have_count(1)
         self.save("consumers")
         self.follow(MARKUP)
         expect(self.page.locator("h1")).to_contain_text(MARKUP)
@@ -344,6 +344,51 @@ class ConsoleTest(BrowserTest):
         self.follow("Last hour")
         expect(self.page.locator("figure.chart")).to_have_count(2)
         self.save("topic-graphs")
+
+    def test_7_readers_and_writers(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.cluster.vltava("topics", "create", "trips", "--partitions=3")
+        self.cluster.vltava("produce", "trips", "-Xclient.id=taximeter", text="a trip")
+        command = self.cluster.command("consume", "trips", "--follow", "--from=earliest", f"-Xclient.id=spark{MARKUP}")
+        reader = self.enterContext(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+        self.addCleanup(reader.kill)
+        self.open("topics/trips/groups")
+        expect(self.page.get_by_label("Readers without a group")).to_contain_text(f"spark{MARKUP}")
+        self.save("readers-without-a-group")
+        self.page.locator(".tabs").get_by_role("link", name="Clients").click()
+        expect(self.page.get_by_label("Writers")).to_contain_text("taximeter")
+        self.save("writers-and-readers")
+        self.follow(f"spark{MARKUP}")
+        self.see("Reads trips")
+        self.page.locator("tbody summary").first.click()
+        self.page.wait_for_event("requestfinished", lambda it: "x-refresh" in it.headers)
+        expect(self.page.locator("tbody details[open]")).to_contain_text("Fetch v")
+        self.save("client-versions")
+        self.open("flow?q=trips")
+        expect(self.page.locator(".flow")).to_contain_text(f"Reader spark{MARKUP}")
+        expect(self.page.locator(".flow")).to_contain_text("Producer taximeter")
+        self.save("flow-of-a-reader")
+
+    def test_7_history(self) -> None:
+        change = ["--topic=payments", "--set=retention.ms=3600000", f"-Xclient.id={MARKUP}"]
+        self.cluster.vltava("configs", "alter", *change)
+
+        def shows(text: str) -> bool:
+            self.page.reload()
+            return text in self.page.locator("main").inner_text()
+
+        self.open("topics/payments")
+        self.page.locator(".tabs").get_by_role("link", name="History").click()
+        expect(self.page).to_have_url(re.compile("/topics/payments/history$"))
+        wait_for("the change", lambda: shows("retention.ms: 3600000"))
+        self.see(MARKUP)
+        self.save("topic-history")
+        self.open("history")
+        self.page.get_by_label("Kind of resource").select_option("schema")
+        self.fill({"name": "customers-value", "user": "ANONYMOUS"})
+        self.press("Filter")
+        expect(self.page.locator("tbody tr:not(.gap)")).to_have_count(2)
+        self.see("version 2: id 2, AVRO")
 
     def test_7_brokers(self) -> None:
         self.context.add_init_script(FAST_TIMERS)

@@ -36,6 +36,7 @@ mod frame;
 mod sections;
 
 mod brokers;
+mod changes;
 mod clients;
 mod connect;
 mod findings;

@@ -74,6 +74,13 @@ pub(crate) const SECTIONS: &[Section] = &[
     },
     Section {
         group: "Cluster",
+        name: "History",
+        link: "history",
+        icon: "M12 4a8 8 0 100 16 8 8 0 000-16zM12 8v4l3 2",
+        routes: crate::changes::routes,
+    },
+    Section {
+        group: "Cluster",
         name: "Security",
         link: "security",
         icon: "M12 3l8 3v6c0 4-3 7.5-8 9-5-1.5-8-5-8-9V6zM9 12l2 2 4-4",

@@ -60,6 +60,9 @@ impl Survey {
         for id in self.cluster.nodes.iter().map(|it| it.node.id) {
             match self.results.get(&id) {
                 Some(Ok(_)) => {}
+                Some(Err(error)) if is_unsupported(error) => {
+                    context.missing(format!("The {what} of broker {id}: it runs Apache Kafka, which reports none."));
+                }
                 Some(Err(error)) => context.missing(format!("The {what} of broker {id}: {error}")),
                 None => context.missing(format!("The {what} of broker {id}: the broker is down.")),
             }

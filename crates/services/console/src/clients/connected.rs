@@ -1,25 +1,26 @@
-//! The connected clients, each with its connections to all brokers.
+//! The clients, each with its connections to all brokers, its traffic and its topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use activity::clients::{self, Client};
 use askama::Template;
 use serde::Serialize;
-use traffic::{Query, Selection};
+use traffic::{ClientQuery, Query, Report};
 use types::SharedSort;
 use vltava_client::DescribeActivityRequest;
-use vltava_client::describe_activity_response::Client;
+use vltava_client::describe_activity_response::Client as Connections;
+use wire::tags::TRAFFIC_TAG;
 
-use crate::frame::{Context, Listing, Outcome, fmt, url};
-use crate::history::Reports;
+use crate::frame::{Context, Error, Listing, Outcome, fmt, url};
+use crate::history;
 use crate::pages::Pages;
 use crate::survey::Survey;
 
-/// The most clients that one broker reports. A search finds the others.
+/// The most clients whose connections one broker reports. A search finds the others.
 const MAX_CLIENTS_PER_BROKER: i32 = 5_000;
 /// A client counts as throttled for this long after its last throttled response.
 const THROTTLED_FOR_MS: i64 = 60_000;
-/// The pairs of a client and a topic that one broker reports for a page, and the topics that a row names.
-const MAX_RATES_PER_BROKER: usize = 2_000;
+/// The written topics that a row names, and the read ones.
 const SHOWN_TOPICS: usize = 3;
 /// The software name of brokers and controllers.
 const NODE_SOFTWARE: &str = "vltava-node";
@@ -30,17 +31,26 @@ struct Connected {
     connections: i64,
     principals: usize,
     throttled: usize,
+    only_busy: bool,
+    only_throttled: bool,
     listing: Listing,
     clients: Vec<Row>,
+    #[serde(skip)]
+    pages: Pages,
 }
 
 #[derive(Default, Serialize)]
 struct Row {
-    #[serde(flatten)]
-    who: Identity,
+    client_id: String,
+    principal: String,
+    host: String,
+    /// The first one, if the client uses several.
+    listener: String,
+    software: String,
+    software_version: String,
     brokers: BTreeSet<i32>,
     connections: i64,
-    connected_at_ms: i64,
+    connected_at_ms: Option<i64>,
     requests: i64,
     throttled_ms: i64,
     is_throttled: bool,
@@ -48,99 +58,187 @@ struct Row {
     bytes_out_per_second: f64,
     /// What it has written or read in the last hour.
     topics: BTreeSet<String>,
+    writes: BTreeSet<String>,
+    reads: BTreeSet<String>,
+    /// Those furthest behind first.
+    oldest_versions: Vec<Version>,
 }
 
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct Identity {
-    client_id: String,
-    principal: String,
-    host: String,
-    listener: String,
-    software: String,
-    software_version: String,
+/// The oldest version in which a client has used an API.
+#[derive(Serialize)]
+struct Version {
+    api: &'static str,
+    version: i16,
+    /// The number of newer versions.
+    behind: i16,
 }
+
+/// The rows by client id, principal and host.
+type Rows = BTreeMap<[String; 3], Row>;
 
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "client");
-    // Brokers search for one word. The listing applies all words.
-    let filter = listing.search.split_whitespace().next().unwrap_or_default().into();
-    let request =
-        DescribeActivityRequest { include_clients: true, filter, limit: MAX_CLIENTS_PER_BROKER, ..Default::default() };
-    let mut rows = combine(&context, &Survey::require(&context, &request, "clients").await?);
-    rows.retain(|row| listing.matches(&row.who.text()));
-    match listing.sort.as_str() {
-        "principal" => rows.shared_sort_by(|a, b| a.who.principal.cmp(&b.who.principal)),
-        "software" => rows.shared_sort_by(|a, b| a.who.software.cmp(&b.who.software)),
-        "connections" => rows.shared_sort_by_key(|row| row.connections),
-        "requests" => rows.shared_sort_by_key(|row| row.requests),
-        "throttled" => rows.shared_sort_by_key(|row| row.throttled_ms),
-        "since" => rows.shared_sort_by_key(|row| row.connected_at_ms),
-        _ => {}
-    }
+    let only_busy = context.query("busy") == "true";
+    let only_throttled = context.query("throttled") == "true";
+
+    let mut rows = read(&context, &listing.search).await?;
+    rows.retain(|row| (!only_busy || row.bytes_per_second() > 0.0) && (!only_throttled || row.is_throttled));
+    rows.retain(|row| listing.search.is_empty() || listing.matches(&row.text()));
+    sort(&mut rows, &listing.sort);
+
     let mut page = Connected {
         connections: rows.iter().map(|row| row.connections).sum(),
-        principals: rows.iter().map(|row| &row.who.principal).collect::<BTreeSet<_>>().len(),
+        principals: rows.iter().map(|row| &row.principal).collect::<BTreeSet<_>>().len(),
         throttled: rows.iter().filter(|row| row.is_throttled).count(),
+        only_busy,
+        only_throttled,
         clients: listing.page_of(rows),
         listing,
+        pages: Pages::default(),
     };
-    add_rates(&context, &mut page.clients).await;
+    let named = page.clients.iter().flat_map(Row::topic_lists).flat_map(|(_, topics)| topics.iter().take(SHOWN_TOPICS));
+    page.pages = Pages::of_topics(&context, named.cloned().collect()).await;
     context.page("Clients", &page)
 }
 
-async fn add_rates(context: &Context, rows: &mut [Row]) {
-    let names = Some(rows.iter().map(|row| row.who.client_id.clone()).collect());
-    let clients = Some(Selection { names, limit: MAX_RATES_PER_BROKER, ..Selection::default() });
-    let reports = Reports::read(context, &Query { clients, ..Query::default() }).await;
-    // The rates outlast a deleted topic.
-    let topics = reports.iter().flat_map(|report| &report.clients).map(|it| it.topic.clone()).collect();
-    let pages = Pages::of_topics(context, topics).await;
-    for rate in reports.iter().flat_map(|report| &report.clients) {
-        let is_same =
-            |it: &Identity| [&it.client_id, &it.principal, &it.host] == [&rate.client_id, &rate.principal, &rate.host];
-        if let Some(row) = rows.iter_mut().find(|row| is_same(&row.who)) {
-            row.bytes_in_per_second += f64::from(rate.rates[0]);
-            row.bytes_out_per_second += f64::from(rate.rates[1]);
-            row.topics.extend(pages.has_topic(&rate.topic).then(|| rate.topic.clone()));
-        }
-    }
+fn sort(rows: &mut [Row], column: &str) {
+    let key: fn(&Row) -> f64 = match column {
+        "principal" => return rows.shared_sort_by(|a, b| a.principal.cmp(&b.principal)),
+        "software" => return rows.shared_sort_by(|a, b| a.software.cmp(&b.software)),
+        "versions" => |row| row.oldest_versions.first().map_or(-1.0, |it| it.behind.into()),
+        "traffic" => Row::bytes_per_second,
+        "in" => |row| row.bytes_in_per_second,
+        "out" => |row| row.bytes_out_per_second,
+        "connections" => |row| row.connections as f64,
+        "requests" => |row| row.requests as f64,
+        "throttled" => |row| row.throttled_ms as f64,
+        "since" => |row| row.connected_at_ms.unwrap_or(0) as f64,
+        _ => return,
+    };
+    rows.shared_sort_by(|a, b| key(a).total_cmp(&key(b)));
 }
 
 /// One row for each client, in the order of the client ids. Other nodes are no clients.
-fn combine(context: &Context, survey: &Survey) -> Vec<Row> {
-    let mut rows: BTreeMap<Identity, Row> = BTreeMap::new();
+async fn read(context: &Context, search: &str) -> Result<Vec<Row>, Error> {
+    let request =
+        DescribeActivityRequest { include_clients: true, limit: MAX_CLIENTS_PER_BROKER, ..Default::default() };
+    let query = Query { client_list: Some(ClientQuery { limit: usize::MAX }), ..Query::default() };
+    let mut survey = Survey::require(context, &history::request(request.clone(), &query), "clients").await?;
+    let traffic = traffic_of(context, &survey);
+
+    // Brokers search for one word, and not in topics. So they search only if their lists would be incomplete.
+    let is_incomplete = survey.responses().any(|(_, response)| response.client_count > MAX_CLIENTS_PER_BROKER);
+    if let Some(word) = search.split_whitespace().next().filter(|_| is_incomplete) {
+        survey = Survey::take(context, &DescribeActivityRequest { filter: word.into(), ..request }).await?;
+    }
+
+    let mut rows = connections_of(context, &survey);
+    for client in traffic.all.into_iter().filter(|it| !(it.is_node && it.software_name == NODE_SOFTWARE)) {
+        let row = row_of(&mut rows, [&client.client_id, &client.principal, &client.host]);
+        row.add_traffic(client, traffic.now_ms);
+    }
+    Ok(rows.into_values().collect())
+}
+
+fn traffic_of(context: &Context, survey: &Survey) -> clients::Clients {
+    let mut reports = activity::Reports::default();
+    for (broker, response) in survey.responses() {
+        let json = wire::activity_tags::text(&response.unknown_tags, TRAFFIC_TAG).unwrap_or_default();
+        let report: Report = serde_json::from_str(json).unwrap_or_default();
+        if report.client_list.is_none() {
+            context.missing(format!("The traffic and API versions at broker {broker}: it runs an earlier version."));
+        } else if report.is_truncated {
+            context.missing(format!("The traffic of the least busy clients of broker {broker}: it has too many."));
+        }
+        reports.now_ms = reports.now_ms.max(response.now_at_ms);
+        reports.of_brokers.insert(broker, report);
+    }
+    clients::combine(&mut reports)
+}
+
+fn connections_of(context: &Context, survey: &Survey) -> Rows {
+    let mut rows = Rows::new();
     for (broker, response) in survey.responses() {
         if response.client_count > MAX_CLIENTS_PER_BROKER {
             let (shown, all) = (fmt::count(MAX_CLIENTS_PER_BROKER), fmt::count(response.client_count));
             context.missing(format!("Broker {broker} has {all} clients, and reports {shown}. Search to find others."));
         }
         for client in response.clients.iter().filter(|it| !(it.is_node && it.software_name == NODE_SOFTWARE)) {
-            let row = rows.entry(Identity::of(client)).or_insert(Row { connected_at_ms: i64::MAX, ..Row::default() });
-            row.brokers.insert(broker);
-            row.connections += i64::from(client.connections);
-            row.connected_at_ms = row.connected_at_ms.min(client.connected_at_ms);
-            row.requests += client.requests;
-            row.throttled_ms += client.throttled_ms;
-            row.is_throttled |= response.now_at_ms - client.throttled_at_ms <= THROTTLED_FOR_MS;
+            let row = row_of(&mut rows, [&client.client_id, &client.principal, &client.host]);
+            row.add_connections(broker, client, response.now_at_ms);
         }
     }
-    rows.into_iter().map(|(who, row)| Row { who, ..row }).collect()
+    rows
 }
 
-impl Identity {
-    fn of(client: &Client) -> Identity {
-        Identity {
-            client_id: client.client_id.to_string(),
-            principal: client.principal.to_string(),
-            host: client.host.to_string(),
-            listener: client.listener.to_string(),
-            software: client.software_name.to_string(),
-            software_version: client.software_version.to_string(),
+fn row_of<'a>(rows: &'a mut Rows, identity: [&str; 3]) -> &'a mut Row {
+    rows.entry(identity.map(str::to_owned)).or_insert_with_key(|identity| {
+        let [client_id, principal, host] = identity.clone();
+        Row { client_id, principal, host, ..Row::default() }
+    })
+}
+
+impl Row {
+    fn add_connections(&mut self, broker: i32, part: &Connections, now_ms: i64) {
+        if self.listener.is_empty() {
+            self.listener = part.listener.to_string();
+        }
+        if self.software.is_empty() {
+            self.software = part.software_name.to_string();
+            self.software_version = part.software_version.to_string();
+        }
+
+        self.brokers.insert(broker);
+        self.connections += i64::from(part.connections);
+        self.connected_at_ms = Some(part.connected_at_ms.min(self.connected_at_ms.unwrap_or(i64::MAX)));
+        self.requests += part.requests;
+        self.throttled_ms += part.throttled_ms;
+        self.is_throttled |= now_ms - part.throttled_at_ms <= THROTTLED_FOR_MS;
+    }
+
+    fn add_traffic(&mut self, client: Client, now_ms: i64) {
+        let versions = clients::oldest_versions(&client).into_iter();
+        self.oldest_versions =
+            versions.map(|it| Version { api: it.api, version: it.version, behind: it.behind }).collect();
+        self.bytes_in_per_second = client.rates[0].into();
+        self.bytes_out_per_second = client.rates[1].into();
+        self.topics = &client.writes | &client.reads;
+        self.writes = client.writes;
+        self.reads = client.reads;
+
+        // Its connections have just closed, or exceed the limit of their list.
+        if self.brokers.is_empty() {
+            self.software = client.software_name;
+            self.software_version = client.software_version;
+            self.connections = client.connections.into();
+            self.requests = client.requests;
+            self.throttled_ms = client.throttled_ms;
+            self.is_throttled = client.throttled_at_ms.is_some_and(|at_ms| now_ms - at_ms <= THROTTLED_FOR_MS);
         }
     }
 
+    fn bytes_per_second(&self) -> f64 {
+        self.bytes_in_per_second + self.bytes_out_per_second
+    }
+
+    fn software_name(&self) -> &str {
+        if self.software.is_empty() { "unknown" } else { &self.software }
+    }
+
+    fn topic_lists(&self) -> [(&'static str, &BTreeSet<String>); 2] {
+        [("Writes", &self.writes), ("Reads", &self.reads)]
+    }
+
+    /// Identifies the row's list of versions, so that it stays open during a refresh.
+    fn versions_id(&self) -> String {
+        url::segment(format!("versions {} {} {}", self.client_id, self.principal, self.host))
+    }
+
+    /// What the search covers.
     fn text(&self) -> String {
-        let Identity { client_id, principal, host, listener, software, software_version } = self;
-        format!("{client_id} {principal} {host} {listener} {software} {software_version}")
+        let mut words = vec![&*self.client_id, &self.principal, &self.host, &self.listener];
+        words.extend([self.software_name(), &self.software_version]);
+        words.extend(self.topics.iter().map(String::as_str));
+        words.join(" ")
     }
 }

@@ -1,8 +1,10 @@
-//! The flow of records: from producers, source connectors and mirrors through topics to groups, sinks and other clusters.
+//! The flow of records: from producers, source connectors and mirrors through topics to groups, other readers,
+//! sinks and other clusters.
 //!
 //! The brokers rank their clients and groups, so the cost does not depend on the number of topics.
 
 mod drawing;
+mod recent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +15,13 @@ use types::SharedSort;
 use wire::DescribeActivityRequest;
 
 use self::drawing::Drawing;
+use self::recent::Recent;
 use crate::connect::{self, Connector};
 use crate::frame::{Context, Link, Listing, Outcome, Route, fmt, url};
 use crate::groups::lag::{self, Lag, Listed};
 use crate::history::Reports;
+use crate::topics::last_use::Uses;
+use crate::topics::members::Members;
 use crate::topics::usage;
 
 const MAX_TOPICS: usize = 20;
@@ -25,6 +30,8 @@ const MAX_PEERS: usize = 8;
 /// The rows from each broker that choose the topics, and those that fill them in.
 const RANKED_ROWS: usize = 200;
 const DETAIL_ROWS: usize = 1_000;
+/// The groups whose members are told apart from the readers without a group.
+const MAX_DESCRIBED_GROUPS: usize = MAX_TOPICS * (MAX_PEERS + 1);
 /// How the client id of another cluster's mirror starts.
 const MIRROR_CLIENT: &str = "vltava-mirror-";
 
@@ -67,17 +74,31 @@ struct Peer {
     bytes_per_second: Option<f64>,
     records_per_second: Option<f64>,
     lag: Option<Lag>,
+    /// The time since a client has last used the topic.
+    seen_ms_ago: Option<i64>,
 }
 
 impl Peer {
     fn note(&self) -> String {
         let records = self.records_per_second.map(|rate| format!("{} records/s", fmt::compact(rate)));
-        let rate = self.bytes_per_second.map(fmt::byte_rate).or(records);
+        let rate = recent::last_seen(self).or(self.bytes_per_second.map(fmt::byte_rate)).or(records);
         let lag = self.lag.map(|lag| match lag.ms {
             Some(1..) => format!("lag {} ({})", lag.records_text(), lag.time_text()),
             _ => format!("lag {}", lag.records_text()),
         });
         Vec::from_iter([self.state.clone(), lag, rate].into_iter().flatten()).join(" · ")
+    }
+
+    fn of_client(kind: &'static str, client_id: &str, principal: &str, link: String) -> Peer {
+        let name = if client_id.is_empty() { principal } else { client_id };
+        Peer { kind, name: name.to_owned(), link, ..Peer::default() }
+    }
+
+    /// A producer, or the source connector that it belongs to.
+    fn of_writer(client_id: &str, principal: &str, connectors: &[Connector], link: String) -> Peer {
+        let name = traffic::source_connector(client_id);
+        let connector = connectors.iter().find(|it| Some(&*it.name) == name);
+        connector.map_or_else(|| Peer::of_client("Producer", client_id, principal, link), Peer::of_connector)
     }
 
     fn of_connector(connector: &Connector) -> Peer {
@@ -105,12 +126,21 @@ async fn show(context: Context) -> Outcome {
     let named: Vec<&str> = named.map(|(_, topic)| topic).collect();
     let mut topics = choose_topics(&context, &listing.search, &ranked, named).await?;
 
-    let names = Some(topics.keys().cloned().collect());
-    let reports =
-        Reports::read(&context, &query(Selection { topics: names, limit: DETAIL_ROWS, ..Selection::default() })).await;
+    let names: Vec<String> = topics.keys().cloned().collect();
+    let details = query(Selection { topics: Some(names.clone()), limit: DETAIL_ROWS, ..Selection::default() });
+    let (reports, uses) = tokio::join!(Reports::read(&context, &details), Uses::with_clients(&context, names));
     reports.report_missing(&context, "clients and groups");
-    add_clients(&mut topics, reports.iter().flat_map(|it| &it.clients), &connectors);
-    add_groups(&context, &mut topics, reports.lags(), &connectors).await;
+    let rates: Vec<&ClientRate> = reports.iter().flat_map(|it| &it.clients).collect();
+    add_clients(&mut topics, &rates, &connectors);
+
+    let running = reports.lags().into_iter().filter(|it| it.members > 0).take(MAX_DESCRIBED_GROUPS);
+    let running = running.map(|it| it.group.clone()).collect();
+    let (members, ()) = tokio::join!(
+        Members::of_groups(&context, running),
+        add_groups(&context, &mut topics, reports.lags(), &connectors)
+    );
+    Recent { uses, members, rates, connectors: &connectors }.add_to(&mut topics);
+
     for connector in &connectors {
         for topic in topics.values_mut().filter(|topic| connector.configured.names.contains(&topic.name)) {
             let (peers, peer) = (
@@ -149,9 +179,9 @@ async fn choose_topics(
     ranked: &Reports,
     named: Vec<&str>,
 ) -> Result<BTreeMap<String, Topic>, crate::frame::Error> {
-    let mut clients: Vec<&ClientRate> =
-        ranked.iter().flat_map(|it| &it.clients).filter(|it| it.produced_at_ms.is_some()).collect();
-    clients.shared_sort_by(|a, b| b.rates[0].total_cmp(&a.rates[0]));
+    let mut clients: Vec<&ClientRate> = ranked.iter().flat_map(|it| &it.clients).collect();
+    clients.retain(|it| it.produced_at_ms.is_some() || it.client_id != traffic::CONSOLE_CLIENT_ID);
+    clients.shared_sort_by(|a, b| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
     let lists =
         [clients.iter().map(|it| &*it.topic).collect(), ranked.lags().iter().map(|it| &*it.topic).collect(), named];
     let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
@@ -180,24 +210,16 @@ async fn choose_topics(
     Ok(topics)
 }
 
-/// Adds the producers, and the mirrors of other clusters. Consumers appear as their groups.
-fn add_clients<'a>(
-    topics: &mut BTreeMap<String, Topic>,
-    clients: impl Iterator<Item = &'a ClientRate>,
-    connectors: &[Connector],
-) {
+/// Adds the producers of the last hour, and the mirrors of other clusters.
+fn add_clients(topics: &mut BTreeMap<String, Topic>, clients: &[&ClientRate], connectors: &[Connector]) {
     for client in clients {
         let Some(topic) = topics.get_mut(&client.topic) else { continue };
         let link = Link::to("clients").with("q", &client.client_id).to_string();
-        let name = if client.client_id.is_empty() { &client.principal } else { &client.client_id };
-        let mut peer = Peer { kind: "Producer", name: name.clone(), link, ..Peer::default() };
-        let (peers, rate) = if let Some(name) = client.client_id.strip_prefix(MIRROR_CLIENT) {
-            peer = Peer { kind: "Remote mirror", name: name.to_owned(), ..peer };
-            (&mut topic.readers, client.rates[1])
+        let (peers, peer, rate) = if let Some(name) = client.client_id.strip_prefix(MIRROR_CLIENT) {
+            (&mut topic.readers, Peer::of_client("Remote mirror", name, &client.principal, link), client.rates[1])
         } else if client.produced_at_ms.is_some() {
-            let connector = traffic::source_connector(&client.client_id);
-            peer = connectors.iter().find(|it| Some(&*it.name) == connector).map_or(peer, Peer::of_connector);
-            (&mut topic.writers, client.rates[0])
+            let peer = Peer::of_writer(&client.client_id, &client.principal, connectors, link);
+            (&mut topic.writers, peer, client.rates[0])
         } else {
             continue;
         };
@@ -259,6 +281,7 @@ fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mi
                 state,
                 records_per_second: None,
                 lag: lag.records.map(|_| lag),
+                seen_ms_ago: None,
             },
         );
     }

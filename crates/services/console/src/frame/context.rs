@@ -36,12 +36,20 @@ pub(crate) struct Context {
     names: Vec<(String, String)>,
     body: Body,
     missing: Mutex<Vec<String>>,
+    appended: Mutex<Appended>,
+}
+
+/// What follows the content of the page.
+#[derive(Default)]
+struct Appended {
+    html: String,
+    fields: serde_json::Map<String, Value>,
 }
 
 /// The request.
 impl Context {
     pub(super) fn new(visit: Visit, session: Arc<Session>, names: Vec<(String, String)>, body: Body) -> Context {
-        Context { visit, session, names, body, missing: Mutex::default() }
+        Context { visit, session, names, body, missing: Mutex::default(), appended: Mutex::default() }
     }
 
     /// The decoded value of a `{parameter}` of the route's path.
@@ -199,11 +207,22 @@ impl Context {
         result.inspect_err(|error| self.missing(format!("{what}: {error}"))).ok()
     }
 
+    /// Adds a section to the end of a page that another handler renders. In JSON, it is the field `name`.
+    pub(crate) fn append<S: Template + Serialize>(&self, name: &str, section: &S) -> Result<(), Error> {
+        let mut appended = self.appended.lock();
+        if self.wants_json() {
+            appended.fields.insert(name.to_owned(), serde_json::to_value(section).unwrap_or_default());
+        } else {
+            appended.html += &section.render()?;
+        }
+        Ok(())
+    }
+
     /// Renders a page as HTML or as JSON.
     pub(crate) fn page<P: Template + Serialize>(&self, title: &str, page: &P) -> Outcome {
         match self.wants_json() {
             true => self.json(serde_json::to_value(page)),
-            false => self.html(title, &page.render()?),
+            false => self.html(title, &(page.render()? + &self.appended.lock().html)),
         }
     }
 
@@ -240,6 +259,7 @@ impl Context {
     fn json(&self, value: serde_json::Result<Value>) -> Outcome {
         let mut value = value.map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
         if let Some(fields) = value.as_object_mut() {
+            fields.append(&mut self.appended.lock().fields);
             fields.entry("missing").or_insert_with(|| self.missing.lock().clone().into());
         }
         Ok(json_response(StatusCode::OK, &value))

@@ -6,6 +6,7 @@ use types::SharedSort;
 use vltava_client::{ConfigEntry, ConfigResource, DescribeConfigs};
 use wire::DescribeActivityRequest;
 
+use super::last_use::{LastUse, Uses};
 use super::usage::{self, Usage};
 use super::writes;
 use crate::frame::{Context, Error, Listing, Outcome, fmt, url};
@@ -26,6 +27,8 @@ struct Page {
 struct Row {
     #[serde(flatten)]
     usage: Usage,
+    #[serde(flatten)]
+    last_use: LastUse,
     cleanup_policy: Option<String>,
     retention: Option<String>,
     /// The partitions that have a leader, and still accept no writes with `acks=all`.
@@ -48,14 +51,17 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page("Topics", &Page { topics, listing, shows_internal, only_unhealthy })
 }
 
-/// Adds the configuration, and reads the partitions of the topics that may have a problem.
+/// Adds the configuration and the last use, and reads the partitions of the topics that may have a problem.
 async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
     let admin = context.admin();
     let resources: Vec<_> = topics.iter().map(|it| ConfigResource::topic(&it.name)).collect();
     let doubtful = topics.iter().filter(|it| it.under_replicated > 0 || !it.unreachable.is_empty());
     let doubtful: Vec<String> = doubtful.map(|it| it.name.clone()).collect();
-    let (mut configs, mut described) =
-        tokio::join!(admin.describe_configs(resources, DescribeConfigs::default()), admin.describe_topics(doubtful));
+    let (mut configs, mut described, uses) = tokio::join!(
+        admin.describe_configs(resources, DescribeConfigs::default()),
+        admin.describe_topics(doubtful),
+        Uses::of(context, Some(topics.iter().map(|it| it.name.clone()).collect())),
+    );
     let rows = topics.into_iter().map(|usage| {
         let config = configs.remove(&ConfigResource::topic(&usage.name)).and_then(Result::ok).unwrap_or_default();
         let partitions = described.remove(&usage.name).into_iter().flatten().flat_map(|topic| topic.partitions);
@@ -64,7 +70,8 @@ async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
             it.leader.is_some() && writes::obstacle(it.leader, &it.isr, min_isr, &usage.unreachable).is_some()
         });
         let cleanup_policy = writes::value(&config, "cleanup.policy").map(str::to_owned);
-        Row { without_writes: without_writes.count(), cleanup_policy, retention: retention(&config), usage }
+        let last_use = uses.last_use(&usage.name);
+        Row { without_writes: without_writes.count(), last_use, cleanup_policy, retention: retention(&config), usage }
     });
     rows.collect()
 }
@@ -125,13 +132,18 @@ async fn sorted_here(
         let (sorted, total) = (fmt::count(topics.len()), fmt::count(total));
         context.missing(format!("This order covers the first {sorted} of {total} topics by name. Narrow the search."));
     }
-    let key: fn(&Usage) -> f64 = match listing.sort.as_str() {
-        "partitions" => |topic| topic.partitions.into(),
-        "records" => |topic| topic.records as f64,
-        "size" => |topic| topic.bytes as f64,
-        "in" => |topic| topic.bytes_in_per_second,
-        "out" => |topic| topic.bytes_out_per_second,
-        _ => |_| 0.0,
+
+    let needs_uses = matches!(listing.sort.as_str(), "growth" | "used");
+    let uses = if needs_uses { Uses::of(context, None).await } else { Uses::default() };
+    let key = |topic: &Usage| match listing.sort.as_str() {
+        "partitions" => topic.partitions.into(),
+        "records" => topic.records as f64,
+        "size" => topic.bytes as f64,
+        "in" => topic.bytes_in_per_second,
+        "out" => topic.bytes_out_per_second,
+        "growth" => uses.last_use(&topic.name).growth_per_day.map_or(f64::MIN, |bytes| bytes as f64),
+        "used" => uses.last_use(&topic.name).used_at_ms.unwrap_or(0) as f64,
+        _ => 0.0,
     };
     topics.shared_sort_by(|a, b| key(a).total_cmp(&key(b)));
     Ok(listing.page_of(topics))

@@ -1,9 +1,13 @@
-//! The pages of topics: the list, a topic's partitions and configuration, and the forms that change a topic.
+//! The pages of topics: the list, a topic's partitions, clients and configuration, and the forms that change a topic.
 
+mod clients;
 pub(crate) mod configuration;
 mod create;
+mod deletion;
+pub(crate) mod last_use;
 mod list;
 mod manage;
+pub(crate) mod members;
 mod partitions;
 pub(crate) mod usage;
 pub(crate) mod writes;
@@ -20,13 +24,17 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/topics", list::show),
         Route::get("/create-topic", create::show),
         Route::change("/create-topic", create::submit),
+        Route::get("/delete-topics", deletion::show),
+        Route::change("/delete-topics", deletion::submit),
         Route::get("/topics/{topic}", partitions::show),
         Route::get("/topics/{topic}/config", configuration::show),
         Route::change("/topics/{topic}/config", configuration::submit),
-        Route::get("/topics/{topic}/groups", crate::groups::list),
+        Route::get("/topics/{topic}/clients", clients::show),
+        Route::get("/topics/{topic}/groups", clients::show_consumers),
         Route::get("/topics/{topic}/connectors", crate::connect::list),
         Route::get("/topics/{topic}/schemas", crate::schemas::list),
         Route::get("/topics/{topic}/acls", crate::security::list_acls),
+        Route::get("/topics/{topic}/history", crate::changes::list),
         Route::get("/topics/{topic}/manage", manage::show),
         Route::change("/topics/{topic}/grow", manage::grow),
         Route::change("/topics/{topic}/empty", manage::empty),

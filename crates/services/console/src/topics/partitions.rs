@@ -8,10 +8,11 @@ use types::{NodeId, SharedSort};
 use vltava_client::{ConfigEntry, ConfigResource, DescribeConfigs, PartitionDescription};
 use wire::DescribeActivityRequest;
 
+use super::last_use::Uses;
 use super::usage::{self, Log, Usage};
 use super::writes;
-use crate::findings::Findings;
-use crate::frame::{Context, Listing, Outcome, fmt};
+use crate::findings::{Findings, capitalized};
+use crate::frame::{Context, Listing, Outcome, fmt, url};
 use crate::history::{self, Panel};
 
 /// Limits how long an unreachable broker delays the page for each request about tiers.
@@ -25,6 +26,8 @@ struct Page {
     /// `tiered` or `diskless`.
     storage: Option<&'static str>,
     usage: Option<Usage>,
+    /// Who has written and read it last.
+    last_use: Option<String>,
     findings: Findings,
     /// The partitions that accept no writes with `acks=all`.
     without_writes: usize,
@@ -79,12 +82,13 @@ pub(super) async fn show(context: Context) -> Outcome {
     let selection = DescribeActivityRequest { names, include_replicas: true, ..DescribeActivityRequest::default() };
     let name = context.name("topic");
     let admin = context.admin().within(TIERS_TIMEOUT);
-    let (topic, usage, config, findings, graphs) = tokio::join!(
+    let (topic, usage, config, findings, graphs, uses) = tokio::join!(
         super::describe(&context),
         usage::gather(&context, selection),
         admin.describe_configs([ConfigResource::topic(name)], DescribeConfigs::default()),
         Findings::of(&context, conditions::Subject { topic: Some(name.to_owned()), ..Default::default() }),
         history::graphs(&context, traffic::Subject::Topic(name.to_owned())),
+        Uses::with_clients(&context, vec![name.to_owned()]),
     );
     let (topic, config) = (topic?, super::only(config).unwrap_or_default());
     let usage = context.partial("Sizes and rates", usage).and_then(|(mut topics, _)| topics.pop());
@@ -110,6 +114,7 @@ pub(super) async fn show(context: Context) -> Outcome {
         id: topic.id.to_string(),
         storage,
         usage,
+        last_use: summary(&uses, name),
         findings,
         without_writes,
         graphs,
@@ -117,6 +122,13 @@ pub(super) async fn show(context: Context) -> Outcome {
         listing,
     };
     context.page(&page.name, &page)
+}
+
+fn summary(uses: &Uses, topic: &str) -> Option<String> {
+    let usage = uses.topics.get(topic)?;
+    let has_both = usage.last.written_ms.is_some() && usage.last.read_ms.is_some();
+    // The summary says for how long there was no write or no read, which needs the reports of all brokers.
+    (has_both || uses.last_use(topic).known_for_ms.is_some()).then(|| capitalized(&usage.summary(uses.now_ms)))
 }
 
 /// Returns the topic's kind. A user who may not read its configuration sees it as a local topic.

@@ -150,13 +150,20 @@ async fn fill(broker: &TestBroker, registry: &Registry, admin: &Browser) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_without_permissions_sees_and_changes_nothing_on_any_route() {
     let quick = [("group.initial.rebalance.delay.ms", "0"), ("offsets.topic.num.partitions", "1")];
-    let broker = TestBroker::secured_with(&quick).await;
+    let broker = TestBroker::secured_with(&[quick[0], quick[1], ("vltava.history.enable", "true")]).await;
     let (registry, worker) = services(&broker).await;
     let console = secured(&broker, &[("registry.url", &registry.urls()[0]), ("connect.url", worker.url())]).await;
     let (admin, bob) = (console.login("admin").await, console.login("bob").await);
     fill(&broker, &registry, &admin).await;
-    for path in ["/topics", "/records/target", "/groups/target", "/schemas/target", "/connect/target", "/security/acls"]
-    {
+    for path in [
+        "/topics",
+        "/records/target",
+        "/groups/target",
+        "/schemas/target",
+        "/connect/target",
+        "/security/acls",
+        "/history",
+    ] {
         wait_until(path, async || admin.get(path).await.text, |it| it.contains(SECRET)).await;
     }
     for (kind, route, request) in requests(&bob) {

@@ -1,0 +1,83 @@
+//! Adds what the brokers remember of each topic: its recent writers, and its readers without a group.
+
+use std::collections::BTreeMap;
+
+use activity::topics::User;
+use traffic::ClientRate;
+
+use super::{MAX_PEERS, MIRROR_CLIENT, Peer, Topic};
+use crate::connect::Connector;
+use crate::frame::url;
+use crate::topics::last_use::Uses;
+use crate::topics::members::Members;
+
+/// How long a client stays in the flow after its last use of a topic.
+const SHOWN_FOR_MS: i64 = traffic::DAY_MS;
+/// After this time without a use, a client's box says when it was last seen.
+const IDLE_MS: i64 = 60_000;
+
+pub(super) struct Recent<'a> {
+    pub(super) uses: Uses,
+    pub(super) members: Members,
+    pub(super) rates: Vec<&'a ClientRate>,
+    pub(super) connectors: &'a [Connector],
+}
+
+impl Recent<'_> {
+    pub(super) fn add_to(&self, topics: &mut BTreeMap<String, Topic>) {
+        for (name, usage) in &self.uses.topics {
+            let Some(topic) = topics.get_mut(name) else { continue };
+            for user in &usage.users {
+                if let Some(at_ms) = user.last.written_ms {
+                    let peer = Peer::of_writer(&user.client_id, &user.principal, self.connectors, link(name));
+                    self.add(&mut topic.writers, peer, at_ms);
+                }
+                if let Some(at_ms) = user.last.read_ms.filter(|_| !self.has_own_box(name, user)) {
+                    self.add(&mut topic.readers, self.reader(name, user), at_ms);
+                }
+            }
+        }
+    }
+
+    /// Whether a reader is drawn as its group, its connector or its mirror.
+    fn has_own_box(&self, topic: &str, reader: &User) -> bool {
+        let task = reader.client_id.strip_prefix("connector-consumer-").and_then(|rest| rest.rsplit_once('-'));
+        task.is_some_and(|(name, _)| self.connectors.iter().any(|it| it.name == name))
+            || reader.client_id.starts_with(MIRROR_CLIENT)
+            || !self.members.groups_of(topic, reader).is_empty()
+    }
+
+    fn reader(&self, topic: &str, user: &User) -> Peer {
+        let identity = [topic, &user.client_id, &user.principal, &user.host];
+        let rates = self.rates.iter().filter(|it| [&*it.topic, &it.client_id, &it.principal, &it.host] == identity);
+        let bytes_per_second = rates.map(|it| f64::from(it.rates[1])).reduce(|a, b| a + b);
+        Peer { bytes_per_second, ..Peer::of_client("Reader", &user.client_id, &user.principal, link(topic)) }
+    }
+
+    /// Clients with one id share a box. An idle one gets a box only while the topic has room for it.
+    fn add(&self, peers: &mut Vec<Peer>, peer: Peer, at_ms: i64) {
+        let age_ms = self.uses.now_ms - at_ms;
+        let has_room = age_ms < IDLE_MS || (age_ms < SHOWN_FOR_MS && peers.len() < MAX_PEERS);
+
+        match peers.iter_mut().find(|it| (it.kind, &it.name) == (peer.kind, &peer.name)) {
+            Some(known) => {
+                known.seen_ms_ago = Some(age_ms.min(known.seen_ms_ago.unwrap_or(i64::MAX)));
+                if let Some(rate) = peer.bytes_per_second {
+                    *known.bytes_per_second.get_or_insert(0.0) += rate;
+                }
+            }
+            None if has_room => peers.push(Peer { seen_ms_ago: Some(age_ms), ..peer }),
+            None => {}
+        }
+    }
+}
+
+/// What a box says in place of a rate.
+pub(super) fn last_seen(peer: &Peer) -> Option<String> {
+    let is_idle = |ms: &i64| *ms >= IDLE_MS || peer.bytes_per_second.is_none();
+    peer.seen_ms_ago.filter(is_idle).map(|ms| format!("last seen {} ago", activity::topics::span(ms)))
+}
+
+fn link(topic: &str) -> String {
+    format!("topics/{}/clients", url::segment(topic))
+}

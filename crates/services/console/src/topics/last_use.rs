@@ -1,0 +1,103 @@
+//! Reads when topics were last used, by whom, and how fast they grow.
+
+use std::collections::BTreeMap;
+
+use activity::topics::{IN_USE_MS, TopicUsage, Use, span};
+use serde::Serialize;
+use traffic::Query;
+use traffic::usage::UsageQuery;
+
+use crate::findings::capitalized;
+use crate::frame::Context;
+
+/// What the brokers know of the use of topics.
+#[derive(Default)]
+pub(crate) struct Uses {
+    /// The brokers' time.
+    pub(crate) now_ms: i64,
+    pub(crate) topics: BTreeMap<String, TopicUsage>,
+    /// Whether the brokers name only the clients with the user's own principal.
+    pub(crate) hides_clients: bool,
+}
+
+/// The last use of one topic, and its growth.
+#[derive(Default, Serialize)]
+pub(crate) struct LastUse {
+    pub(crate) used_at_ms: Option<i64>,
+    /// For how long the brokers have seen every use. `None` while one of them does not report.
+    pub(crate) known_for_ms: Option<i64>,
+    /// Whether the brokers know that no client has used it for a week.
+    pub(crate) is_unused: bool,
+    pub(crate) growth_per_day: Option<i64>,
+}
+
+impl Uses {
+    /// The use of these topics, or of all, without their clients.
+    pub(crate) async fn of(context: &Context, topics: Option<Vec<String>>) -> Uses {
+        Uses::read(context, UsageQuery { topics, ..UsageQuery::default() }).await
+    }
+
+    pub(crate) async fn with_clients(context: &Context, topics: Vec<String>) -> Uses {
+        Uses::read(context, UsageQuery { topics: Some(topics), with_users: true, ..UsageQuery::default() }).await
+    }
+
+    /// The page's notice names each broker that does not report.
+    async fn read(context: &Context, query: UsageQuery) -> Uses {
+        let query = Query { usage: Some(query), ..Query::default() };
+        let reports = activity::ask_all(&context.admin(), &query, |report| report.usage.is_some()).await;
+        let Some(mut reports) = context.partial("The writers and readers", reports) else { return Uses::default() };
+        for note in reports.notes("its writers and readers are unknown") {
+            context.missing(capitalized(&note) + ".");
+        }
+
+        let hides_clients = reports.of_brokers.values().flat_map(|it| &it.usage).any(|it| it.hides_users);
+        let usage = activity::topics::combine(&mut reports);
+        Uses { now_ms: usage.now_ms, topics: usage.topics, hides_clients }
+    }
+
+    pub(crate) fn last_use(&self, topic: &str) -> LastUse {
+        let Some(usage) = self.topics.get(topic) else { return LastUse::default() };
+        LastUse {
+            used_at_ms: usage.last.latest_ms(),
+            known_for_ms: Some(self.now_ms - usage.known_since_ms).filter(|ms| *ms > 0),
+            is_unused: usage.use_since(self.now_ms - IN_USE_MS) == Use::Unused,
+            growth_per_day: usage.growth_per_day,
+        }
+    }
+}
+
+impl LastUse {
+    /// What a list shows for a topic without a known use.
+    pub(crate) fn absence(&self) -> String {
+        match self.known_for_ms.filter(|_| self.is_unused) {
+            Some(ms) => format!("unused for {}", span(ms)),
+            None => "unknown".to_owned(),
+        }
+    }
+
+    /// How far back the brokers can tell.
+    pub(crate) fn coverage(&self) -> String {
+        match self.known_for_ms {
+            Some(ms) => format!("The brokers know every use of the last {}. Earlier ones may be missing.", span(ms)),
+            None => "Not every broker reports the use of this topic, so any use may be missing.".to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use traffic::DAY_MS;
+
+    use super::*;
+
+    #[test]
+    fn a_topic_without_a_known_use_is_unused_only_after_a_week_of_history() {
+        let now_ms = 100 * DAY_MS;
+        for (days, expected) in [(0, "unknown"), (6, "unknown"), (7, "unused for 7 days"), (40, "unused for 40 days")] {
+            let usage = TopicUsage { known_since_ms: now_ms - days * DAY_MS, ..TopicUsage::default() };
+            let uses = Uses { now_ms, topics: [("t".to_owned(), usage)].into(), hides_clients: false };
+            assert_eq!(uses.last_use("t").absence(), expected);
+            assert_eq!(uses.last_use("unreported").absence(), "unknown");
+        }
+    }
+}
