@@ -52,12 +52,21 @@ def has_space_for_plans(path):
     return usage.free > usage.total // 20 + (2 << 30)
 
 
-@pytest.fixture
-def rebalance_folder(request):
+def folder_for_plans(request):
     """For nodes that a plan must move replicas to. It is in memory if the machine's disk is too full for that."""
     is_needed = not has_space_for_plans(tempfile.gettempdir())
     is_usable = SHARED_MEMORY.is_dir() and has_space_for_plans(SHARED_MEMORY)
     yield from temporary_folder(request, SHARED_MEMORY if is_needed and is_usable else None)
+
+
+@pytest.fixture
+def rebalance_folder(request):
+    yield from folder_for_plans(request)
+
+
+@pytest.fixture(scope="module")
+def module_rebalance_folder(request):
+    yield from folder_for_plans(request)
 
 
 @pytest.fixture(scope="module")

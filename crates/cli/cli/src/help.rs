@@ -6,14 +6,14 @@ use clap::Command;
 
 /// The headings of the top help with their commands. A build may lack some commands.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run a node", &["serve", "dev", "format", "store", "restore", "registry", "proxy"]),
+    ("Run a node", &["serve", "dev", "format", "store", "restore", "registry", "proxy", "operator"]),
     (
         "Records and applications",
         &["produce", "consume", "topics", "groups", "schemas", "connect", "tables", "transactions"],
     ),
-    ("Operate a cluster", &["cluster", "configs", "partitions", "quorum", "features", "mirrors"]),
+    ("Operate a cluster", &["cluster", "configs", "partitions", "quorum", "features", "mirrors", "apply", "export"]),
     ("Security", &["users", "acls", "quotas", "tokens", "certs"]),
-    ("Inspect and measure", &["logdirs", "log", "api-versions", "bench"]),
+    ("Inspect and measure", &["top", "clients", "logdirs", "log", "api-versions", "bench"]),
     ("This shell", &["profile", "completion"]),
 ];
 

@@ -2,6 +2,7 @@
 
 mod dev;
 mod help;
+mod operator;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -38,6 +39,9 @@ enum Command {
     Groups(commands::groups::Groups),
     #[cfg(feature = "registry")]
     Schemas(commands::schemas::Schemas),
+    Apply(commands::manifests::Apply),
+    Export(commands::manifests::Export),
+    Operator(operator::Operator),
     Configs(commands::configs::Configs),
     Cluster(commands::cluster::Cluster),
     Mirrors(commands::mirrors::Mirrors),
@@ -51,6 +55,8 @@ enum Command {
     Acls(commands::acls::Acls),
     Users(commands::users::Users),
     Quotas(commands::quotas::Quotas),
+    Top(commands::top::Top),
+    Clients(commands::clients::Clients),
     Tokens(commands::tokens::Tokens),
     #[cfg(feature = "connect")]
     Connect(node::worker::Connect),
@@ -99,6 +105,9 @@ fn main() -> ExitCode {
         Command::Groups(command) => command.run(),
         #[cfg(feature = "registry")]
         Command::Schemas(command) => command.run(),
+        Command::Apply(command) => command.run(),
+        Command::Export(command) => command.run(),
+        Command::Operator(command) => command.run(),
         Command::Configs(command) => command.run(),
         Command::Cluster(command) => command.run(),
         Command::Mirrors(command) => command.run(),
@@ -111,6 +120,8 @@ fn main() -> ExitCode {
         Command::Acls(command) => command.run(),
         Command::Users(command) => command.run(),
         Command::Quotas(command) => command.run(),
+        Command::Top(command) => command.run(),
+        Command::Clients(command) => command.run(),
         Command::Tokens(command) => command.run(),
         #[cfg(feature = "connect")]
         Command::Connect(command) => command.run(),

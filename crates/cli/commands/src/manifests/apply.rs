@@ -1,0 +1,214 @@
+//! `vltava apply`: reads files, prints the plan, and executes it if all of it is valid.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use manifests::{Cluster, Observer, OnFailure, Plan, Removal, Request, plan};
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::output::size;
+use terminal::visible;
+
+use super::show::{self, Outcome};
+use super::{ConnectFlags, Labels, files};
+
+/// The exit code of a dry run that has found differences.
+const DIFFERS: u8 = 3;
+const MIN_RATE: u64 = 1024;
+const MAX_OWNER_BYTES: usize = 249;
+/// How often a run plans, if a killed run's last requests or a lagging broker make a plan outdated.
+const MAX_ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(400);
+/// A run ends when the brokers report its changes. It checks this often, and doubles the delay each time.
+const MAX_CHECKS: u32 = 9;
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(20);
+
+/// Make topics, users and connectors equal to files.
+#[derive(Debug, Args)]
+#[command(after_help = "The files have Strimzi's resources KafkaTopic, KafkaUser and KafkaConnector. Nothing changes \
+unless all of them are valid. Repeat the command to finish an interrupted run.
+
+Examples:
+  vltava apply -f kafka/ --owner shop --dry-run      prints the plan; exit code 3 if anything differs
+  vltava apply -f kafka/ --owner shop
+  helm template ./chart | vltava apply -f - --owner shop --connect-url http://localhost:8083")]
+pub struct Apply {
+    /// A YAML or JSON file, a directory with such files, or - for standard input; may be repeated.
+    #[arg(short, long, value_name = "PATH", required = true)]
+    file: Vec<PathBuf>,
+    /// Validate and print the plan, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Record this name as the objects' owner, and remove its users and connectors that have no document any more.
+    #[arg(long, value_name = "NAME", value_parser = owner)]
+    owner: Option<String>,
+    /// Also delete the owner's topics that have no document any more.
+    #[arg(long, requires = "owner")]
+    delete_topics: bool,
+    /// Accept empty files and input without documents, which removes all that the owner has.
+    #[arg(long, requires = "owner")]
+    allow_empty: bool,
+    /// Only create objects, set keys and add ACLs. Existing topics keep their partitions and replicas.
+    #[arg(long, conflicts_with = "owner")]
+    add_only: bool,
+    /// Limit each broker to this many bytes per second while it copies new replicas, or `none`.
+    #[arg(long, value_name = "RATE", default_value = "50M", value_parser = rate)]
+    throttle: Rate,
+    #[command(flatten)]
+    labels: Labels,
+    #[command(flatten)]
+    worker: ConnectFlags,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Rate(Option<u64>);
+
+fn rate(text: &str) -> Result<Rate, String> {
+    match size::parse(text) {
+        Some(rate) if (MIN_RATE..=i64::MAX as u64).contains(&rate) => Ok(Rate(Some(rate))),
+        _ if text == "none" => Ok(Rate(None)),
+        _ => Err(format!("expected none, or at least {MIN_RATE} bytes per second, such as 500K, 50M or 1G")),
+    }
+}
+
+fn owner(text: &str) -> Result<String, String> {
+    let is_valid = text.chars().all(|it| it.is_ascii_alphanumeric() || "._-/:".contains(it));
+    match is_valid && (1..=MAX_OWNER_BYTES).contains(&text.len()) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("expected 1 to {MAX_OWNER_BYTES} letters, digits or the characters . _ - / :")),
+    }
+}
+
+impl Apply {
+    /// Runs the command.
+    pub fn run(mut self) -> Result<ExitCode, Failure> {
+        self.connect.is_destructive = !self.dry_run;
+        let request = self.request()?;
+        block_on(async {
+            let mut cluster = super::open(&self.connect, &self.worker)?;
+            cluster.throttle = self.throttle.0;
+            self.apply(&mut cluster, request).await
+        })
+    }
+
+    fn request(&self) -> Result<Request, Failure> {
+        let loaded = files::load(&self.file, &self.labels, self.owner.is_some() && !self.allow_empty)?;
+        for (origin, resource) in &loaded.skipped {
+            terminal::note(&visible(&format!("{origin}: skipped {resource}")));
+        }
+        if loaded.documents.is_empty() && !self.allow_empty {
+            let remedy = if self.owner.is_some() { "; --allow-empty removes all that the owner has" } else { "" };
+            let cause = "the input has no KafkaTopic, KafkaUser or KafkaConnector";
+            return Err(Failure::new(format!("{cause}, so nothing was changed{remedy}")));
+        }
+        Ok(Request {
+            documents: loaded.documents,
+            owner: self.owner.clone(),
+            removal: Removal::Unnamed,
+            delete_topics: self.delete_topics,
+            add_only: self.add_only,
+        })
+    }
+
+    async fn apply(&self, cluster: &mut Cluster, request: Request) -> Result<ExitCode, Failure> {
+        let mut attempt = 0;
+        let mut has_started = false;
+        loop {
+            attempt += 1;
+            let may_retry = attempt < MAX_ATTEMPTS;
+            let mut plan = self.validated_plan(cluster, &request).await?;
+            if may_retry && is_outdated(&plan) {
+                tokio::time::sleep(RETRY_DELAY).await;
+                continue;
+            }
+
+            let report = show::plan(cluster.admin(), &plan, self.connect.json).await?;
+            if plan.has_problems() {
+                let outcome = if has_started { Outcome::Failed } else { Outcome::Rejected };
+                return show::end(report, &plan, outcome, self.connect.json);
+            } else if self.dry_run {
+                let code = show::end(report, &plan, Outcome::Planned, self.connect.json)?;
+                return Ok(if plan.steps.values().any(|it| it.differs()) { ExitCode::from(DIFFERS) } else { code });
+            }
+
+            has_started = true;
+            cluster.execute(&mut plan, OnFailure::Stop, &Screen).await;
+            terminal::end_progress();
+            if may_retry && is_outdated(&plan) {
+                terminal::note("the cluster has changed since the plan was made; planning again");
+                tokio::time::sleep(RETRY_DELAY).await;
+                continue;
+            } else if plan.has_problems() {
+                return show::end(report, &plan, Outcome::Failed, self.connect.json);
+            }
+            await_visible(cluster, request, &plan).await;
+            return show::end(report, &plan, Outcome::Applied, self.connect.json);
+        }
+    }
+
+    async fn validated_plan(&self, cluster: &mut Cluster, request: &Request) -> Result<Plan, Failure> {
+        terminal::progress("reading the cluster");
+        let snapshot = cluster.snapshot(request).await;
+        terminal::end_progress();
+        let mut plan = plan(request, &snapshot.map_err(|problem| Failure::new(visible(&problem.message)))?);
+
+        let valid: Vec<bool> = plan.steps.values().map(|step| step.problem.is_none()).collect();
+        terminal::progress("validating the plan");
+        cluster.validate(&mut plan).await;
+        terminal::end_progress();
+
+        // A dry run for a pull request often has a principal that may only read.
+        for (step, _) in plan.steps.values_mut().zip(valid).filter(|(_, was_valid)| self.dry_run && *was_valid) {
+            if step.problem.take_if(|problem| problem.is_denial()).is_some() {
+                step.notes
+                    .push("the brokers have not validated it, because this principal may not change it".to_owned());
+            }
+        }
+        Ok(plan)
+    }
+}
+
+/// Whether the plan has problems, and a new snapshot may end all of them.
+fn is_outdated(plan: &Plan) -> bool {
+    plan.has_problems() && plan.steps.values().filter_map(|step| step.problem.as_ref()).all(|it| it.is_stale)
+}
+
+/// Waits until a new plan for the changed objects is empty, so that the next command sees the changes.
+async fn await_visible(cluster: &mut Cluster, mut request: Request, executed: &Plan) {
+    request.documents.retain(|document| executed.steps[&document.id].differs());
+    request.removal = Removal::Nothing;
+    if request.documents.is_empty() {
+        return;
+    }
+
+    let mut pending = None;
+    for check in 0..MAX_CHECKS {
+        // The changes are made, whatever happens to this check.
+        let Ok(snapshot) = cluster.snapshot(&request).await else { return };
+        pending = plan(&request, &snapshot).steps.into_iter().find(|(_, step)| step.differs());
+        if pending.is_none() {
+            return;
+        }
+        tokio::time::sleep(FIRST_CHECK_DELAY * (1 << check)).await;
+    }
+    if let Some((id, _)) = pending {
+        terminal::warn(&visible(&format!("{id} still differs from its document; check it with --dry-run")));
+    }
+}
+
+struct Screen;
+
+impl Observer for Screen {
+    fn progress(&self, done: u64, total: u64, what: &str) {
+        terminal::progress(&format!("{what}: {done} of {total}"));
+    }
+
+    fn warn(&self, text: &str) {
+        terminal::end_progress();
+        terminal::warn(&visible(text));
+    }
+}

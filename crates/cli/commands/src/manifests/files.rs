@@ -1,0 +1,115 @@
+//! Finds and reads the files of `vltava apply`. Missing a file would remove its objects, so any failure ends the run.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use manifests::{Document, Input, Kind, Loaded};
+use terminal::exit::Failure;
+use terminal::input::{self, MAX_DATA_BYTES};
+use terminal::{pairs, visible};
+
+use super::Labels;
+
+const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+/// Limit on the errors that are printed.
+const MAX_PROBLEMS: usize = 50;
+
+/// Reads the documents that the labels select. With `rejects_empty_files`, a file without any text is an error.
+pub(super) fn load(paths: &[PathBuf], labels: &Labels, rejects_empty_files: bool) -> Result<Loaded, Failure> {
+    let mut files = Vec::new();
+    let mut seen = BTreeSet::new();
+    for path in paths {
+        collect(path, &mut files, &mut seen)?;
+    }
+
+    let mut input = Input::default();
+    for (index, file) in files.iter().enumerate() {
+        let (name, bytes) = read(file)?;
+        // A failed `helm template > FILE` leaves an empty file.
+        if rejects_empty_files && bytes.trim_ascii().is_empty() {
+            let remedy = "to remove its objects, delete it or add --allow-empty";
+            return Err(Failure::new(visible(&format!("{name} is empty, so nothing was changed; {remedy}"))));
+        }
+        terminal::progress(&format!("reading file {} of {}", index + 1, files.len()));
+        input.add_file(&name, &bytes);
+    }
+    terminal::end_progress();
+
+    // The labels of the topics and users, and those of the connectors.
+    let found = RefCell::new([BTreeSet::new(), BTreeSet::new()]);
+    let is_selected = |document: &Document| {
+        found.borrow_mut()[usize::from(document.id.kind == Kind::Connector)].extend(document.cluster.clone());
+        document.cluster.as_ref().zip(labels.of(document)).is_none_or(|(own, wanted)| own == wanted)
+    };
+    let loaded = input.finish(&is_selected, &pairs::ask).map_err(|problems| {
+        let mut messages: Vec<String> = problems.iter().take(MAX_PROBLEMS).map(|it| visible(&it.to_string())).collect();
+        messages.extend((problems.len() > MAX_PROBLEMS).then(|| format!("and {} more", problems.len() - MAX_PROBLEMS)));
+        Failure::all(messages)
+    })?;
+
+    let [of_kafka, of_connect] = found.into_inner();
+    check_labels(&of_kafka, labels.cluster.as_ref(), "--cluster")?;
+    check_labels(&of_connect, labels.connect_cluster.as_ref(), "--connect-cluster")?;
+    Ok(loaded)
+}
+
+/// Documents for several clusters need a choice, and a misspelt choice must not select nothing.
+fn check_labels(found: &BTreeSet<String>, wanted: Option<&String>, flag: &str) -> Result<(), Failure> {
+    let is_clear = wanted.map_or(found.len() <= 1, |wanted| found.is_empty() || found.contains(wanted));
+    if is_clear {
+        return Ok(());
+    }
+    let names = visible(&found.iter().cloned().collect::<Vec<_>>().join(", "));
+    Err(Failure::usage(format!("the documents' labels strimzi.io/cluster name {names}; choose one with {flag}")))
+}
+
+/// Adds a file, or the YAML and JSON files in a directory and below it. `seen` has the targets of all paths so far, so
+/// that links add nothing twice and form no loop.
+fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeSet<PathBuf>) -> Result<(), Failure> {
+    let is_stdin = path.as_os_str() == "-";
+    // A pipe has no target. A missing file fails when it is read.
+    if !seen.insert(path.canonicalize().unwrap_or_else(|_| path.to_owned())) {
+        return Ok(());
+    }
+    if is_stdin || !path.is_dir() {
+        files.push(path.to_owned());
+        return Ok(());
+    }
+
+    // `Disk::list` would skip the entries that it cannot inspect.
+    let unreadable = |path: &Path, error| Failure::new(visible(&format!("cannot read {}: {error}", path.display())));
+    let mut entries = BTreeSet::new();
+    for entry in path.read_dir().map_err(|error| unreadable(path, error))? {
+        entries.insert(entry.map_err(|error| unreadable(path, error))?.path());
+    }
+    for entry in
+        entries.iter().filter(|it| !it.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")))
+    {
+        let is_dir = entry.metadata().map_err(|error| unreadable(entry, error))?.is_dir();
+        let extension = entry.extension().unwrap_or_default();
+        if is_dir || EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it)) {
+            collect(entry, files, seen)?;
+        }
+    }
+    Ok(())
+}
+
+/// The file's name in messages, and its content.
+fn read(file: &Path) -> Result<(String, Vec<u8>), Failure> {
+    if file.as_os_str() != "-" {
+        let bytes = match file.extension().is_some_and(|it| it.eq_ignore_ascii_case("json")) {
+            true => input::parsed(file, |bytes| Ok(input::without_comments(&input::document(bytes)?).into_bytes()))?,
+            false => input::bytes(file, MAX_DATA_BYTES)?,
+        };
+        return Ok((file.display().to_string(), bytes));
+    }
+    input::note_if_typed();
+    let mut bytes = Vec::new();
+    io::stdin().take(MAX_DATA_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_DATA_BYTES {
+        return Err(Failure::new("standard input is larger than 64 MiB; use a directory with several files"));
+    }
+    Ok(("standard input".to_owned(), bytes))
+}

@@ -1,0 +1,51 @@
+//! `vltava apply` and `vltava export`: topics, users and connectors as Strimzi's resources. The crate `manifests` does
+//! the work.
+
+mod apply;
+mod export;
+mod files;
+mod show;
+mod worker;
+
+pub use apply::Apply;
+pub use export::Export;
+use manifests::{Cluster, Document, Kind};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::explain;
+use vltava_client::AdminConfig;
+pub use worker::ConnectFlags;
+
+/// The cluster and the Connect worker that the flags name. Must be called within a runtime.
+pub fn open(connect: &Connect, worker: &ConnectFlags) -> Result<Cluster, Failure> {
+    let settings = connect.settings(&[])?;
+    let (config, warnings) =
+        AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| connect.explain(&error))?;
+    settings.warn(&warnings);
+    if !config.bootstrap_controllers.is_empty() {
+        return Err(Failure::usage("this command needs a broker: use --bootstrap-server, not --bootstrap-controller"));
+    }
+
+    let mut cluster = Cluster::new(settings.admin(config.client.clone())?, config.client);
+    cluster.connect = worker.client()?;
+    cluster.explain = explain;
+    cluster.client_settings = settings.pairs;
+    Ok(cluster)
+}
+
+/// The values of the label `strimzi.io/cluster`.
+#[derive(Debug, clap::Args)]
+struct Labels {
+    /// The label strimzi.io/cluster of the topics and users.
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// The label strimzi.io/cluster of the connectors.
+    #[arg(long, value_name = "NAME")]
+    connect_cluster: Option<String>,
+}
+
+impl Labels {
+    fn of(&self, document: &Document) -> Option<&String> {
+        if document.id.kind == Kind::Connector { self.connect_cluster.as_ref() } else { self.cluster.as_ref() }
+    }
+}

@@ -1,0 +1,151 @@
+//! Prints a plan as a diff or as JSON, and how the run has ended.
+
+use std::process::ExitCode;
+
+use activity::topics::Usage;
+use manifests::{Action, Kind, ObjectId, Plan, Step};
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, counted, explain};
+use terminal::visible;
+use vltava_client::Admin;
+
+/// Limit on the objects that one error names, if many fail for the same reason.
+const MAX_NAMED: usize = 3;
+
+/// How a run has ended.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Outcome {
+    /// A dry run has found no problem.
+    Planned,
+    /// The plan has a problem, and nothing was changed.
+    Rejected,
+    /// A request has failed after the changes began.
+    Failed,
+    Applied,
+}
+
+/// Prints the text at once, so that the log of a killed run has it. The JSON stays in the returned report.
+pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Report, Failure> {
+    let usage = usage(admin, plan).await;
+    let mut text = Report::new();
+    let mut objects = Vec::new();
+    for (id, step) in plan.steps.iter().filter(|(_, it)| it.problem.is_none() && (it.differs() || !it.notes.is_empty()))
+    {
+        let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|it| it.summary(usage.now_ms));
+        match as_json {
+            true => objects.push(object(id, step, used)),
+            false => add_step(&mut text, id, step, used),
+        }
+    }
+
+    let mut report = Report::new();
+    if as_json {
+        report.set("objects", objects);
+        report.set("notes", usage.notes);
+    } else {
+        text.print(false)?;
+        usage.notes.iter().for_each(|note| terminal::note(&visible(note)));
+    }
+    Ok(report)
+}
+
+fn is_risky(id: &ObjectId, step: &Step) -> bool {
+    id.kind == Kind::Topic && step.lines().iter().any(|line| line.risk.is_some())
+}
+
+/// Who uses the topics that lose records or whose keys move.
+async fn usage(admin: &Admin, plan: &Plan) -> Usage {
+    let risky = plan.steps.iter().filter(|(id, step)| step.problem.is_none() && is_risky(id, step));
+    let names: Vec<String> = risky.map(|(id, _)| id.name.clone()).collect();
+    if names.is_empty() {
+        return Usage::default();
+    }
+    activity::topics::with_users(admin, &names).await.unwrap_or_else(|error| {
+        let mut usage = Usage::default();
+        usage.notes.push(format!("the topics' writers and readers are unknown: {}", explain(&error)));
+        usage
+    })
+}
+
+fn sign_and_verb(action: Action) -> (char, &'static str) {
+    match action {
+        Action::Keep => ('=', "keep"),
+        Action::Create => ('+', "create"),
+        Action::Change => ('~', "change"),
+        Action::Remove => ('-', "remove"),
+    }
+}
+
+fn add_step(text: &mut Report, id: &ObjectId, step: &Step, used: Option<String>) {
+    text.line(format!("{} {id}", sign_and_verb(step.action).0));
+    for line in step.lines() {
+        text.line(format!("    {line}"));
+    }
+    for remark in used.iter().chain(&step.notes) {
+        text.line(format!("    # {remark}"));
+    }
+}
+
+fn object(id: &ObjectId, step: &Step, used: Option<String>) -> Value {
+    let lines = step.lines().iter().map(|it| json!({ "sign": it.sign.to_string(), "text": it.text, "risk": it.risk }));
+    json!({
+        "kind": id.kind.name(), "name": id.name, "action": sign_and_verb(step.action).1,
+        "changes": Value::Array(lines.collect()), "usage": used, "notes": step.notes,
+    })
+}
+
+/// Prints the problems and the last line, or the whole JSON document.
+pub(super) fn end(mut report: Report, plan: &Plan, outcome: Outcome, as_json: bool) -> Result<ExitCode, Failure> {
+    if as_json {
+        for (id, problem) in plan.steps.iter().filter_map(|(id, step)| Some((id, step.problem.as_ref()?))) {
+            report.refuse(id.kind.name(), &id.name, problem);
+        }
+        report.set("status", format!("{outcome:?}").to_lowercase());
+        report.set("differs", plan.steps.values().any(Step::differs));
+        return Ok(report.print(true)?);
+    }
+
+    let last = match outcome {
+        Outcome::Rejected => "nothing was changed",
+        Outcome::Failed => "the run has stopped; remove the cause, and repeat the command to finish it",
+        Outcome::Planned | Outcome::Applied => {
+            report.line(summary(plan, outcome == Outcome::Applied));
+            return Ok(report.print(false)?);
+        }
+    };
+    Err(Failure::all(errors(plan).into_iter().chain([last.to_owned()])))
+}
+
+/// One line for each problem. Of neighbors that fail for the same reason, only the first few are named.
+fn errors(plan: &Plan) -> Vec<String> {
+    let failed: Vec<_> = plan.steps.iter().filter_map(|(id, step)| Some((id, step.problem.as_ref()?))).collect();
+    let mut lines = Vec::new();
+    for alike in failed.chunk_by(|a, b| a.1.message == b.1.message) {
+        for (id, problem) in alike.iter().take(MAX_NAMED) {
+            let place = if problem.origin.file.is_empty() { String::new() } else { format!("{}: ", problem.origin) };
+            lines.push(visible(&format!("{place}{id}: {}", problem.message)));
+        }
+        if alike.len() > MAX_NAMED {
+            lines.push(format!("and the same for {}", counted(alike.len() - MAX_NAMED, "more object")));
+        }
+    }
+    lines
+}
+
+fn summary(plan: &Plan, is_applied: bool) -> String {
+    let count = |action| plan.steps.values().filter(|step| step.action == action).count();
+    let [created, changed, removed, kept] = [Action::Create, Action::Change, Action::Remove, Action::Keep].map(count);
+    let mut text = match (kept == plan.steps.len(), is_applied) {
+        (true, _) => format!("no differences in {}", counted(kept, "object")),
+        (false, true) => format!("created {created}, changed {changed}, removed {removed}; {kept} unchanged"),
+        (false, false) => format!("would create {created}, change {changed}, remove {removed}; {kept} unchanged"),
+    };
+
+    let secrets = plan.steps.values().filter(|step| step.action == Action::Keep && step.sets_secrets()).count();
+    if secrets > 0 {
+        let verb = if is_applied { "set" } else { "would set" };
+        text += &format!("; {verb} the secrets of {secrets} again, because they cannot be compared");
+    }
+    text
+}

@@ -1,0 +1,77 @@
+//! Finds the principal of the admin client. Vltava reports it. For Apache Kafka it follows from the client's settings.
+
+use std::path::Path;
+
+use runtime::Disk;
+use security::Principal;
+use security::jaas::LoginModule;
+use tls::StoreKind;
+use tls::store::{MAX_STORE_BYTES, identity, roots_of_pem};
+use vltava_client::{DescribeActivityRequest, ScramMechanism, Secret, SecurityProtocol};
+use wire::activity_tags;
+use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
+
+use super::Cluster;
+use crate::snapshot::Caller;
+
+impl Cluster {
+    /// `None` for Apache Kafka with OAuth or Kerberos, where only the broker knows the principal.
+    pub(super) async fn caller(&self) -> Option<Caller> {
+        let login = self.login();
+        let principal = match (self.reported_principal().await, self.client.security_protocol) {
+            (Some(principal), _) => principal,
+            (None, SecurityProtocol::Plaintext) => Principal::anonymous(),
+            (None, SecurityProtocol::Ssl) => {
+                self.subject().map_or_else(Principal::anonymous, |it| Principal::user(&it))
+            }
+            (None, _) => Principal::user(&login.as_ref()?.0),
+        };
+
+        // With a delegation token, the name is the token's id.
+        let password = login.filter(|(name, _)| name == principal.name()).map(|(_, password)| password);
+        Some(Caller { principal, scram: ScramMechanism::named(&self.client.sasl_mechanism).zip(password) })
+    }
+
+    async fn reported_principal(&self) -> Option<Principal> {
+        let mut request = DescribeActivityRequest::default();
+        request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
+        let node = self.admin.describe_cluster(false).await.ok()?.nodes.first()?.node.id;
+        let response = self.admin.describe_activity(&[node], &request).await.remove(&node)?.ok()?;
+
+        let name = activity_tags::text(&response.unknown_tags, PRINCIPAL_TAG)?;
+        let groups = activity_tags::text(&response.unknown_tags, PRINCIPAL_GROUPS_TAG).unwrap_or("[]");
+        Principal::parse(name).ok()?.with_encoded_groups(groups.as_bytes())
+    }
+
+    /// `ClientConfig` does not reveal its secrets.
+    fn setting(&self, key: &str) -> Option<&str> {
+        self.client_settings.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.as_str())
+    }
+
+    /// The name and the password for PLAIN or SCRAM.
+    fn login(&self) -> Option<(String, Secret)> {
+        if !matches!(self.client.security_protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
+            return None;
+        }
+        let Some(jaas) = self.setting("sasl.jaas.config") else {
+            return self.client.sasl_username.clone().zip(self.setting("sasl.password").map(Secret::from));
+        };
+        let mut options = LoginModule::parse(jaas).ok()?.into_iter().next()?.options;
+        Some((options.remove("username")?, options.remove("password")?.into()))
+    }
+
+    /// The subject of the client's certificate, which is the principal unless the brokers have mapping rules.
+    fn subject(&self) -> Option<String> {
+        let read = |location: &String| Disk::os().read_bounded(Path::new(location), MAX_STORE_BYTES).ok();
+        let chain = if let Some(pem) = self.setting("ssl.keystore.certificate.chain") {
+            roots_of_pem(pem.as_bytes())
+        } else if let Some(location) = &self.client.ssl_keystore_location {
+            let kind = StoreKind::parse(&self.client.ssl_keystore_type)?;
+            let password = self.setting("ssl.keystore.password");
+            identity(&read(location)?, kind, password, self.setting("ssl.key.password")).map(|it| it.chain)
+        } else {
+            roots_of_pem(&read(self.client.ssl_certificate_location.as_ref()?)?)
+        };
+        tls::subject(chain.ok()?.first()?)
+    }
+}

@@ -1,0 +1,264 @@
+//! The calls of Connect's REST API. They work with Apache Kafka's workers too.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::secrets::{MASK, Masker};
+use reqwest::{Method, StatusCode, Url};
+use serde_json::{Value, json};
+use tls::rustls;
+use tokio::time::Instant;
+
+use super::{Boxed, Observer};
+use crate::plan::ConnectorChange;
+use crate::snapshot::ConnectorStatus;
+use crate::{ConnectorState, Kind, ObjectId, Plan, Problem, Snapshot};
+
+/// For a request with its retries. A worker has the same limit.
+const TIMEOUT: Duration = Duration::from_secs(90);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The wait before a request is repeated that has met a rebalance or a starting worker.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
+
+/// A client of one Connect worker.
+#[derive(Clone)]
+pub struct ConnectClient {
+    http: reqwest::Client,
+    url: Url,
+    login: Option<(String, String)>,
+}
+
+impl ConnectClient {
+    /// `login` is for Basic authentication. An `https` URL needs `tls`.
+    pub fn new(
+        url: &str,
+        tls: Option<Arc<rustls::ClientConfig>>,
+        login: Option<(String, String)>,
+    ) -> Result<ConnectClient, Problem> {
+        // The URL is stored with each claim, so it must have no secret.
+        let is_plain = |url: &Url| url.username().is_empty() && url.password().is_none() && url.query().is_none();
+        let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && is_plain(url));
+        let url =
+            url.ok_or_else(|| Problem::new("expected a URL without credentials, such as http://localhost:8083"))?;
+        let http = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).build();
+        Ok(ConnectClient { http: http.map_err(|error| Problem::new(error.to_string()))?, url, login })
+    }
+
+    /// The status of a connector and its tasks, or `None` if the worker has none.
+    pub async fn status(&self, name: &str) -> Result<Option<Value>, Problem> {
+        self.call(Method::GET, &["connectors", name, "status"], "", None).await
+    }
+
+    /// Restarts a connector and its tasks, as far as they have failed.
+    pub async fn restart_failed(&self, name: &str) -> Result<(), Problem> {
+        let query = "includeTasks=true&onlyFailed=true";
+        self.call(Method::POST, &["connectors", name, "restart"], query, None).await.map(drop)
+    }
+
+    fn base(&self) -> &str {
+        self.url.as_str().trim_end_matches('/')
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<String>, Problem> {
+        let listed = self.call(Method::GET, &["connectors"], "", None).await?;
+        let Some(Value::Array(names)) = listed else {
+            return Err(Problem::new(format!("{} has no list of connectors; is it a Connect worker?", self.base())));
+        };
+        Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+    }
+
+    /// Reads these connectors, and the password keys of their classes and of `classes`.
+    pub(super) async fn read(&self, names: &[String], mut classes: Vec<String>, snapshot: &mut Snapshot) {
+        snapshot.connect_url = Some(self.base().to_owned());
+        if names.is_empty() {
+            return;
+        }
+        // The listing shows that this is a worker. A 404 from anything else must not count as a missing connector.
+        let listed = self.list().await;
+        for name in names {
+            let status = match &listed {
+                Ok(listed) if listed.contains(name) => self.read_connector(name).await,
+                Ok(_) => Ok(None),
+                Err(problem) => Err(problem.clone()),
+            };
+            match status {
+                Ok(status) => snapshot.connectors.extend(status.map(|it| (name.clone(), it))),
+                Err(problem) => _ = snapshot.failures.insert(ObjectId::new(Kind::Connector, name), problem),
+            }
+        }
+
+        if listed.is_ok() {
+            classes.extend(snapshot.connectors.values().filter_map(|it| it.config.get("connector.class").cloned()));
+            classes.sort();
+            classes.dedup();
+            snapshot.masker = Masker::new(self.password_keys(&classes).await);
+        }
+    }
+
+    async fn read_connector(&self, name: &str) -> Result<Option<ConnectorStatus>, Problem> {
+        let Some(Value::Object(entries)) = self.call(Method::GET, &["connectors", name, "config"], "", None).await?
+        else {
+            return Ok(None);
+        };
+        let mut config = BTreeMap::new();
+        for (key, value) in entries {
+            config.insert(key, value.as_str().unwrap_or_default().to_owned());
+        }
+
+        let status = self.status(name).await?.unwrap_or_default();
+        let text = status["connector"]["state"].as_str().unwrap_or_default();
+        let state = ConnectorState::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(text));
+        Ok(Some(ConnectorStatus { config, state, has_failed: text == "FAILED" }))
+    }
+
+    /// For a class that the worker does not describe, secrets are recognized by their keys' names alone.
+    async fn password_keys(&self, classes: &[String]) -> Vec<String> {
+        let mut passwords = Vec::new();
+        for class in classes {
+            let described = self.call(Method::GET, &["connector-plugins", class, "config"], "", None).await;
+            let Ok(Some(Value::Array(keys))) = described else { continue };
+            let selected = keys.iter().filter(|key| key["type"] == "PASSWORD");
+            passwords.extend(selected.filter_map(|key| key["name"].as_str()).map(str::to_owned));
+        }
+        passwords
+    }
+
+    pub(super) async fn validate(&self, plan: &mut Plan) {
+        for step in plan.steps.values_mut().filter(|step| step.problem.is_none() && step.differs()) {
+            let Some(config) = &step.change.connector.config else { continue };
+            if let Err(problem) = self.validate_config(config).await {
+                step.fail(problem);
+            }
+        }
+    }
+
+    async fn validate_config(&self, config: &BTreeMap<String, String>) -> Result<(), Problem> {
+        let class = config.get("connector.class").map_or("", String::as_str);
+        let path = ["connector-plugins", class, "config", "validate"];
+        let Some(result) = self.call(Method::PUT, &path, "", Some(to_json(config))).await? else {
+            return Err(Problem::new(format!("the worker has no plug-in for the class {class}")));
+        };
+
+        let mut errors = Vec::new();
+        for entry in result["configs"].as_array().into_iter().flatten() {
+            let key = entry["value"]["name"].as_str().unwrap_or_default();
+            // A mask stands for the stored secret, which only the real request restores.
+            if config.get(key).is_some_and(|value| value.contains(MASK)) {
+                continue;
+            }
+            for error in entry["value"]["errors"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                errors.push(format!("{key}: {error}"));
+            }
+        }
+        if errors.is_empty() { Ok(()) } else { Err(Problem::new(errors.join("; "))) }
+    }
+
+    /// Deletes the removed connectors, or else creates and changes the others.
+    pub(super) async fn execute(&self, plan: &mut Plan, deletes: bool, observer: &dyn Observer) {
+        let is_selected = |change: &ConnectorChange| match deletes {
+            true => change.is_deleted,
+            false => change.config.is_some() || change.state.is_some(),
+        };
+        let steps = plan.steps.iter_mut().filter(|(_, it)| it.problem.is_none() && is_selected(&it.change.connector));
+        let steps: Vec<_> = steps.collect();
+        let total = steps.len() as u64;
+        for (index, (id, step)) in steps.into_iter().enumerate() {
+            observer.progress(index as u64, total, "changing connectors");
+            if let Err(problem) = self.change(&id.name, &step.change.connector).await {
+                step.fail(problem);
+            }
+        }
+    }
+
+    async fn change(&self, name: &str, change: &ConnectorChange) -> Result<(), Problem> {
+        if change.is_deleted {
+            return self.call(Method::DELETE, &["connectors", name], "", None).await.map(drop);
+        }
+        let config = change.config.as_ref().map(to_json);
+        if change.is_new {
+            // A connector that is to be paused or stopped must not run first.
+            let mut body = json!({ "name": name, "config": config });
+            if let Some(state) = change.state {
+                body["initial_state"] = state.name().to_ascii_uppercase().into();
+            }
+            return self.require(Method::POST, &["connectors"], Some(body)).await;
+        }
+
+        // The new configuration runs only if the new state is RUNNING, and the old one does not run again.
+        let verb = change.state.map(|state| ["resume", "pause", "stop"][state as usize]);
+        if let Some(verb) = verb.filter(|verb| *verb != "resume") {
+            self.require(Method::PUT, &["connectors", name, verb], None).await?;
+        }
+        if config.is_some() {
+            self.require(Method::PUT, &["connectors", name, "config"], config).await?;
+        }
+        if verb == Some("resume") {
+            self.require(Method::PUT, &["connectors", name, "resume"], None).await?;
+        }
+        Ok(())
+    }
+
+    async fn require(&self, method: Method, path: &[&str], body: Option<Value>) -> Result<(), Problem> {
+        let missing = || Problem { is_stale: true, ..Problem::new("the worker responded with 404 Not Found") };
+        self.call(method, path, "", body).await?.map(drop).ok_or_else(missing)
+    }
+
+    /// Returns the body of a successful response, or `None` for a 404.
+    fn call<'a>(
+        &'a self,
+        method: Method,
+        path: &'a [&'a str],
+        query: &'a str,
+        body: Option<Value>,
+    ) -> Boxed<'a, Result<Option<Value>, Problem>> {
+        Box::pin(async move {
+            let mut url = self.url.clone();
+            url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
+            url.set_query(Some(query).filter(|query| !query.is_empty()));
+
+            let deadline = Instant::now() + TIMEOUT;
+            loop {
+                let (status, response) = self.send(&method, &url, body.as_ref(), deadline).await.map_err(|error| {
+                    Problem::new(format!("no response from the Connect worker at {}: {error}", self.base()))
+                })?;
+                let message = response["message"].as_str().unwrap_or_default();
+                let exists = status == StatusCode::CONFLICT && message.contains("already exists");
+                let is_transient = !exists && matches!(status, StatusCode::CONFLICT | StatusCode::SERVICE_UNAVAILABLE);
+                if status.is_success() || status == StatusCode::NOT_FOUND {
+                    return Ok(status.is_success().then_some(response));
+                }
+                if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
+                    let text = format!("the Connect worker responded with {status}: {message}");
+                    return Err(Problem { is_stale: exists, ..Problem::new(text.trim_end_matches([' ', ':'])) });
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        })
+    }
+
+    async fn send(
+        &self,
+        method: &Method,
+        url: &Url,
+        body: Option<&Value>,
+        deadline: Instant,
+    ) -> Result<(StatusCode, Value), http_client::Error> {
+        let mut request = self.http.request(method.clone(), url.clone()).timeout(deadline - Instant::now());
+        request = request.header("content-type", "application/json").header("accept", "application/json");
+        if let Some((user, password)) = &self.login {
+            request = request.basic_auth(user, Some(password));
+        }
+        if let Some(body) = body {
+            request = request.body(body.to_string());
+        }
+        let mut response = request.send().await?;
+        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await?;
+        Ok((response.status(), serde_json::from_slice(&bytes).unwrap_or_default()))
+    }
+}
+
+fn to_json(config: &BTreeMap<String, String>) -> Value {
+    Value::Object(config.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect())
+}

@@ -1,0 +1,139 @@
+//! Executes a plan in phases. A run that is killed between any two requests leaves a state that the next run completes.
+
+use vltava_client::Execution;
+
+use super::{Boxed, Cluster, Observer};
+use crate::Plan;
+
+/// What happens after a step has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnFailure {
+    /// No further phase starts.
+    Stop,
+    /// The other objects' steps continue.
+    Continue,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    CheckPermission,
+    Claim,
+    DeleteConnectors,
+    CreateTopics,
+    RecordTopicIds,
+    RevokePasswords,
+    AddDenials,
+    AddAllowances,
+    RemoveAllowances,
+    RemoveDenials,
+    Quotas,
+    SetPasswords,
+    AddReplicas,
+    Configs,
+    RemoveReplicas,
+    Partitions,
+    PutConnectors,
+    DeleteTopics,
+    Release,
+}
+
+const PHASES: [Phase; 19] = [
+    Phase::CheckPermission,
+    // An object has its owner's record for as long as it may exist.
+    Phase::Claim,
+    // A connector ends before its user does.
+    Phase::DeleteConnectors,
+    // A topic exists before a client may use it, and so could create it with the defaults.
+    Phase::CreateTopics,
+    Phase::RecordTopicIds,
+    // In this order, no state in between grants what neither the old nor the new state grants.
+    Phase::RevokePasswords,
+    Phase::AddDenials,
+    Phase::AddAllowances,
+    Phase::RemoveAllowances,
+    Phase::RemoveDenials,
+    Phase::Quotas,
+    Phase::SetPasswords,
+    // `min.insync.replicas` never exceeds the replication factor in between.
+    Phase::AddReplicas,
+    Phase::Configs,
+    Phase::RemoveReplicas,
+    Phase::Partitions,
+    Phase::PutConnectors,
+    // What cannot be undone comes last.
+    Phase::DeleteTopics,
+    Phase::Release,
+];
+
+impl Cluster {
+    /// Executes the steps that have no problem. A step that fails gets one, and takes no part in later phases.
+    pub fn execute<'a>(
+        &'a mut self,
+        plan: &'a mut Plan,
+        on_failure: OnFailure,
+        observer: &'a dyn Observer,
+    ) -> Boxed<'a, ()> {
+        Box::pin(async move {
+            for phase in PHASES {
+                if on_failure == OnFailure::Stop && plan.has_problems() {
+                    return;
+                }
+                self.run(phase, plan, observer).await;
+            }
+        })
+    }
+
+    fn run<'a>(&'a mut self, phase: Phase, plan: &'a mut Plan, observer: &'a dyn Observer) -> Boxed<'a, ()> {
+        use security::Permission::{Allow, Deny};
+        match phase {
+            Phase::CheckPermission => Box::pin(self.check_may_alter_users(plan)),
+            Phase::Claim | Phase::RecordTopicIds => Box::pin(self.claim(plan)),
+            Phase::CreateTopics => Box::pin(self.create_topics(plan, Execution::Apply, Some(observer))),
+            Phase::RevokePasswords => Box::pin(self.alter_passwords(plan, false, observer)),
+            Phase::AddDenials => Box::pin(self.add_acls(plan, Deny, observer)),
+            Phase::AddAllowances => Box::pin(self.add_acls(plan, Allow, observer)),
+            Phase::RemoveAllowances => Box::pin(self.remove_acls(plan, Allow, observer)),
+            Phase::RemoveDenials => Box::pin(self.remove_acls(plan, Deny, observer)),
+            Phase::Quotas => Box::pin(self.alter_quotas(plan, Execution::Apply)),
+            Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
+            Phase::AddReplicas => Box::pin(self.change_replicas(plan, false, observer)),
+            Phase::Configs => Box::pin(self.alter_configs(plan, Execution::Apply)),
+            Phase::RemoveReplicas => Box::pin(self.change_replicas(plan, true, observer)),
+            Phase::Partitions => Box::pin(self.add_partitions(plan, Execution::Apply)),
+            Phase::DeleteTopics => Box::pin(self.delete_topics(plan, observer)),
+            Phase::Release => Box::pin(self.release(plan)),
+            Phase::DeleteConnectors | Phase::PutConnectors => match &self.connect {
+                Some(connect) => Box::pin(connect.execute(plan, matches!(phase, Phase::DeleteConnectors), observer)),
+                None => Box::pin(std::future::ready(())),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bits of a state. One request is matched by two allowances and two denials.
+    const ALLOWANCES: u8 = 0b0011;
+    const DENIALS: u8 = 0b1100;
+
+    #[test]
+    fn access_between_phases_is_that_of_the_old_or_the_new_state() {
+        let grants = |acls: u8| acls & ALLOWANCES != 0 && acls & DENIALS == 0;
+        for (old, new) in (0..16).flat_map(|old| (0..16).map(move |new| (old, new))) {
+            let mut acls = old;
+            for phase in PHASES {
+                match phase {
+                    Phase::AddDenials => acls |= new & DENIALS,
+                    Phase::AddAllowances => acls |= new & ALLOWANCES,
+                    Phase::RemoveAllowances => acls &= new | DENIALS,
+                    Phase::RemoveDenials => acls &= new | ALLOWANCES,
+                    _ => {}
+                }
+                assert!([grants(old), grants(new)].contains(&grants(acls)), "{old:04b} to {new:04b}");
+            }
+            assert_eq!(acls, new);
+        }
+    }
+}

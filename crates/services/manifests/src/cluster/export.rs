@@ -1,0 +1,94 @@
+//! The cluster's topics, users and connectors as documents, without their secrets.
+
+use health::snapshot::THROTTLE_LISTS;
+use vltava_client::ScramMechanism;
+
+use super::{Boxed, Cluster};
+use crate::snapshot::{TopicState, UserState};
+use crate::{
+    Authentication, Connector, ConnectorState, Document, Kind, OWNERS_TOPIC, ObjectId, Problem, Snapshot, Spec, Topic,
+    User,
+};
+
+/// The documents of a cluster.
+#[derive(Default)]
+pub struct Export {
+    /// The topics, the users and the connectors, each in the order of their names.
+    pub documents: Vec<Document>,
+    /// What the format cannot express.
+    pub omitted: Vec<String>,
+}
+
+impl Cluster {
+    /// Exports all that the caller may see. It fails if a listing does, because a partial export would look complete.
+    pub fn export(&self) -> Boxed<'_, Result<Export, Problem>> {
+        Box::pin(async move {
+            let mut snapshot = Snapshot::default();
+            self.read_all_topics(&mut snapshot).await?;
+            let other_quotas = self.read_users(None, &mut snapshot).await?;
+            if let Some(connect) = &self.connect {
+                connect.read(&connect.list().await?, Vec::new(), &mut snapshot).await;
+            }
+            if let Some((id, problem)) = snapshot.failures.pop_first() {
+                return Err(problem.during(&id.to_string()));
+            }
+
+            let mut export = Export::default();
+            snapshot.topics.iter().for_each(|(name, state)| export.add_topic(name, state));
+            snapshot.users.iter().for_each(|(principal, state)| export.add_user(principal, state));
+            for (name, status) in &snapshot.connectors {
+                let config = snapshot.masker.mask_all(&status.config);
+                let state = status.state.unwrap_or(ConnectorState::Running);
+                export.add(Kind::Connector, name, Spec::Connector(Connector { config, state, auto_restart: None }));
+            }
+            export.omitted.extend(other_quotas.iter().map(|entity| format!("the quotas of {entity}")));
+            Ok(export)
+        })
+    }
+
+    async fn read_all_topics(&self, snapshot: &mut Snapshot) -> Result<(), Problem> {
+        let listed =
+            self.admin.list_topics().await.map_err(|error| self.problem(&error).during("cannot list topics"))?;
+        let is_own = |name: &str| name == OWNERS_TOPIC || name == "__remote_log_metadata" || types::is_internal(name);
+        let exported = listed.into_iter().filter(|it| !it.is_internal && !is_own(&it.name));
+        self.read_topics(&exported.map(|it| it.name).collect::<Vec<_>>(), snapshot).await;
+
+        let unlisted = |error| self.problem(&error).during("cannot list reassignments");
+        let reassignments = self.admin.list_partition_reassignments(None).await.map_err(unlisted)?;
+        let moving: Vec<String> = reassignments.keys().map(|it| it.topic.to_string()).collect();
+        self.read_reassignments(&moving, snapshot).await.map_err(unlisted)
+    }
+}
+
+impl Export {
+    fn add(&mut self, kind: Kind, name: &str, spec: Spec) {
+        self.documents.push(Document::of(ObjectId::new(kind, name), spec));
+    }
+
+    fn add_topic(&mut self, name: &str, state: &TopicState) {
+        let (lowest, highest) = state.replicas;
+        if lowest != highest {
+            self.omitted.push(format!("the replicas of topic {name}, whose partitions have {lowest} to {highest}"));
+        }
+
+        let replicas = (lowest == highest).then_some(lowest);
+        let mut topic = Topic { partitions: Some(state.partitions), replicas, ..Topic::default() };
+        // A throttle names the brokers of this cluster.
+        for setting in state.settings.iter().filter(|it| it.is_override && !THROTTLE_LISTS.contains(&it.key.as_str())) {
+            topic.config.insert(setting.key.clone(), setting.value.clone());
+        }
+        self.add(Kind::Topic, name, Spec::Topic(topic));
+    }
+
+    fn add_user(&mut self, principal: &str, state: &UserState) {
+        if principal == "User:" {
+            return self.omitted.push("the user with an empty name".to_owned());
+        }
+        if state.mechanisms.contains(&ScramMechanism::Sha256) {
+            self.omitted.push(format!("the SCRAM-SHA-256 credential of {principal}"));
+        }
+        let authentication = state.mechanisms.contains(&ScramMechanism::Sha512).then_some(Authentication::Scram);
+        let user = User { authentication, acls: state.acls.clone(), quotas: state.quotas.clone(), ..User::default() };
+        self.add(Kind::User, principal, Spec::User(user));
+    }
+}

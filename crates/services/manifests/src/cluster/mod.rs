@@ -1,0 +1,155 @@
+//! The I/O around a plan: reading a snapshot, validating, executing and exporting.
+
+mod caller;
+mod connect;
+mod execute;
+mod export;
+mod owners;
+mod read_topics;
+mod read_users;
+mod replicas;
+mod topics;
+mod users;
+
+use std::pin::Pin;
+
+pub use connect::ConnectClient;
+pub use execute::OnFailure;
+pub use export::Export;
+use owners::Owners;
+use types::ErrorCode;
+use vltava_client::{Admin, AdminError, ClientConfig};
+
+use crate::{Kind, Mode, ObjectId, Plan, Problem, Request, Snapshot, Spec, Step, plan};
+
+/// Bytes per second that each broker copies for a changed replication factor.
+pub const DEFAULT_THROTTLE: u64 = 50 * 1024 * 1024;
+/// The most objects or ACLs in one request. A controller writes at most 10,000 records for a request.
+const BATCH: usize = 500;
+
+/// A boxed future is compiled once, and not again in each crate that awaits it.
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Shows a run to its user.
+pub trait Observer {
+    /// Is called before each request of a long phase.
+    fn progress(&self, _done: u64, _total: u64, _what: &str) {}
+    /// Reports a problem that does not end the run.
+    fn warn(&self, text: &str);
+}
+
+/// A Kafka cluster, and optionally a Connect cluster. Keep it between runs: it reads only the new ownership records.
+pub struct Cluster {
+    /// The worker for connectors.
+    pub connect: Option<ConnectClient>,
+    /// The throttle for a changed replication factor, in bytes per second.
+    pub throttle: Option<u64>,
+    /// The text of a broker's error.
+    pub explain: fn(&AdminError) -> String,
+    /// The client's keys and values. Apache Kafka does not report the caller's principal, so it is taken from them.
+    pub client_settings: Vec<(String, String)>,
+    admin: Admin,
+    client: ClientConfig,
+    owners: Owners,
+}
+
+impl Cluster {
+    /// `client` has the settings of `admin`. They are needed to produce the ownership records.
+    pub fn new(admin: Admin, client: ClientConfig) -> Cluster {
+        Cluster {
+            connect: None,
+            throttle: Some(DEFAULT_THROTTLE),
+            explain: AdminError::to_string,
+            client_settings: Vec::new(),
+            admin,
+            client,
+            owners: Owners::default(),
+        }
+    }
+
+    /// The admin client.
+    pub fn admin(&self) -> &Admin {
+        &self.admin
+    }
+
+    /// All objects of an owner.
+    pub fn owned_by<'a>(&'a mut self, owner: &'a str) -> Boxed<'a, Result<Vec<ObjectId>, Problem>> {
+        Box::pin(async move {
+            self.refresh_owners().await?;
+            Ok(self
+                .owners
+                .claims(None)
+                .into_iter()
+                .filter(|(_, claim)| claim.owner == owner)
+                .map(|(id, _)| id)
+                .collect())
+        })
+    }
+
+    /// Reads the owners, and the objects that the request names or removes. It fails only if the owners cannot be read.
+    /// Any other failure becomes a problem of the objects that it affects.
+    pub fn snapshot<'a>(&'a mut self, request: &'a Request) -> Boxed<'a, Result<Snapshot, Problem>> {
+        Box::pin(async move {
+            self.refresh_owners().await?;
+            let mut snapshot = Snapshot { claims: self.owners.claims(request.scope()), ..Snapshot::default() };
+
+            let mut ids = request.removed(&snapshot.claims);
+            let managed = || request.documents.iter().filter(|it| it.mode == Mode::Managed);
+            ids.extend(managed().map(|it| it.id.clone()));
+            let names = |kind| ids.iter().filter(|id| id.kind == kind).map(|id| id.name.clone()).collect::<Vec<_>>();
+
+            self.read_topics(&names(Kind::Topic), &mut snapshot).await;
+            self.read_topic_details(request, &mut snapshot).await;
+            self.read_named_users(&names(Kind::User), &mut snapshot).await;
+            if let Some(connect) = &self.connect {
+                let classes = managed().filter_map(|document| match &document.spec {
+                    Spec::Connector(connector) => connector.config.get("connector.class").cloned(),
+                    _ => None,
+                });
+                connect.read(&names(Kind::Connector), classes.collect(), &mut snapshot).await;
+            }
+            Ok(snapshot)
+        })
+    }
+
+    /// Lets the brokers and the Connect worker validate the steps, and records their problems. It changes nothing.
+    pub fn validate<'a>(&'a self, plan: &'a mut Plan) -> Boxed<'a, ()> {
+        Box::pin(async move {
+            self.validate_topics(plan).await;
+            self.validate_replicas(plan).await;
+            self.validate_quotas(plan).await;
+            if let Some(connect) = &self.connect {
+                connect.validate(plan).await;
+            }
+        })
+    }
+
+    /// Reads, plans, validates and executes. An object with a problem does not hold up the others.
+    pub async fn reconcile(&mut self, request: &Request, observer: &dyn Observer) -> Result<Plan, Problem> {
+        let mut plan = plan(request, &self.snapshot(request).await?);
+        self.validate(&mut plan).await;
+        self.execute(&mut plan, OnFailure::Continue, observer).await;
+        Ok(plan)
+    }
+
+    fn problem(&self, error: &AdminError) -> Problem {
+        use ErrorCode::{InvalidPartitions, TopicAlreadyExists, UnknownTopicOrPartition};
+        let code = error.code();
+        let is_stale = matches!(code, Some(TopicAlreadyExists | UnknownTopicOrPartition | InvalidPartitions));
+        Problem { code, is_stale, ..Problem::new((self.explain)(error)) }
+    }
+
+    /// Records a broker's error in an object's step.
+    fn fail(&self, plan: &mut Plan, kind: Kind, name: &str, error: &AdminError) {
+        if let Some(step) = plan.steps.get_mut(&ObjectId::new(kind, name)) {
+            step.fail(self.problem(error));
+        }
+    }
+}
+
+impl Plan {
+    /// The steps without a problem.
+    fn runnable(&self) -> Vec<(&ObjectId, &Step)> {
+        self.steps.iter().filter(|(_, step)| step.problem.is_none()).collect()
+    }
+}

@@ -1,0 +1,179 @@
+//! Reads topics into a snapshot. What needs a permission on the cluster is read only if a plan depends on it.
+
+use std::collections::BTreeMap;
+
+use health::snapshot::is_deleted;
+use types::TopicPartition;
+use vltava_client::{
+    AdminError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, Each, Reassignment, TopicDescription,
+};
+
+use super::{BATCH, Cluster};
+use crate::snapshot::{CLEANUP_POLICY, MIN_ISR, RETENTION_BYTES, RETENTION_MS, Setting, TopicState, WATCHED_KEYS};
+use crate::{Kind, ObjectId, Request, Snapshot, Spec};
+
+/// A read-only entry that only the copies of mirrors have.
+const FORMER_IDS: &str = "vltava.former.topic.ids";
+/// Each watched key, a broker key that it inherits from, and the factor between them. The first with a value counts.
+const BROKER_KEYS: [(&str, &str, i64); 6] = [
+    (RETENTION_MS, "log.retention.ms", 1),
+    (RETENTION_MS, "log.retention.minutes", 60_000),
+    (RETENTION_MS, "log.retention.hours", 3_600_000),
+    (RETENTION_BYTES, "log.retention.bytes", 1),
+    (CLEANUP_POLICY, "log.cleanup.policy", 1),
+    (MIN_ISR, MIN_ISR, 1),
+];
+
+impl Cluster {
+    /// Reads the partitions and the configurations.
+    pub(super) async fn read_topics(&self, names: &[String], snapshot: &mut Snapshot) {
+        for (name, described) in self.admin.describe_topics(names.to_vec()).await {
+            match described {
+                Ok(topic) => {
+                    let state = TopicState {
+                        id: topic.id,
+                        partitions: topic.partitions.len() as i32,
+                        replicas: replica_counts(&topic, &BTreeMap::new()),
+                        is_moving: self.owners.is_moving(&name),
+                        ..TopicState::default()
+                    };
+                    snapshot.topics.insert(name, state);
+                }
+                Err(error) => self.note_failure(&name, &error, "cannot describe it", snapshot),
+            }
+        }
+
+        // With two requests in flight, the broker builds one response while the client decodes the other.
+        let resources: Vec<ConfigResource> = snapshot.topics.keys().map(ConfigResource::topic).collect();
+        let (first, second) = resources.split_at(resources.len().min(BATCH.max(resources.len() / 2)));
+        let (first, second) = tokio::join!(self.read_settings(first), self.read_settings(second));
+        for (name, settings) in first.into_iter().chain(second) {
+            match (settings, snapshot.topics.get_mut(&name)) {
+                (Ok(settings), Some(state)) => state.settings = settings,
+                (Ok(_), None) => {}
+                (Err(error), _) => self.note_failure(&name, &error, "cannot read its configuration", snapshot),
+            }
+        }
+    }
+
+    async fn read_settings(&self, resources: &[ConfigResource]) -> Vec<(String, Result<Vec<Setting>, AdminError>)> {
+        let mut all = Vec::new();
+        for batch in resources.chunks(BATCH) {
+            for (resource, entries) in self.describe_configs(batch.to_vec()).await {
+                all.push((resource.name, entries.map(settings)));
+            }
+        }
+        all
+    }
+
+    pub(super) async fn describe_configs(
+        &self,
+        resources: Vec<ConfigResource>,
+    ) -> Each<ConfigResource, Vec<ConfigEntry>> {
+        self.admin.describe_configs(resources, DescribeConfigs::default()).await
+    }
+
+    fn note_failure(&self, name: &str, error: &AdminError, operation: &str, snapshot: &mut Snapshot) {
+        snapshot.topics.remove(name);
+        if !is_deleted(error) {
+            snapshot.failures.insert(ObjectId::new(Kind::Topic, name), self.problem(error).during(operation));
+        }
+    }
+
+    /// Reads the mirrors, the reassignments and the brokers' defaults, where a topic needs them.
+    pub(super) async fn read_topic_details(&self, request: &Request, snapshot: &mut Snapshot) {
+        self.read_mirrors(snapshot).await;
+
+        let mut resized = Vec::new();
+        let mut needs_defaults = false;
+        for document in request.documents.iter().filter(|_| !request.add_only) {
+            let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(&document.id.name)) else {
+                continue;
+            };
+            if desired.replicas.is_some_and(|it| (it, it) != state.replicas) {
+                resized.push(document.id.name.clone());
+            }
+            let is_removed = |it: &Setting| it.is_override && !desired.config.contains_key(&it.key);
+            needs_defaults |= state.settings.iter().any(|it| is_removed(it) && WATCHED_KEYS.contains(&it.key.as_str()));
+        }
+
+        if let Err(error) = self.read_reassignments(&resized, snapshot).await {
+            resized.iter().for_each(|name| self.note_failure(name, &error, "cannot list reassignments", snapshot));
+        }
+        if needs_defaults {
+            snapshot.topic_defaults = self.read_defaults().await.unwrap_or_default();
+        }
+    }
+
+    async fn read_mirrors(&self, snapshot: &mut Snapshot) {
+        let copies = snapshot.topics.iter().filter(|(_, state)| state.setting(FORMER_IDS).is_some());
+        let copies: Vec<String> = copies.map(|(name, _)| name.clone()).collect();
+        if copies.is_empty() {
+            return;
+        }
+        match health::mirrors::describe(&self.admin).await {
+            Err(error) => copies.iter().for_each(|it| self.note_failure(it, &error, "cannot list mirrors", snapshot)),
+            Ok(mirrors) => {
+                for mirror in &mirrors {
+                    for topic in mirror.topics.iter().filter(|it| it.state != "stopped") {
+                        let Some(state) = snapshot.topics.get_mut(topic.name.as_str()) else { continue };
+                        state.mirror = Some(mirror.name.to_string());
+                    }
+                }
+            }
+        }
+    }
+
+    /// A partition that is being reassigned has additional replicas. They do not count.
+    pub(super) async fn read_reassignments(&self, names: &[String], snapshot: &mut Snapshot) -> Result<(), AdminError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let reassignments = self.admin.list_partition_reassignments(None).await?;
+        for (name, described) in self.admin.describe_topics(names.to_vec()).await {
+            if let (Ok(topic), Some(state)) = (described, snapshot.topics.get_mut(&name)) {
+                state.replicas = replica_counts(&topic, &reassignments);
+            }
+        }
+        Ok(())
+    }
+
+    /// Without them, the plan marks each removal of a watched key.
+    async fn read_defaults(&self) -> Option<BTreeMap<String, String>> {
+        let broker = ConfigResource::broker(self.admin.nodes().await.ok()?.first()?.id);
+        let entries = self.describe_configs(vec![broker]).await.into_values().next()?.ok()?;
+        let mut defaults = BTreeMap::new();
+        for (key, broker_key, factor) in BROKER_KEYS.into_iter().rev() {
+            let value = entries.iter().find(|it| it.name == broker_key).and_then(|it| it.value.clone());
+            let Some(value) = value else { continue };
+            let scaled = value.parse::<i64>().map(|number| number.saturating_mul(factor).max(-1).to_string());
+            defaults.insert(key.to_owned(), scaled.unwrap_or(value));
+        }
+        Some(defaults)
+    }
+}
+
+fn replica_counts(topic: &TopicDescription, reassignments: &BTreeMap<TopicPartition, Reassignment>) -> (i16, i16) {
+    let mut counts = (i16::MAX, 0);
+    for partition in &topic.partitions {
+        let count = match reassignments.get(&TopicPartition::new(topic.name.as_str(), partition.partition)) {
+            Some(reassignment) => reassignment.replicas.len().saturating_sub(reassignment.removing.len()),
+            None => partition.replicas.len(),
+        };
+        counts = (counts.0.min(count as i16), counts.1.max(count as i16));
+    }
+    counts
+}
+
+/// Keeps the few entries that a plan reads.
+fn settings(entries: Vec<ConfigEntry>) -> Vec<Setting> {
+    let mut settings = Vec::new();
+    for entry in entries {
+        let is_override = entry.source == ConfigSource::DynamicTopic && !entry.is_read_only;
+        let is_needed = is_override || entry.name == FORMER_IDS || WATCHED_KEYS.contains(&entry.name.as_str());
+        if let Some(value) = entry.value.filter(|_| is_needed) {
+            settings.push(Setting { key: entry.name, value, kind: entry.kind, is_override });
+        }
+    }
+    settings
+}

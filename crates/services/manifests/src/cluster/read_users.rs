@@ -1,0 +1,103 @@
+//! Reads ACLs, quotas and SCRAM credentials into a snapshot.
+
+use types::ErrorCode;
+use vltava_client::{AclFilter, AdminError, QuotaEntity, QuotaEntityKind, QuotaFilter, QuotaMatch};
+
+use super::Cluster;
+use crate::snapshot::UserState;
+use crate::{Kind, ObjectId, Problem, Snapshot};
+
+/// A filter names one principal. For more than this number, one listing of all is cheaper.
+const MAX_FILTERED: usize = 4;
+
+impl Cluster {
+    /// Reads these principals, and the ACLs that apply to the caller.
+    pub(super) async fn read_named_users(&self, principals: &[String], snapshot: &mut Snapshot) {
+        if principals.is_empty() {
+            return;
+        }
+        snapshot.caller = self.caller().await;
+
+        let mut selected = principals.to_vec();
+        let own = snapshot.caller.as_ref().map(|it| it.principals()).unwrap_or_default();
+        if own.iter().any(|it| principals.contains(it)) {
+            selected.extend(own);
+        }
+        let filters = match selected.len() <= MAX_FILTERED {
+            true => selected.iter().map(|it| Some(it.as_str())).collect(),
+            false => vec![None],
+        };
+
+        for filter in filters {
+            if let Err(problem) = self.read_users(filter, snapshot).await {
+                for principal in principals {
+                    snapshot.failures.insert(ObjectId::new(Kind::User, principal), problem.clone());
+                }
+                return;
+            }
+        }
+    }
+
+    /// Reads one principal, or all. Returns the entities with quotas that are no single user.
+    pub(super) async fn read_users(
+        &self,
+        principal: Option<&str>,
+        snapshot: &mut Snapshot,
+    ) -> Result<Vec<QuotaEntity>, Problem> {
+        let failed = |operation, error: AdminError| self.problem(&error).during(operation);
+        self.read_acls(principal, snapshot).await.map_err(|error| failed("cannot list ACLs", error))?;
+
+        let name = principal.and_then(|it| it.strip_prefix("User:"));
+        if principal.is_some() && name.is_none() {
+            return Ok(Vec::new());
+        }
+        self.read_credentials(name, snapshot).await.map_err(|error| failed("cannot list SCRAM users", error))?;
+        self.read_quotas(name, snapshot).await.map_err(|error| failed("cannot list quotas", error))
+    }
+
+    async fn read_acls(&self, principal: Option<&str>, snapshot: &mut Snapshot) -> Result<(), AdminError> {
+        let filter = AclFilter { principal: principal.map(str::to_owned), ..AclFilter::default() };
+        match self.admin.describe_acls(&filter).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => snapshot.lacks_authorizer = true,
+            listed => {
+                for acl in listed? {
+                    snapshot.users.entry(acl.principal.to_string()).or_default().acls.insert(acl);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_credentials(&self, name: Option<&str>, snapshot: &mut Snapshot) -> Result<(), AdminError> {
+        let names = Vec::from_iter(name.map(str::to_owned));
+        for (name, credentials) in self.admin.describe_scram_credentials(names).await? {
+            match credentials {
+                Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
+                credentials => user(snapshot, &name).mechanisms = credentials?.into_keys().collect(),
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_quotas(&self, name: Option<&str>, snapshot: &mut Snapshot) -> Result<Vec<QuotaEntity>, AdminError> {
+        let mut filter = QuotaFilter::default();
+        if let Some(name) = name {
+            filter.parts.insert(QuotaEntityKind::User, QuotaMatch::Exactly(name.to_owned()));
+            filter.is_strict = true;
+        }
+
+        let mut others = Vec::new();
+        for (entity, quotas) in self.admin.describe_client_quotas(&filter).await? {
+            match entity.0.get(&QuotaEntityKind::User) {
+                _ if quotas.is_empty() => {}
+                Some(Some(name)) if entity.0.len() == 1 => user(snapshot, name).quotas = quotas,
+                _ => others.push(entity),
+            }
+        }
+        Ok(others)
+    }
+}
+
+fn user<'a>(snapshot: &'a mut Snapshot, name: &str) -> &'a mut UserState {
+    snapshot.users.entry(format!("User:{name}")).or_default()
+}

@@ -1,0 +1,126 @@
+//! The requests that change ACLs, quotas and SCRAM credentials.
+
+use security::{Acl, Permission};
+use types::ErrorCode;
+use vltava_client::{AclFilter, Execution, PatternFilter, QuotaEntity, QuotaEntityKind, ScramChange};
+
+use super::{BATCH, Cluster, Observer};
+use crate::{Kind, Plan, Step};
+
+/// The client hashes each password 4096 times before it sends the request.
+const BATCH_PASSWORDS: usize = 50;
+/// No ACL has this principal, because it has no type.
+const NO_PRINCIPAL: &str = "vltava-apply-checks-its-permission";
+
+fn alters_access(step: &Step) -> bool {
+    let change = &step.change.user;
+    !change.added.is_empty() || !change.removed.is_empty() || !change.revoked.is_empty() || change.password.is_some()
+}
+
+fn selected_acls(plan: &Plan, permission: Permission, part: fn(&Step) -> &[Acl]) -> Vec<Acl> {
+    let all = plan.runnable().into_iter().flat_map(|(_, step)| part(step));
+    all.filter(|acl| acl.permission == permission).cloned().collect()
+}
+
+/// The filter that matches only this ACL.
+fn exactly(acl: &Acl) -> AclFilter {
+    AclFilter {
+        kind: Some(acl.kind),
+        name: Some(acl.name.to_string()),
+        pattern: PatternFilter::Exactly(acl.pattern),
+        principal: Some(acl.principal.to_string()),
+        host: Some(acl.host.to_string()),
+        operation: Some(acl.operation),
+        permission: Some(acl.permission),
+    }
+}
+
+impl Cluster {
+    /// The APIs for ACLs and credentials have no validate_only. Deleting no ACL needs the same permission as they do.
+    pub(super) async fn check_may_alter_users(&self, plan: &mut Plan) {
+        if !plan.runnable().iter().any(|(_, step)| step.differs() && alters_access(step)) {
+            return;
+        }
+        let filter = AclFilter { principal: Some(NO_PRINCIPAL.to_owned()), ..AclFilter::default() };
+        let Some(Err(error)) = self.admin.delete_acls(vec![filter]).await.into_values().next() else { return };
+        if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
+            let problem = self.problem(&error).during("changing it needs Alter on the cluster");
+            plan.steps.values_mut().filter(|step| alters_access(step)).for_each(|step| step.fail(problem.clone()));
+        }
+    }
+
+    pub(super) async fn add_acls(&self, plan: &mut Plan, permission: Permission, observer: &dyn Observer) {
+        let acls = selected_acls(plan, permission, |step| &step.change.user.added);
+        for (index, batch) in acls.chunks(BATCH).enumerate() {
+            observer.progress((index * BATCH) as u64, acls.len() as u64, "adding ACLs");
+            for (acl, outcome) in self.admin.create_acls(batch.to_vec()).await {
+                if let Err(error) = outcome {
+                    self.fail(plan, Kind::User, &acl.principal, &error);
+                }
+            }
+        }
+    }
+
+    pub(super) async fn remove_acls(&self, plan: &mut Plan, permission: Permission, observer: &dyn Observer) {
+        let acls = selected_acls(plan, permission, |step| &step.change.user.removed);
+        for (index, batch) in acls.chunks(BATCH).enumerate() {
+            observer.progress((index * BATCH) as u64, acls.len() as u64, "removing ACLs");
+            for (filter, outcome) in self.admin.delete_acls(batch.iter().map(exactly).collect::<Vec<_>>()).await {
+                if let Err(error) = outcome {
+                    self.fail(plan, Kind::User, filter.principal.as_deref().unwrap_or_default(), &error);
+                }
+            }
+        }
+    }
+
+    pub(super) async fn validate_quotas(&self, plan: &mut Plan) {
+        self.alter_quotas(plan, Execution::ValidateOnly).await;
+    }
+
+    pub(super) async fn alter_quotas(&self, plan: &mut Plan, execution: Execution) {
+        let mut changes = Vec::new();
+        for (id, step) in plan.runnable().into_iter().filter(|(_, step)| !step.change.user.quotas.is_empty()) {
+            let mut entity = QuotaEntity::default();
+            entity.0.insert(QuotaEntityKind::User, Some(id.user_name().expect("only users have quotas").to_owned()));
+            changes.push((entity, step.change.user.quotas.clone()));
+        }
+        for batch in changes.chunks(BATCH) {
+            for (entity, outcome) in self.admin.alter_client_quotas(batch.to_vec(), execution).await {
+                if let (Err(error), Some(Some(name))) = (outcome, entity.0.get(&QuotaEntityKind::User)) {
+                    self.fail(plan, Kind::User, &format!("User:{name}"), &error);
+                }
+            }
+        }
+    }
+
+    /// Sets the new passwords, or else deletes the revoked ones.
+    pub(super) async fn alter_passwords(&self, plan: &mut Plan, sets: bool, observer: &dyn Observer) {
+        let mut changes = Vec::new();
+        for (id, step) in plan.runnable() {
+            let Some(name) = id.user_name() else { continue };
+            for mechanism in step.change.user.revoked.iter().filter(|_| !sets) {
+                changes.push((name.to_owned(), ScramChange::Delete(*mechanism)));
+            }
+            let Some((password, mechanisms)) = step.change.user.password.as_ref().filter(|_| sets) else { continue };
+            for &mechanism in mechanisms {
+                changes.push((
+                    name.to_owned(),
+                    ScramChange::Set { mechanism, password: password.clone(), iterations: None },
+                ));
+            }
+        }
+
+        for (index, batch) in changes.chunks(BATCH_PASSWORDS).enumerate() {
+            observer.progress((index * BATCH_PASSWORDS) as u64, changes.len() as u64, "changing passwords");
+            for (name, outcome) in self.admin.alter_scram_credentials(batch.to_vec()).await {
+                let Err(error) = outcome else { continue };
+                // A killed run's request may have deleted one credential. The user's other one may remain.
+                let mut problem = self.problem(&error);
+                problem.is_stale = error.code() == Some(ErrorCode::ResourceNotFound);
+                if let Some(step) = plan.steps.get_mut(&crate::ObjectId::new(Kind::User, &format!("User:{name}"))) {
+                    step.fail(problem);
+                }
+            }
+        }
+    }
+}

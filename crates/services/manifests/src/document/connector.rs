@@ -1,0 +1,53 @@
+//! Reads the `spec` of a `KafkaConnector`.
+
+use super::fields::{Field, Numbers};
+use super::{AutoRestart, Connector, ConnectorState};
+use crate::Problem;
+
+/// The configuration keys that have a field of their own. Strimzi ignores them in `config`.
+pub(super) const OWN_FIELDS: [(&str, &str); 3] =
+    [("connector.class", "class"), ("tasks.max", "tasksMax"), ("connector.plugin.version", "version")];
+
+pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<String>) -> Result<Connector, Problem> {
+    let fields =
+        ["class", "tasksMax", "version", "config", "state", "pause", "autoRestart", "listOffsets", "alterOffsets"];
+    spec.allow(&fields)?;
+
+    let name = metadata.require("name")?;
+    let text = name.name()?;
+    // Connect trims a name, and a URL's path would lose the dots.
+    if text != text.trim() || text.contains(char::is_control) || matches!(text, "." | "..") {
+        return Err(name.problem("is not a valid connector name"));
+    }
+
+    let class = spec.require("class")?.name()?.to_owned();
+    let tasks = spec.integer("tasksMax", 1..=i32::MAX as u32)?.map(|it| it.to_string());
+    let version = spec.get("version").map(|it| it.name().map(str::to_owned)).transpose()?;
+    let mut config = spec.config(Numbers::FromHelm)?;
+    for ((key, field), value) in OWN_FIELDS.into_iter().zip([Some(class), tasks, version]) {
+        if config.remove(key).is_some_and(|ignored| Some(ignored) != value) {
+            notes.push(format!("`{key}` in spec.config is ignored, as in Strimzi; set spec.{field}"));
+        }
+        config.extend(value.map(|value| (key.to_owned(), value)));
+    }
+    if config.insert("name".to_owned(), text.to_owned()).is_some_and(|ignored| ignored != text) {
+        notes.push("`name` in spec.config is ignored, as in Strimzi; set metadata.name".to_owned());
+    }
+
+    Ok(Connector { config, state: read_state(spec)?, auto_restart: read_auto_restart(spec)? })
+}
+
+fn read_state(spec: &Field<'_>) -> Result<ConnectorState, Problem> {
+    Ok(match (spec.get("state"), spec.flag("pause")?) {
+        (Some(state), _) => ConnectorState::ALL[state.choice(&ConnectorState::NAMES)?],
+        (None, Some(true)) => ConnectorState::Paused,
+        (None, _) => ConnectorState::Running,
+    })
+}
+
+fn read_auto_restart(spec: &Field<'_>) -> Result<Option<AutoRestart>, Problem> {
+    let Some(field) = spec.get("autoRestart") else { return Ok(None) };
+    field.allow(&["enabled", "maxRestarts"])?;
+    let max_restarts = field.integer("maxRestarts", 0..=i32::MAX as u32)?;
+    Ok(field.flag("enabled")?.unwrap_or(true).then_some(AutoRestart { max_restarts }))
+}

@@ -1,0 +1,198 @@
+//! Reads the documents of several files, and gives each SCRAM user its password from the Secrets among them.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use config::{Lookup, text};
+use vltava_client::Secret;
+
+use super::fields::Field;
+use super::tree::{self, Content, Node};
+use super::{Authentication, Document, Kind, Mode, SecretKey, Spec, resource};
+use crate::{Origin, Problem};
+
+/// Strimzi's kinds that are skipped. Any further kind in its API group is a typing error.
+const OTHER_STRIMZI_KINDS: [&str; 7] = [
+    "Kafka",
+    "KafkaBridge",
+    "KafkaConnect",
+    "KafkaMirrorMaker",
+    "KafkaMirrorMaker2",
+    "KafkaNodePool",
+    "KafkaRebalance",
+];
+
+/// Collects files. Errors are collected too, so that one run reports those of all documents.
+#[derive(Default)]
+pub struct Input {
+    loaded: Loaded,
+    /// The Secrets of each name, with their files. A Secret is checked only if a user refers to it.
+    secrets: BTreeMap<String, Vec<(Node, String)>>,
+    problems: Vec<Problem>,
+}
+
+/// The content of all files.
+#[derive(Default)]
+pub struct Loaded {
+    /// In the order of the input.
+    pub documents: Vec<Document>,
+    /// The kind and the name of each resource of another kind, apart from Secrets.
+    pub skipped: Vec<(Origin, String)>,
+}
+
+impl Input {
+    /// Adds a YAML or JSON file. `file` is its name in messages.
+    pub fn add_file(&mut self, file: &str, bytes: &[u8]) {
+        assert!(!file.is_empty(), "a file has a name");
+        match decode(bytes).and_then(|text| tree::parse(&text)) {
+            Ok(nodes) => nodes.iter().for_each(|node| self.add(file, node)),
+            Err(problem) => self.problems.push(in_file(problem, file)),
+        }
+    }
+
+    fn add(&mut self, file: &str, node: &Node) {
+        if let Err(problem) = self.try_add(file, node) {
+            self.problems.push(in_file(problem, file));
+        }
+    }
+
+    fn try_add(&mut self, file: &str, node: &Node) -> Result<(), Problem> {
+        match &*node.content {
+            // Helm prints an empty document for a template that is turned off.
+            Content::Null => return Ok(()),
+            Content::List(items) => {
+                items.iter().for_each(|item| self.add(file, item));
+                return Ok(());
+            }
+            _ => {}
+        }
+        if let Some(kind) = resource::kind_of(node) {
+            self.loaded.documents.push(resource::read(kind, node, file)?);
+            return Ok(());
+        }
+
+        let root = Field::root(node);
+        let field = root.get("kind").ok_or_else(|| root.problem("has no `kind`, so it is no Kubernetes resource"))?;
+        let kind = field.name()?;
+        let name = node.text_at(&["metadata", "name"]).unwrap_or_default();
+        if kind == "Secret" {
+            self.secrets.entry(name.to_owned()).or_default().push((node.clone(), file.to_owned()));
+        } else if let Some(items) = node.get("items").filter(|_| kind.ends_with("List")) {
+            self.add(file, items);
+        } else if is_misspelt(node, kind) {
+            // Skipping it would remove its object.
+            return Err(field.problem("must be KafkaTopic, KafkaUser or KafkaConnector"));
+        } else {
+            let origin = Origin { file: file.to_owned(), line: node.line };
+            self.loaded.skipped.push((origin, format!("{kind} {name}").trim_end().to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Keeps the documents that `is_selected` accepts, and resolves their passwords. `lookup` reads what a config
+    /// provider's variable in a Secret refers to.
+    pub fn finish(
+        mut self,
+        is_selected: &dyn Fn(&Document) -> bool,
+        lookup: &Lookup<'_>,
+    ) -> Result<Loaded, Vec<Problem>> {
+        let mut loaded = std::mem::take(&mut self.loaded);
+        loaded.documents.retain(is_selected);
+        for document in loaded.documents.iter_mut().filter(|it| it.mode == Mode::Managed) {
+            if let Err(problem) = self.add_password(document, lookup) {
+                self.problems.push(problem);
+            }
+        }
+        if self.problems.is_empty() { Ok(loaded) } else { Err(self.problems) }
+    }
+
+    fn add_password(&self, document: &mut Document, lookup: &Lookup<'_>) -> Result<(), Problem> {
+        let Spec::User(user) = &mut document.spec else { return Ok(()) };
+        if user.authentication != Some(Authentication::Scram) {
+            return Ok(());
+        }
+
+        // Without a reference, Strimzi keeps the password in a Secret with the user's name.
+        let own = SecretKey { name: document.name.clone(), key: "password".to_owned(), is_optional: true };
+        let SecretKey { name, key, is_optional } = user.password_from.as_ref().unwrap_or(&own);
+        let mut candidates = self.secrets.get(name).into_iter().flatten().filter(|(secret, _)| {
+            let namespaces = secret.text_at(&["metadata", "namespace"]).zip(document.namespace.as_deref());
+            namespaces.is_none_or(|(one, other)| one == other)
+        });
+        let problem = |message| Problem { origin: document.origin.clone(), ..Problem::new(message) };
+
+        let password = match (candidates.next(), candidates.next()) {
+            (Some((secret, file)), None) => secret_value(secret, key, lookup).map_err(|it| in_file(it, file))?,
+            (Some(_), Some(_)) => return Err(problem(format!("the input has two Secrets named {name}; remove one"))),
+            (None, _) => None,
+        };
+        if password.is_none() && !is_optional {
+            return Err(problem(format!(
+                "the input has no Secret {name} with the key `{key}`; add one, in which the value may be ${{env:NAME}}"
+            )));
+        }
+        user.password = password.map(Secret::from);
+        Ok(())
+    }
+}
+
+fn in_file(mut problem: Problem, file: &str) -> Problem {
+    file.clone_into(&mut problem.origin.file);
+    problem
+}
+
+fn decode(bytes: &[u8]) -> Result<String, Problem> {
+    let text = text::decode_exactly(bytes).map_err(|error| Problem::new(error.to_string()))?;
+    // Files that were concatenated keep their byte order marks, and some editors end a file with NUL or Ctrl-Z.
+    let text = text::unix_line_ends(&text).replace("\n\u{feff}", "\n");
+    let text = text.trim_end_matches(['\0', '\u{1a}']);
+
+    // The parser would take a NUL for the end of the file, and the objects after it would be removed.
+    match text.lines().position(|line| line.contains('\0')) {
+        Some(index) => Err(Problem::at_line(index + 1, "the file has a NUL character; restore it".to_owned())),
+        None => Ok(text.to_owned()),
+    }
+}
+
+fn is_misspelt(node: &Node, kind: &str) -> bool {
+    let group = node.text_at(&["apiVersion"]).and_then(|it| it.split('/').next());
+    let is_ours = Kind::ALL.iter().any(|it| it.resource_kind().eq_ignore_ascii_case(kind));
+    is_ours || (group == Some(resource::GROUP) && !OTHER_STRIMZI_KINDS.contains(&kind))
+}
+
+/// The value of a Secret's key. No error shows it.
+fn secret_value(secret: &Node, key: &str, lookup: &Lookup<'_>) -> Result<Option<String>, Problem> {
+    let root = Field::root(secret);
+    if let Some(field) = root.get("sops") {
+        return Err(field.problem("shows that the Secret is encrypted; apply the output of `sops --decrypt`"));
+    }
+    root.allow(&["apiVersion", "kind", "metadata", "type", "immutable", "data", "stringData"])?;
+
+    let [plain, encoded] = ["stringData", "data"].map(|name| root.get(name).and_then(|it| it.get(key)));
+    let (value, field) = match (plain, encoded) {
+        (Some(field), _) => (resolve(&field, lookup)?, field),
+        (None, Some(field)) => {
+            let bytes = STANDARD.decode(field.text()?.replace(['\n', ' '], "")).ok();
+            let value = bytes.and_then(|it| String::from_utf8(it).ok());
+            (value.ok_or_else(|| field.problem("must be UTF-8 text in Base64; put plain text in `stringData`"))?, field)
+        }
+        (None, None) => return Ok(None),
+    };
+    if value.is_empty() { Err(field.problem("is empty")) } else { Ok(Some(value)) }
+}
+
+/// Resolves a value that is one variable. In any other value, `${` is a part of the password.
+fn resolve(field: &Field<'_>, lookup: &Lookup<'_>) -> Result<String, Problem> {
+    let text = field.text()?;
+    if !text.starts_with("${") || text.find('}') != Some(text.len() - 1) {
+        return Ok(text.to_owned());
+    }
+    let value = config::resolve_argument(text, lookup).and_then(|value| match value == text {
+        true => Err("write a variable as ${env:NAME}".to_owned()),
+        false => Ok(value),
+    });
+    let value = value.map_err(|reason| field.problem(&format!("cannot be resolved: {reason}")))?;
+    // A file usually ends with a line break that is no part of the password.
+    Ok(value.trim_end_matches(['\n', '\r']).to_owned())
+}

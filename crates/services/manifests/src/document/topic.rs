@@ -1,0 +1,23 @@
+//! Reads the `spec` of a `KafkaTopic`.
+
+use super::Topic;
+use super::fields::{Field, Numbers};
+use crate::{OWNERS_TOPIC, Problem};
+
+pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>) -> Result<Topic, Problem> {
+    spec.allow(&["topicName", "partitions", "replicas", "config"])?;
+
+    let name = spec.get("topicName").map_or_else(|| metadata.require("name"), Ok)?;
+    if let Err(error) = types::validate_topic_name(name.name()?) {
+        return Err(name.problem(&format!("is not a valid topic name: {error}")));
+    }
+    if name.text()? == OWNERS_TOPIC {
+        return Err(name.problem(&format!("is {OWNERS_TOPIC}, which records the owners; remove the document")));
+    }
+
+    Ok(Topic {
+        partitions: spec.integer("partitions", 1..=i32::MAX as u32)?.map(|it| it as i32),
+        replicas: spec.integer("replicas", 1..=i16::MAX as u32)?.map(|it| it as i16),
+        config: spec.config(Numbers::All)?,
+    })
+}

@@ -1,0 +1,177 @@
+//! Writes documents as resources, and resources as YAML that both this crate and Kubernetes read back unchanged.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::connector::OWN_FIELDS;
+use super::resource::{CLUSTER_LABEL, GROUP, PRINCIPAL_ANNOTATION};
+use super::user::{AUTHENTICATIONS, QUOTAS};
+use super::{Authentication, Connector, ConnectorState, Document, Kind, Mode, ObjectId, Spec, Topic, User, acl};
+use crate::Origin;
+
+/// Kubernetes allows 253 characters. The rest is for a hash.
+const MAX_STEM_CHARS: usize = 240;
+
+impl Document {
+    /// The document for an object, with a name that Kubernetes accepts if the format has a field for the real one.
+    pub(crate) fn of(id: ObjectId, mut spec: Spec) -> Document {
+        let mut name = match (id.kind, id.user_name()) {
+            (Kind::Connector, _) => id.name.clone(),
+            (_, Some(user)) => user.to_owned(),
+            _ => resource_name(&id.name),
+        };
+        if let Spec::User(user @ User { authentication: None, .. }) = &mut spec
+            && let Some(common_name) = name.strip_prefix("CN=").filter(|it| resource_name(it) == *it)
+        {
+            user.authentication = Some(Authentication::TlsExternal);
+            name = common_name.to_owned();
+        }
+
+        let origin = Origin::default();
+        let mode = Mode::Managed;
+        Document { id, name, namespace: None, cluster: None, mode, origin, spec, notes: Vec::new(), lines: Vec::new() }
+    }
+
+    /// The resource with the fields that describe the cluster's state. It never has a password.
+    pub fn to_json(&self) -> Value {
+        let mut metadata = json!({ "name": self.name });
+        if let Some(cluster) = &self.cluster {
+            metadata["labels"][CLUSTER_LABEL] = cluster.as_str().into();
+        }
+        if self.id.kind == Kind::User && self.id.user_name().is_none() {
+            metadata["annotations"][PRINCIPAL_ANNOTATION] = self.id.name.as_str().into();
+        }
+
+        let mut spec = json!({});
+        match &self.spec {
+            Spec::Topic(topic) => write_topic(topic, Some(&self.id.name).filter(|it| **it != self.name), &mut spec),
+            Spec::User(user) => write_user(user, &mut spec),
+            Spec::Connector(connector) => write_connector(connector, &mut spec),
+        }
+
+        let mut resource = json!({ "apiVersion": format!("{GROUP}/v1"), "kind": self.id.kind.resource_kind() });
+        resource["metadata"] = metadata;
+        resource["spec"] = spec;
+        resource
+    }
+}
+
+/// The name itself if it is a DNS subdomain, or else a similar name with a hash.
+fn resource_name(name: &str) -> String {
+    let is_simple = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
+    let is_label =
+        |it: &str| it.starts_with(is_simple) && it.ends_with(is_simple) && it.replace('-', "").chars().all(is_simple);
+    if name.split('.').all(is_label) {
+        return name.to_owned();
+    }
+
+    let lower = name.to_ascii_lowercase();
+    let stem: String = lower.chars().take(MAX_STEM_CHARS).map(|it| if is_simple(it) { it } else { '-' }).collect();
+    // FNV-1a.
+    let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    format!("{}-{hash:08x}", stem.trim_end_matches('-')).trim_start_matches('-').to_owned()
+}
+
+fn write_topic(topic: &Topic, topic_name: Option<&String>, spec: &mut Value) {
+    if let Some(name) = topic_name {
+        spec["topicName"] = name.as_str().into();
+    }
+    for (field, number) in [("partitions", topic.partitions), ("replicas", topic.replicas.map(i32::from))] {
+        if let Some(number) = number {
+            spec[field] = number.into();
+        }
+    }
+    write_config(&topic.config, spec);
+}
+
+fn write_config(config: &BTreeMap<String, String>, spec: &mut Value) {
+    for (key, value) in config {
+        spec["config"][key] = value.as_str().into();
+    }
+}
+
+fn write_user(user: &User, spec: &mut Value) {
+    if let Some(authentication) = user.authentication {
+        spec["authentication"]["type"] = AUTHENTICATIONS[authentication as usize].into();
+    }
+    if !user.acls.is_empty() {
+        spec["authorization"]["type"] = "simple".into();
+        spec["authorization"]["acls"] = acl::write(&user.acls).into();
+    }
+    for (field, key) in QUOTAS {
+        let Some(&value) = user.quotas.get(key) else { continue };
+        let whole = value as i64;
+        spec["quotas"][field] = if whole as f64 == value { whole.into() } else { value.into() };
+    }
+}
+
+fn write_connector(connector: &Connector, spec: &mut Value) {
+    let mut config = connector.config.clone();
+    config.remove("name");
+    for (key, field) in OWN_FIELDS {
+        let Some(text) = config.remove(key) else { continue };
+        let number = text.trim().parse::<i32>().ok().filter(|_| field == "tasksMax");
+        spec[field] = number.map_or(text.into(), Value::from);
+    }
+    if connector.state != ConnectorState::Running {
+        spec["state"] = connector.state.name().into();
+    }
+    write_config(&config, spec);
+}
+
+/// One YAML document, with its `---`.
+pub fn to_yaml(resource: &Value) -> String {
+    let mut yaml = "---".to_owned();
+    write_value(resource, 0, &mut yaml);
+    yaml + "\n"
+}
+
+/// Continues a line that ends with a key's colon. Nested lines get `indent` spaces.
+fn write_value(value: &Value, indent: usize, yaml: &mut String) {
+    let margin = " ".repeat(indent);
+    match value {
+        Value::Object(map) if !map.is_empty() => {
+            for (key, value) in map {
+                *yaml += &format!("\n{margin}{}:", scalar(key));
+                write_value(value, indent + 2, yaml);
+            }
+        }
+        Value::Array(items) if items.iter().any(Value::is_object) => {
+            for item in items {
+                let mut lines = String::new();
+                write_value(item, indent + 2, &mut lines);
+                *yaml += &format!("\n{margin}- {}", lines.trim_start());
+            }
+        }
+        Value::Array(items) => {
+            let items: Vec<String> = items.iter().map(|it| it.as_str().map_or(it.to_string(), scalar)).collect();
+            *yaml += &format!(" [{}]", items.join(", "));
+        }
+        Value::String(text) => *yaml += &format!(" {}", scalar(text)),
+        _ => *yaml += &format!(" {value}"),
+    }
+}
+
+/// Quotes all text that a YAML 1.1 reader could take for something else.
+fn scalar(text: &str) -> String {
+    const KEYWORDS: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
+    let is_word = text.starts_with(|it: char| it.is_ascii_alphabetic())
+        && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./".contains(it));
+    if is_word && !KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(text)) {
+        return text.to_owned();
+    }
+
+    let mut quoted = "\"".to_owned();
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
+            '\n' => quoted += "\\n",
+            _ if character.is_control() || "\u{2028}\u{2029}\u{feff}\u{fffe}\u{ffff}".contains(character) => {
+                quoted += &format!("\\u{:04x}", u32::from(character));
+            }
+            _ => quoted.push(character),
+        }
+    }
+    quoted + "\""
+}

@@ -1,0 +1,23 @@
+//! Topics, users and connectors as Strimzi's resources `KafkaTopic`, `KafkaUser` and `KafkaConnector`.
+//!
+//! ```text
+//!  files or JSON ─▶ Document ─▶ Request ─┬─▶ plan ─▶ Plan ─▶ Cluster::validate ─▶ Cluster::execute
+//!                    Cluster::snapshot ──┘
+//! ```
+//!
+//! Only `cluster` does I/O. It uses the admin API and Connect's REST API, so it also works with Apache Kafka.
+
+mod cluster;
+mod document;
+mod plan;
+mod problem;
+mod snapshot;
+
+pub use cluster::{Cluster, ConnectClient, DEFAULT_THROTTLE, Export, Observer, OnFailure};
+pub use document::{
+    Authentication, AutoRestart, Connector, ConnectorState, Document, Input, Kind, Loaded, Mode, ObjectId, SecretKey,
+    Spec, Topic, User, to_yaml,
+};
+pub use plan::{Action, Change, Line, Ownership, Plan, Removal, Request, Step, plan};
+pub use problem::{Origin, Problem};
+pub use snapshot::{OWNERS_TOPIC, Snapshot};

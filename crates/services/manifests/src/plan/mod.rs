@@ -1,0 +1,330 @@
+//! Compares documents with a snapshot. It does no I/O, and the same input always gives the same plan.
+
+mod connector;
+mod own_access;
+#[cfg(test)]
+mod tests;
+mod topic;
+mod user;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+pub(crate) use connector::ConnectorChange;
+pub(crate) use topic::TopicChange;
+use types::{ErrorCode, Uuid};
+pub(crate) use user::UserChange;
+
+use crate::snapshot::Claim;
+use crate::{Document, Kind, Mode, ObjectId, Origin, Problem, Snapshot, Spec};
+
+/// What a run is to achieve.
+#[derive(Default)]
+pub struct Request {
+    /// The desired objects.
+    pub documents: Vec<Document>,
+    /// Who gets the objects. Without an owner, none is recorded and nothing is removed.
+    pub owner: Option<String>,
+    /// Which of the owner's objects are removed.
+    pub removal: Removal,
+    /// Whether a removed topic is deleted.
+    pub delete_topics: bool,
+    /// Only create objects, set keys and add ACLs. An existing topic keeps its partitions and replicas.
+    pub add_only: bool,
+}
+
+/// Which of the owner's objects are removed. An object that a document names never is.
+#[derive(Default)]
+pub enum Removal {
+    /// None.
+    #[default]
+    Nothing,
+    /// These.
+    Only(Vec<ObjectId>),
+    /// All that no document names.
+    Unnamed,
+}
+
+impl Request {
+    /// The objects whose owners matter, or `None` for all.
+    pub(crate) fn scope(&self) -> Option<Vec<&ObjectId>> {
+        let named = self.documents.iter().map(|it| &it.id);
+        match &self.removal {
+            Removal::Nothing => Some(named.collect()),
+            Removal::Only(ids) => Some(named.chain(ids).collect()),
+            Removal::Unnamed => None,
+        }
+    }
+
+    /// The objects to remove.
+    pub(crate) fn removed(&self, claims: &BTreeMap<ObjectId, Claim>) -> Vec<ObjectId> {
+        let mut named: Vec<&ObjectId> = self.documents.iter().map(|it| &it.id).collect();
+        named.sort();
+        let candidates: Vec<&ObjectId> = match &self.removal {
+            _ if self.add_only => Vec::new(),
+            Removal::Nothing => Vec::new(),
+            Removal::Only(ids) => ids.iter().collect(),
+            Removal::Unnamed => claims.keys().collect(),
+        };
+        let is_owned = |id: &ObjectId| claims.get(id).is_some_and(|it| Some(&it.owner) == self.owner.as_ref());
+        candidates.into_iter().filter(|id| is_owned(id) && named.binary_search(id).is_err()).cloned().collect()
+    }
+}
+
+/// What a run does.
+#[derive(Default)]
+pub struct Plan {
+    /// The request's owner.
+    pub owner: Option<String>,
+    /// One step for each named or removed object.
+    pub steps: BTreeMap<ObjectId, Step>,
+}
+
+impl Plan {
+    /// Whether any step has a problem.
+    pub fn has_problems(&self) -> bool {
+        self.steps.values().any(|step| step.problem.is_some())
+    }
+}
+
+/// What happens to one object.
+#[derive(Default)]
+pub struct Step {
+    /// The start of its document. A removed object has none.
+    pub origin: Origin,
+    /// How the object differs from its document.
+    pub action: Action,
+    /// The requests to send. They may set secrets again although nothing differs.
+    pub change: Change,
+    /// What happens to the owner's record.
+    pub ownership: Ownership,
+    /// Why the step cannot run, or why it has failed.
+    pub problem: Option<Problem>,
+    /// What the user should know, besides the differences.
+    pub notes: Vec<String>,
+    /// A topic's id, once it exists.
+    pub topic_id: Option<Uuid>,
+    diff: Vec<Line>,
+    field_lines: Vec<(String, usize)>,
+}
+
+/// How an object differs from its document.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each is a verb of the plan")]
+pub enum Action {
+    #[default]
+    Keep,
+    Create,
+    Change,
+    Remove,
+}
+
+/// The requests for one object. The parts of the other kinds are empty.
+#[derive(Default)]
+pub struct Change {
+    pub(crate) topic: TopicChange,
+    pub(crate) user: UserChange,
+    pub(crate) connector: ConnectorChange,
+}
+
+/// What happens to the owner's record of an object.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Ownership {
+    /// Nothing.
+    #[default]
+    Keep,
+    /// It is written before the change, with a topic's id or a connector's worker.
+    Claim(String),
+    /// It is deleted after the change.
+    Release,
+}
+
+/// One difference. It shows no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    /// `+`, `-` or `~`.
+    pub sign: char,
+    /// What is added, removed or changed.
+    pub text: String,
+    /// How the change moves keys or deletes records.
+    pub risk: Option<&'static str>,
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.sign, self.text)?;
+        self.risk.map_or(Ok(()), |risk| write!(f, "   ! {risk}"))
+    }
+}
+
+impl Step {
+    /// Whether the object or its owner changes. A secret that is set again does not count.
+    pub fn differs(&self) -> bool {
+        self.action != Action::Keep
+    }
+
+    /// Whether it changes a topic's replication factor, which can take hours.
+    pub fn moves_replicas(&self) -> bool {
+        self.change.topic.replicas.is_some()
+    }
+
+    /// Whether it sets a password or a connector's secret. These cannot be read back, so every run sets them.
+    pub fn sets_secrets(&self) -> bool {
+        self.change.user.password.is_some() || self.change.connector.has_hidden_values
+    }
+
+    /// The differences.
+    pub fn lines(&self) -> &[Line] {
+        &self.diff
+    }
+
+    fn add_line(&mut self, sign: char, text: String, risk: Option<&'static str>) {
+        if self.action == Action::Keep {
+            self.action = Action::Change;
+        }
+        self.diff.push(Line { sign, text, risk });
+    }
+
+    fn add_value(&mut self, key: &str, old: Option<&str>, new: Option<&str>, risk: Option<&'static str>) {
+        match (old, new) {
+            (Some(old), Some(new)) => self.add_line('~', format!("{key}: {old} -> {new}"), risk),
+            (None, Some(new)) => self.add_line('+', format!("{key}: {new}"), risk),
+            (Some(old), None) => self.add_line('-', format!("{key}: {old}"), risk),
+            (None, None) => {}
+        }
+    }
+
+    /// Records the first problem, at the line of the field that its message names.
+    pub(crate) fn fail(&mut self, mut problem: Problem) {
+        let subject = match problem.code {
+            Some(ErrorCode::InvalidReplicationFactor) => "replicas",
+            Some(ErrorCode::InvalidPartitions) => "partitions",
+            _ => &problem.message,
+        };
+        let words = subject.split(|it: char| !it.is_alphanumeric() && !"._-".contains(it));
+        let mut words = words.map(|word| word.trim_end_matches('.'));
+        let field = words.find_map(|word| self.field_lines.iter().find(|(key, _)| key == word));
+
+        problem.origin = self.origin.clone();
+        problem.origin.line = field.map_or(self.origin.line, |(_, line)| *line);
+        self.problem.get_or_insert(problem);
+    }
+
+    fn reject(&mut self, message: String) {
+        self.fail(Problem::new(message));
+    }
+}
+
+/// Computes the steps that make the cluster equal to the request. The snapshot must be for the same request.
+pub fn plan(request: &Request, snapshot: &Snapshot) -> Plan {
+    let mut documents: BTreeMap<&ObjectId, Vec<&Document>> = BTreeMap::new();
+    for document in &request.documents {
+        documents.entry(&document.id).or_default().push(document);
+    }
+
+    let mut plan = Plan { owner: request.owner.clone(), steps: BTreeMap::new() };
+    for (id, documents) in documents {
+        plan.steps.insert(id.clone(), named(&documents, request, snapshot));
+    }
+    for id in request.removed(&snapshot.claims) {
+        let step = removed(&id, request, snapshot);
+        plan.steps.insert(id, step);
+    }
+
+    topic::reject_collisions(&mut plan);
+    own_access::protect(&mut plan, snapshot);
+    plan
+}
+
+/// The step for the documents that name one object.
+fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Step {
+    let document = documents[documents.len() - 1];
+    let id = &document.id;
+    let mut step = Step {
+        origin: document.origin.clone(),
+        notes: document.notes.clone(),
+        topic_id: snapshot.topics.get(&id.name).filter(|_| id.kind == Kind::Topic).map(|it| it.id),
+        field_lines: document.lines.clone(),
+        ..Step::default()
+    };
+    // What only adds cannot contradict itself, so the chart may write one document for each ACL.
+    if documents.len() > 1 && !(request.add_only && id.kind == Kind::User) {
+        step.reject(format!("it is also defined at {}; remove one document", documents[0].origin));
+        return step;
+    }
+
+    let claim = snapshot.claims.get(id);
+    let own_claim = claim.filter(|it| Some(&it.owner) == request.owner.as_ref());
+    if document.mode != Mode::Managed {
+        exempt(&mut step, document.mode, own_claim);
+        return step;
+    }
+    if let Some(problem) = snapshot.failures.get(id) {
+        step.fail(problem.clone());
+        return step;
+    }
+
+    let identity = match &document.spec {
+        Spec::Topic(desired) => topic::compare(&mut step, id, desired, request, snapshot),
+        Spec::User(_) => user::compare(&mut step, id, documents, request, snapshot),
+        Spec::Connector(desired) => connector::compare(&mut step, id, desired, request, snapshot),
+    };
+    match claim {
+        // A run without an owner may name any object that it does not change, so that an export applies.
+        Some(claim) if own_claim.is_none() && (request.owner.is_some() || step.differs() || step.sets_secrets()) => {
+            step.problem = Some(Problem { origin: step.origin.clone(), ..owned_by(&claim.owner) });
+        }
+        _ => take_ownership(&mut step, request, own_claim, identity),
+    }
+    step
+}
+
+pub(crate) fn owned_by(owner: &str) -> Problem {
+    Problem::new(format!(
+        "it belongs to the owner {owner}; change it in that owner's files, or release it there with the annotation \
+         strimzi.io/managed: \"false\""
+    ))
+}
+
+fn exempt(step: &mut Step, mode: Mode, own_claim: Option<&Claim>) {
+    let annotation = if mode == Mode::Paused { "pause-reconciliation" } else { "managed" };
+    step.notes.push(format!("left alone because of the annotation strimzi.io/{annotation}"));
+    if let Some(claim) = own_claim.filter(|_| mode == Mode::Unmanaged) {
+        step.ownership = Ownership::Release;
+        step.add_value("owner", Some(&claim.owner), None, None);
+    }
+}
+
+/// `identity` is `None` for an object that is left alone.
+fn take_ownership(step: &mut Step, request: &Request, own_claim: Option<&Claim>, identity: Option<String>) {
+    let (Some(owner), Some(identity), false) = (&request.owner, identity, request.add_only) else { return };
+    if own_claim.is_none() && step.action != Action::Create {
+        step.add_value("owner", None, Some(owner), None);
+    }
+    if own_claim.is_none_or(|claim| claim.identity != identity) {
+        step.ownership = Ownership::Claim(identity);
+    }
+}
+
+/// The step for an object of the owner that no document names.
+fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
+    let mut step = Step::default();
+    if let Some(problem) = snapshot.failures.get(id) {
+        step.fail(problem.clone());
+        return step;
+    }
+
+    let claim = &snapshot.claims[id];
+    let is_released = match id.kind {
+        Kind::Topic => topic::remove(&mut step, id, claim, request, snapshot),
+        Kind::User => user::remove(&mut step, id, snapshot),
+        Kind::Connector => connector::remove(&mut step, id, claim, snapshot),
+    };
+    if is_released {
+        step.ownership = Ownership::Release;
+        if step.action == Action::Keep {
+            step.add_value("owner", Some(&claim.owner), None, None);
+        }
+    }
+    step
+}

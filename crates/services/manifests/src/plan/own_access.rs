@@ -1,0 +1,85 @@
+//! Rejects the steps that would lock the caller out. The next run could neither finish nor undo them.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use security::{
+    Acl, AclIndex, Authorizer, CLUSTER_NAME, Operation, Permission, Resource, ResourceType, StandardAuthorizer,
+};
+
+use super::Plan;
+use crate::snapshot::Caller;
+use crate::{Kind, OWNERS_TOPIC, ObjectId, Snapshot};
+
+const REMEDY: &str = "apply this change as another principal";
+const ON_CLUSTER: &[Operation] =
+    &[Operation::Alter, Operation::Describe, Operation::AlterConfigs, Operation::DescribeConfigs];
+const ON_OWNERS: &[Operation] = &[Operation::Read, Operation::Write, Operation::Describe];
+const ON_TOPICS: &[Operation] =
+    &[Operation::Alter, Operation::Describe, Operation::AlterConfigs, Operation::DescribeConfigs];
+
+pub(super) fn protect(plan: &mut Plan, snapshot: &Snapshot) {
+    let Some(caller) = &snapshot.caller else { return };
+    protect_credential(plan, caller);
+
+    let ids: Vec<ObjectId> = caller.principals().iter().map(|name| ObjectId::new(Kind::User, name)).collect();
+    let Some(lost) = lost_permission(plan, snapshot, caller, &ids) else { return };
+    for id in &ids {
+        let Some(step) = plan.steps.get_mut(id) else { continue };
+        let change = &step.change.user;
+        if !change.removed.is_empty() || change.added.iter().any(|it| it.permission == Permission::Deny) {
+            step.reject(format!("the caller {} would lose {lost}; {REMEDY}", caller.principal));
+        }
+    }
+}
+
+fn protect_credential(plan: &mut Plan, caller: &Caller) {
+    let Some((mechanism, own_password)) = &caller.scram else { return };
+    let Some(step) = plan.steps.get_mut(&ObjectId::new(Kind::User, &caller.principal.to_string())) else { return };
+    let change = &step.change.user;
+    let is_replaced = change.password.as_ref().is_some_and(|(password, _)| password != own_password);
+    if is_replaced || change.revoked.contains(mechanism) {
+        step.reject(format!("the caller's own password would stop working; {REMEDY}"));
+    }
+}
+
+/// A permission that a run needs, and that the caller's ACLs grant before the plan but not after it.
+fn lost_permission(plan: &Plan, snapshot: &Snapshot, caller: &Caller, ids: &[ObjectId]) -> Option<String> {
+    let before: Vec<&Acl> = ids.iter().filter_map(|id| snapshot.users.get(&id.name)).flat_map(|it| &it.acls).collect();
+    let mut after = before.clone();
+    for step in ids.iter().filter_map(|id| plan.steps.get(id)) {
+        after.retain(|acl| !step.change.user.removed.contains(acl));
+        after.extend(&step.change.user.added);
+    }
+    if before == after {
+        return None;
+    }
+
+    let mut needed =
+        vec![(ResourceType::Cluster, CLUSTER_NAME, ON_CLUSTER), (ResourceType::Topic, OWNERS_TOPIC, ON_OWNERS)];
+    for id in plan.steps.keys().filter(|id| id.kind == Kind::Topic) {
+        needed.push((ResourceType::Topic, &id.name, ON_TOPICS));
+    }
+
+    let [before, after] = [before, after].map(authorizer);
+    let host = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+    for (kind, name, operations) in needed {
+        for operation in operations {
+            let allows =
+                |rules: &Authorizer| rules.allows(&caller.principal, host, *operation, Resource { kind, name });
+            if allows(&before) && !allows(&after) {
+                return Some(format!("{} on {} {name}", operation.name(), kind.name()));
+            }
+        }
+    }
+    None
+}
+
+/// The caller's address is unknown. So an allowance for any host counts, and a denial only if it is for all hosts.
+fn authorizer(acls: Vec<&Acl>) -> Authorizer {
+    let mut index = AclIndex::default();
+    for acl in acls.into_iter().filter(|it| it.permission == Permission::Allow || it.host == "*") {
+        index.insert(&Acl { host: "*".into(), ..acl.clone() });
+    }
+    Authorizer::Standard(StandardAuthorizer { acls: Arc::new(index), ..StandardAuthorizer::default() })
+}

@@ -1,0 +1,155 @@
+//! Tests of the rules that need a special state. `interop/manifests` tests generated states on real clusters.
+
+use serde_json::{Value, json};
+use vltava_client::{ConfigValueKind, ScramMechanism};
+
+use super::*;
+use crate::snapshot::{ConnectorStatus, Setting, TopicState, UserState};
+
+fn document(kind: Kind, spec: Value) -> Document {
+    let mut resource = json!({ "apiVersion": "kafka.strimzi.io/v1", "kind": kind.resource_kind(), "spec": spec });
+    resource["metadata"]["name"] = "a".into();
+    Document::from_json(&resource).expect("a valid document")
+}
+
+/// A snapshot with the topic `a`, which has these overrides and belongs to `shop`.
+fn with_topic(overrides: &str) -> Snapshot {
+    let setting = |(key, value): (&str, &str)| Setting {
+        key: key.to_owned(),
+        value: value.to_owned(),
+        kind: ConfigValueKind::String,
+        is_override: true,
+    };
+    let settings = overrides.split(' ').filter_map(|it| it.split_once('=')).map(setting).collect();
+    let id: Uuid = "MkU3OEVBNTcwNTJENDM2Qg".parse().expect("a valid id");
+    let mut snapshot = Snapshot::default();
+    snapshot
+        .topics
+        .insert("a".to_owned(), TopicState { id, partitions: 2, replicas: (1, 1), settings, ..TopicState::default() });
+    let claim = Claim { owner: "shop".to_owned(), identity: id.to_string(), since: 0 };
+    snapshot.claims.insert(ObjectId::new(Kind::Topic, "a"), claim);
+    snapshot
+}
+
+fn as_shop(documents: Vec<Document>) -> Request {
+    Request {
+        documents,
+        owner: Some("shop".to_owned()),
+        removal: Removal::Unnamed,
+        delete_topics: true,
+        add_only: false,
+    }
+}
+
+fn only_step(request: &Request, snapshot: &Snapshot) -> Step {
+    let mut steps = plan(request, snapshot).steps;
+    assert_eq!(steps.len(), 1);
+    steps.pop_first().expect("one step").1
+}
+
+fn lines(step: &Step) -> Vec<String> {
+    step.lines().iter().map(Line::to_string).collect()
+}
+
+#[test]
+fn keys_that_the_cluster_sets_stay() {
+    let backup = "diskless.enable=true remote.storage.enable=true vltava.diskless.direct=always local.retention.ms=-2";
+    let snapshot = with_topic(&format!("{backup} leader.replication.throttled.replicas=0:1 segment.ms=5"));
+    let step = only_step(&as_shop(vec![document(Kind::Topic, json!({}))]), &snapshot);
+    assert_eq!(lines(&step), ["- segment.ms: 5"]);
+
+    let step = only_step(&as_shop(vec![document(Kind::Topic, json!({}))]), &with_topic("remote.storage.enable=true"));
+    assert_eq!(lines(&step), ["- remote.storage.enable: true   ! deletes the records in the object store"]);
+}
+
+#[test]
+fn only_changes_that_delete_records_are_marked() {
+    for (old, config, is_marked) in [
+        ("retention.ms=10", json!({ "retention.ms": 9 }), true),
+        ("retention.ms=-1", json!({ "retention.ms": 9 }), true),
+        ("retention.ms=10", json!({ "retention.ms": -1 }), false),
+        ("retention.bytes=10", json!({ "retention.bytes": 11 }), false),
+        ("retention.ms=10", json!({}), true),
+        ("cleanup.policy=compact", json!({ "cleanup.policy": "compact,delete" }), true),
+        ("cleanup.policy=compact,delete", json!({ "cleanup.policy": "compact" }), false),
+    ] {
+        let step = only_step(&as_shop(vec![document(Kind::Topic, json!({ "config": config }))]), &with_topic(old));
+        assert_eq!(step.lines()[0].risk.is_some(), is_marked, "{old} {config}");
+    }
+}
+
+#[test]
+fn fewer_partitions_and_second_documents_are_rejected() {
+    let fewer = || document(Kind::Topic, json!({ "partitions": 1 }));
+    let problem = |documents| only_step(&as_shop(documents), &with_topic("")).problem.unwrap().message;
+    assert!(problem(vec![fewer()]).contains("cannot decrease from 2 to 1"));
+    assert!(problem(vec![fewer(), fewer()]).contains("also defined"));
+}
+
+#[test]
+fn protected_mirrored_and_unreadable_topics_are_not_deleted() {
+    let request = as_shop(Vec::new());
+    assert!(only_step(&request, &with_topic("")).change.topic.delete.is_some());
+
+    let step = only_step(&request, &with_topic("vltava.deletion.protection.enable=true"));
+    assert!(step.problem.is_some() && step.change.topic.config.is_empty());
+
+    let mut snapshot = with_topic("segment.ms=5");
+    snapshot.topics.get_mut("a").unwrap().mirror = Some("old".to_owned());
+    assert!(!only_step(&request, &snapshot).differs());
+    assert!(!only_step(&as_shop(vec![document(Kind::Topic, json!({}))]), &snapshot).differs());
+
+    snapshot.topics.clear();
+    snapshot.failures.insert(ObjectId::new(Kind::Topic, "a"), Problem::new("timed out"));
+    let step = only_step(&request, &snapshot);
+    assert!(step.problem.is_some() && step.ownership == Ownership::Keep);
+}
+
+#[test]
+fn paused_document_keeps_its_object_and_its_owner() {
+    let paused = Document { mode: Mode::Paused, ..document(Kind::Topic, json!({ "partitions": 9 })) };
+    let step = only_step(&as_shop(vec![paused]), &with_topic(""));
+    assert!(!step.differs() && step.ownership == Ownership::Keep);
+}
+
+#[test]
+fn add_only_removes_nothing() {
+    let mut snapshot = with_topic("segment.ms=5");
+    snapshot.claims.clear();
+    let state = UserState { mechanisms: vec![ScramMechanism::Sha512], ..UserState::default() };
+    snapshot.users.insert("User:a".to_owned(), state);
+
+    let topic = document(Kind::Topic, json!({ "partitions": 1, "replicas": 3, "config": { "flush.ms": 1 } }));
+    let [first, second] =
+        ["producerByteRate", "consumerByteRate"].map(|it| document(Kind::User, json!({ "quotas": { it: 1 } })));
+    let request = Request { documents: vec![topic, first, second], add_only: true, ..Request::default() };
+    let all: Vec<String> = plan(&request, &snapshot).steps.values().flat_map(lines).collect();
+    assert_eq!(all, ["+ flush.ms: 1", "+ producerByteRate: 1", "+ consumerByteRate: 1"]);
+}
+
+#[test]
+fn new_password_replaces_the_old_one_in_both_mechanisms() {
+    let mut snapshot = Snapshot::default();
+    let state = UserState { mechanisms: vec![ScramMechanism::Sha256], ..UserState::default() };
+    snapshot.users.insert("User:a".to_owned(), state);
+    let mut user = document(Kind::User, json!({ "authentication": { "type": "scram-sha-512" } }));
+    if let Spec::User(spec) = &mut user.spec {
+        spec.password = Some("new".into());
+    }
+    assert_eq!(only_step(&as_shop(vec![user]), &snapshot).change.user.password.unwrap().1, ScramMechanism::ALL);
+}
+
+#[test]
+fn connector_is_deleted_only_through_its_own_worker() {
+    let mut snapshot = Snapshot::default();
+    let claim = Claim { owner: "shop".to_owned(), identity: "http://first".to_owned(), since: 0 };
+    snapshot.claims.insert(ObjectId::new(Kind::Connector, "a"), claim);
+    snapshot
+        .connectors
+        .insert("a".to_owned(), ConnectorStatus { config: BTreeMap::new(), state: None, has_failed: false });
+    for (url, is_deleted) in [(None, false), (Some("http://second"), false), (Some("http://first"), true)] {
+        snapshot.connect_url = url.map(str::to_owned);
+        let step = only_step(&as_shop(Vec::new()), &snapshot);
+        assert_eq!([step.change.connector.is_deleted, step.ownership == Ownership::Release], [is_deleted; 2]);
+    }
+}

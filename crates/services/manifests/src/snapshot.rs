@@ -1,0 +1,114 @@
+//! The state of the objects that a request is about. A plan is computed from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use config::secrets::Masker;
+use security::{Acl, Principal};
+use types::Uuid;
+use vltava_client::{ConfigValueKind, ScramMechanism, Secret};
+
+use crate::{ConnectorState, ObjectId, Problem};
+
+/// The compacted topic that records who owns each object.
+pub const OWNERS_TOPIC: &str = "_vltava_owners";
+
+pub(crate) const RETENTION_MS: &str = "retention.ms";
+pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
+pub(crate) const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+/// The topic keys whose inherited values a plan needs.
+pub(crate) const WATCHED_KEYS: [&str; 4] = [RETENTION_MS, RETENTION_BYTES, CLEANUP_POLICY, MIN_ISR];
+
+/// What [`Cluster::snapshot`](crate::Cluster::snapshot) has read. An object that is neither in its map nor among the
+/// failures does not exist.
+#[derive(Default)]
+pub struct Snapshot {
+    pub(crate) topics: BTreeMap<String, TopicState>,
+    /// By principal.
+    pub(crate) users: BTreeMap<String, UserState>,
+    pub(crate) connectors: BTreeMap<String, ConnectorStatus>,
+    /// The objects whose state is unknown.
+    pub(crate) failures: BTreeMap<ObjectId, Problem>,
+    pub(crate) claims: BTreeMap<ObjectId, Claim>,
+    /// The brokers' values of the watched keys, if the plan needs them and the caller may read them.
+    pub(crate) topic_defaults: BTreeMap<String, String>,
+    pub(crate) lacks_authorizer: bool,
+    pub(crate) caller: Option<Caller>,
+    pub(crate) connect_url: Option<String>,
+    /// Knows the password keys of the connectors' classes.
+    pub(crate) masker: Masker,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct TopicState {
+    pub(crate) id: Uuid,
+    pub(crate) partitions: i32,
+    /// The lowest and the highest replication factor of its partitions, after the reassignments in progress.
+    pub(crate) replicas: (i16, i16),
+    /// The overrides, and the inherited values of the watched keys.
+    pub(crate) settings: Vec<Setting>,
+    /// The mirror that still copies it.
+    pub(crate) mirror: Option<String>,
+    /// An earlier run has started to change the replication factor.
+    pub(crate) is_moving: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Setting {
+    pub(crate) key: String,
+    pub(crate) value: String,
+    pub(crate) kind: ConfigValueKind,
+    pub(crate) is_override: bool,
+}
+
+impl TopicState {
+    pub(crate) fn setting(&self, key: &str) -> Option<&Setting> {
+        self.settings.iter().find(|it| it.key == key)
+    }
+
+    pub(crate) fn value(&self, key: &str) -> Option<&str> {
+        self.setting(key).map(|it| it.value.as_str())
+    }
+}
+
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct UserState {
+    pub(crate) acls: BTreeSet<Acl>,
+    pub(crate) quotas: BTreeMap<String, f64>,
+    pub(crate) mechanisms: Vec<ScramMechanism>,
+}
+
+pub(crate) struct ConnectorStatus {
+    pub(crate) config: BTreeMap<String, String>,
+    /// `None` while it is failed, unassigned or restarting, because Connect does not report the target state.
+    pub(crate) state: Option<ConnectorState>,
+    pub(crate) has_failed: bool,
+}
+
+/// An owner's record for an object.
+#[derive(Clone)]
+pub(crate) struct Claim {
+    pub(crate) owner: String,
+    /// A topic's id, or the URL of a connector's worker. It is empty for a user, and until a topic is created.
+    pub(crate) identity: String,
+    /// The offset of the owner's first record for the object. Of several claims, the earliest counts.
+    pub(crate) since: i64,
+}
+
+/// Whom the admin client authenticates as.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) principal: Principal,
+    pub(crate) scram: Option<(ScramMechanism, Secret)>,
+}
+
+impl Caller {
+    /// The principals whose ACLs apply to the caller.
+    pub(crate) fn principals(&self) -> Vec<String> {
+        let mut names = vec![self.principal.to_string(), "User:*".to_owned()];
+        for group in self.principal.groups() {
+            names.extend([group.to_string(), "Group:*".to_owned()]);
+        }
+        names
+    }
+}

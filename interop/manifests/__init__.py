@@ -1,0 +1,1 @@
+"""Topics, users and connectors from files."""

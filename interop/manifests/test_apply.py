@@ -1,0 +1,342 @@
+"""`vltava apply` and `vltava export` on Vltava and on Apache Kafka. Kafka's own tools show the results."""
+
+import copy
+import itertools
+import json
+import os
+import random
+import subprocess
+import time
+from contextlib import closing
+
+import pytest
+
+from connect.servers import Worker
+from harness.environment import IS_LONG, VLTAVA, Kind
+from harness.metadata import await_metadata
+from harness.node import SingleNode
+from harness.pages import Shell
+from harness.ports import reserve_address
+from harness.waiting import eventually, wait_for
+from manifests.sites import Site, start_site
+from manifests.states import (
+    CONNECTOR_CLASS,
+    Acl,
+    State,
+    Topic,
+    User,
+    as_stream,
+    next_state,
+    resource,
+    resources,
+    write_files,
+)
+
+SEED = int(os.environ.get("MANIFESTS_SEED", "1"))
+ROUNDS = int(os.environ.get("MANIFESTS_ROUNDS", "30" if IS_LONG else "4"))
+ADMINISTRATION = {Acl("CLUSTER", "kafka-cluster", "LITERAL", "*", "ALL", "ALLOW"),
+                  Acl("TOPIC", "*", "LITERAL", "*", "ALL", "ALLOW")}
+
+
+def topic(name, **spec):
+    return resource("KafkaTopic", name, {"partitions": 1, "replicas": 1, **spec})
+
+
+def users(**by_name):
+    return resources(State(users=by_name))
+
+
+def reads(name):
+    return {Acl("TOPIC", name, "LITERAL", "*", "READ", "ALLOW")}
+
+
+def granted(acls, team):
+    """What these ACLs allow, of all that generated ACLs are about."""
+    def matches(acl, kind, name, host, operation):
+        is_named = name.startswith(acl.name) if acl.pattern == "PREFIXED" else name == acl.name
+        return acl.kind == kind and is_named and acl.host in ("*", host) and acl.operation in ("ALL", operation)
+
+    requests = itertools.product(["TOPIC", "GROUP", "TRANSACTIONAL_ID", "CLUSTER"],
+                                 [f"{team}.0", f"{team}.1", f"{team}.2", "kafka-cluster"], ["127.0.0.1", "127.0.0.9"],
+                                 ["READ", "WRITE", "DESCRIBE_CONFIGS", "ALTER"])
+    return {it for it in requests if {acl.permission for acl in acls if matches(acl, *it)} == {"ALLOW"}}
+
+
+def kill_at_random(site, rng, words):
+    """Kills a run at a random time after it has printed its plan. Returns whether it was still running."""
+    with subprocess.Popen(site.command(*words), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        process.stdout.readline()
+        # The first requests take milliseconds, and new replicas take seconds.
+        time.sleep(0.004 * 2 ** rng.uniform(0, 8))
+        process.kill()
+        return process.wait() < 0
+
+
+def test_killed_runs_end_in_the_second_state(site, folder):
+    rng = random.Random(SEED)
+    brokers = len(site.nodes)
+    site.apply(as_stream(resources(next_state(rng, "other", State(), brokers))), "--owner", "other")
+    site.apply(as_stream(resources(next_state(rng, "unowned", State(), brokers))))
+    others = wait_for("the connectors", site.state, until=lambda it: "unassigned" not in str(it)).having("team", False)
+
+    old = State()
+    kills = 0
+    for number in range(ROUNDS):
+        new = next_state(rng, "team", old, brokers)
+        deletes = rng.random() < 0.5
+        words = ["apply", "-f", write_files(rng, new, folder / str(number)), "--owner", "team"]
+        words += ["--delete-topics"] if deletes else []
+        if not deletes:
+            new.topics = old.topics | new.topics
+        print(f"seed {SEED}, round {number}:\n{site.run(*words, '--dry-run', code=3).stdout}")
+
+        for _ in range(3):
+            kills += kill_at_random(site, rng, words)
+            for name, acls in site.acls().items():
+                before, after = (granted(it.users.get(name, User()).acls, "team") for it in (old, new))
+                assert "team" not in name or granted(acls, "team") <= before | after
+        site.run(*words)
+
+        eventually("the second state", site.state, State(others.topics | new.topics, others.users | new.users,
+                                                         others.connectors | new.connectors))
+        assert "no differences" in site.run(*words, "--dry-run").stdout
+        assert "throttled" not in site.tool("ConfigCommand", "--describe", "--entity-type", "brokers")
+        for name, user in new.users.items():
+            if user.has_password:
+                site.run("topics", "list", login=(name, user.password))
+        old = new
+    print(f"{kills} of {3 * ROUNDS} runs were killed before their end")
+
+
+def test_export_applies_to_its_cluster_and_to_an_empty_one(site, folder, kafka_tools):
+    state = next_state(random.Random(SEED), "exported", State(), 1)
+    site.apply(as_stream(resources(state)), "--owner", "exported")
+    site.tool("AclCommand", "--add", "--allow-principal", "Group:exported o'brien", "--allow-principal",
+              "User:CN=exported,O=b", "--operation", "CreateTokens", "--user-principal", "User:exported")
+    site.run("quotas", "alter", "--client-id", "exported", "--set", "producer_byte_rate=1000000")
+    await_metadata(site.nodes)
+
+    expected = wait_for("the connectors", site.state, until=lambda it: "unassigned" not in str(it))
+    exported = site.run("export")
+    assert "cannot express the quotas of client-id exported" in exported.stderr
+    assert "pass word" not in exported.stdout and "_vltava_owners" not in exported.stdout
+    assert "no differences" in site.apply(exported.stdout, "--dry-run")
+    assert "no differences" in site.apply(site.run("export", "--json").stdout, "--dry-run")
+
+    for user in expected.users.values():
+        user.has_password = False
+    with start_site("empty", folder, Kind.VLTAVA, len(site.nodes), kafka_tools) as empty:
+        empty.apply(exported.stdout)
+        eventually("the same state", empty.state, expected)
+
+
+@pytest.mark.parametrize(("invalid", "message"), [
+    (topic("invalid", config={"retention.mss": 1}), "retention.mss"),
+    (topic("invalid", config={"retention.ms": "soon"}), "retention.ms"),
+    (topic("invalid", replicas=9), "INVALID_REPLICATION_FACTOR"),
+    (topic("valid_first"), "collides"),
+    (topic("lines", replicas=9), "cannot change replicas"),
+    (resource("KafkaUser", "invalid", {"quotas": {"producerByteRate": 1.5}}), "producer_byte_rate"),
+    (resource("KafkaConnector", "invalid", {"class": "NoSuchClass"}), "NoSuchClass"),
+    (resource("KafkaConnector", "invalid", {"class": CONNECTOR_CLASS, "config": {"errors.tolerance": "x"}}), "errors."),
+], ids=["key", "value", "replicas", "collision", "more-replicas", "quota", "class", "connector"])
+def test_one_invalid_document_changes_nothing(site, invalid, message):
+    output = site.apply(as_stream([topic("valid.first"), *users(valid=User(acls=reads("a"))), invalid]), code=1)
+    assert "standard input:3: " in output and message in output and "nothing was changed" in output
+    assert "valid" not in site.run("export").stdout
+
+
+def test_owners_are_kept_apart(site):
+    documents = [topic("shared"), *users(shared=User(acls=reads("shared")))]
+    site.apply(as_stream(documents), "--owner", "first")
+    for flags in (["--owner", "second"], [], ["--add-only"]):
+        output = site.apply(as_stream(users(shared=User(acls=reads("more")))), *flags, code=1)
+        assert "belongs to the owner first" in output
+    site.apply("", "--owner", "second", "--allow-empty", "--delete-topics")
+    expected = State({"shared": Topic(1, 1)}, {"shared": User(acls=reads("shared"))})
+    assert site.state().having("shared") == expected
+
+    released = copy.deepcopy(documents)
+    for document in released:
+        document["metadata"]["annotations"] = {"strimzi.io/managed": "false"}
+    site.apply(as_stream(released), "--owner", "first", "--delete-topics")
+    assert "+ owner: second" in site.apply(as_stream(documents), "--owner", "second")
+    site.apply("", "--owner", "first", "--allow-empty", "--delete-topics")
+    assert site.state().having("shared") == expected
+
+
+def test_one_of_several_simultaneous_owners_wins(site, folder):
+    processes = []
+    for number in range(4):
+        (folder / f"{number}.yaml").write_text(as_stream(users(raced=User(acls=reads(f"of-{number}")))))
+        command = site.command("apply", "-f", folder / f"{number}.yaml", "--owner", f"racer-{number}")
+        processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+    codes = [process.wait() for process in processes]
+    assert sorted(codes) == [0, 1, 1, 1]
+    eventually("the winner's ACL", lambda: site.acls().get("raced"), reads(f"of-{codes.index(0)}"))
+
+
+def test_missing_input_and_failed_listings_remove_nothing(site, folder):
+    ci = User(True, {it for it in ADMINISTRATION if it.kind == "TOPIC"}, password="secret")
+    site.apply(as_stream(users(limited=ci)))
+    site.apply(as_stream([topic("kept"), *users(kept=User(acls=reads("kept")))]), "--owner", "kept")
+    words = ["apply", "--owner", "kept", "--delete-topics", "-f"]
+
+    assert "has no KafkaTopic" in site.run(*words, folder, code=1).stderr
+    assert "cannot read" in site.run(*words, folder / "missing", code=1).stderr
+    (folder / "topics.yaml").write_text(as_stream([topic("kept")]))
+    assert "cannot list ACLs" in site.run(*words, folder, code=1, login=("limited", "secret")).stderr
+    (folder / "users.yaml").symlink_to("missing.yaml")
+    assert "users.yaml" in site.run(*words, folder, code=1).stderr
+    (folder / "missing.yaml").touch()
+    assert "is empty" in site.run(*words, folder, code=1).stderr
+    assert site.state().having("kept") == State({"kept": Topic(1, 1)}, {"kept": User(acls=reads("kept"))})
+
+
+def test_topic_is_deleted_only_on_request_and_by_its_id(site):
+    site.apply(as_stream([topic("doomed-a"), topic("doomed-b")]), "--owner", "doomed")
+    assert "--delete-topics deletes it" in site.apply("", "--owner", "doomed", "--allow-empty")
+    site.run("topics", "delete", "doomed-b")
+    site.run("topics", "create", "doomed-b")
+    output = site.apply("", "--owner", "doomed", "--allow-empty", "--delete-topics")
+    assert "! deletes all records" in output and "not the one that was recorded" in output
+    eventually("the topics", lambda: [name for name in site.topics() if "doomed" in name], ["doomed-b"])
+
+
+def test_caller_keeps_its_own_access(site):
+    login = ("deployer", "secret")
+    site.apply(as_stream(users(deployer=User(True, ADMINISTRATION, password="secret"))), "--owner", "ci")
+    await_metadata(site.nodes)
+    denial = Acl("TOPIC", "_vltava", "PREFIXED", "*", "WRITE", "DENY")
+    for documents, message in [
+        (users(deployer=User(True, reads("a"), password="secret")), "would lose ALTER on Cluster"),
+        (users(deployer=User(True, ADMINISTRATION, password="other")), "own password"),
+        (users(deployer=User(True, ADMINISTRATION, password="secret"), **{"*": User(acls={denial})}), "lose WRITE"),
+        ([topic("lines")], "own password"),
+    ]:
+        assert message in site.apply(as_stream(documents), "--owner", "ci", code=1, login=login)
+    site.apply(as_stream(users(deployer=User(True, ADMINISTRATION | reads("a"), password="secret"))), "--owner", "ci",
+               login=login)
+
+
+def test_principal_that_only_reads_gets_a_plan_and_changes_nothing(site):
+    operations = ["DESCRIBE", "DESCRIBE_CONFIGS", "READ"]
+    acls = {it._replace(operation=operation) for it in ADMINISTRATION for operation in operations}
+    acls.add(Acl("TOPIC", "permitted", "LITERAL", "*", "CREATE", "ALLOW"))
+    site.apply(as_stream(users(reviewer=User(True, acls, password="secret"))))
+    await_metadata(site.nodes)
+    login = ("reviewer", "secret")
+
+    assert "not validated it" in site.apply(as_stream([topic("reviewed")]), "--dry-run", code=3, login=login)
+    assert "nothing was changed" in site.apply(as_stream([topic("reviewed")]), code=1, login=login)
+    both = as_stream([topic("permitted"), *users(permitted=User(acls=reads("a")))])
+    assert "needs Alter on the cluster" in site.apply(both, code=1, login=login)
+    assert "permitted" not in site.topics()
+
+
+def test_plan_marks_risks_and_accepts_other_spellings(site):
+    config = {"retention.ms": -1, "min.cleanable.dirty.ratio": "0.50", "preallocate": "FALSE",
+              "cleanup.policy": ["delete"], "segment.ms": 6.048e8}
+    site.apply(as_stream([topic("risky", config=config)]))
+    site.run("configs", "alter", "--topic", "risky", "--set", "leader.replication.throttled.replicas=0:0")
+    site.run("produce", "risky", text="record\n")
+    assert "no differences" in site.apply(as_stream([topic("risky", config=config)]), "--dry-run")
+
+    changed = as_stream([topic("risky", partitions=2, config={"cleanup.policy": "compact"})])
+    [planned] = json.loads(site.run("apply", "-f", "-", "--dry-run", "--json", text=changed, code=3).stdout)["objects"]
+    assert [it["text"] for it in planned["changes"] if it["risk"]] == [
+        "partitions: 1 -> 2", "cleanup.policy: delete -> compact",
+        "retention.ms: -1 (the brokers' default is 604800000)"]
+    assert planned["usage"] is None if site.is_kafka else "written" in planned["usage"]
+
+
+def test_connector_secrets_stay_out_of_plans_and_exports(site):
+    def connector(password):
+        config = {"topics": "lines", "file": "hidden.txt", "database.password": password}
+        spec = {"class": CONNECTOR_CLASS, "tasksMax": 1, "state": "stopped", "config": config}
+        return as_stream([resource("KafkaConnector", "hidden", spec)])
+
+    assert "from an export" in site.apply(connector("[hidden]"), code=1)
+    output = site.apply(connector("first-secret"), "--owner", "hidden")
+    output += site.apply(connector("second-secret"), "--owner", "hidden") + site.run("export").stdout
+    assert "-secret" not in output
+    assert "no differences" in site.apply(connector("[hidden]"), "--owner", "hidden")
+    stored = site.run("consume", "connect-config").stdout
+    assert "second-secret" in stored and "[hidden]" not in stored
+
+
+def test_throttled_change_of_replicas_is_resumed(site):
+    if len(site.nodes) == 1:
+        pytest.skip("one broker cannot have more replicas")
+    site.apply(as_stream([topic("copied")]))
+    for _ in range(4):
+        site.run("produce", "copied", text=("x" * 9999 + "\n") * 80)
+    words = ["apply", "-f", site.folder / "copied.yaml", "--throttle"]
+    words[2].write_text(as_stream([topic("copied", replicas=3, config={"min.insync.replicas": 2})]))
+
+    with subprocess.Popen(site.command(*words, "1K"), stdout=subprocess.DEVNULL) as process:
+        try:
+            wait_for("the reassignment", lambda: "Adding Replicas: " in site.tool("TopicCommand", "--describe"))
+        finally:
+            process.kill()
+    assert "finishing an interrupted change" in site.run(*words, "100M").stdout
+    eventually("the topic", lambda: site.topics()["copied"], Topic(1, 3, {"min.insync.replicas": "2"}))
+    assert "throttled" not in site.tool("ConfigCommand", "--describe", "--entity-type", "brokers")
+
+    fewer = as_stream([topic("copied", config={"min.insync.replicas": 2})])
+    assert "below min.insync.replicas" in site.apply(fewer, code=1)
+
+
+def test_caller_with_a_certificate_keeps_its_own_access(site):
+    site.apply(as_stream(users(**{"CN=robot": User(acls=ADMINISTRATION)})))
+    await_metadata(site.nodes)
+    settings = ["security.protocol=SSL", f"ssl.ca.location={site.certificates}/ca.pem", "ssl.keystore.type=PEM",
+                f"ssl.keystore.location={site.certificates}/client-robot.pem"]
+    command = [VLTAVA, "apply", "-f", "-", "-b", site.nodes[0].tls, *(word for it in settings for word in ("-X", it))]
+    text = as_stream(users(**{"CN=robot": User(acls=reads("a"))}))
+    done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "the caller User:CN=robot would lose" in done.stderr
+
+
+def test_backup_mirror_and_protection_are_respected(site, folder):
+    site.apply(as_stream([topic("mirrored", config={"segment.ms": 3600000})]))
+    (folder / "source.properties").write_text(f"bootstrap.servers={site.nodes[0].address}\n")
+    settings = {"vltava.store.url": f"file://{folder}/bucket", "vltava.backup.all.topics": "true"}
+    with SingleNode(folder, settings, name="target") as node:
+        target = Site(folder, [node], site.tools)
+        protected = topic("protected", config={"vltava.deletion.protection.enable": True})
+        target.apply(as_stream([protected]), "--owner", "a")
+        assert target.topics()["protected"].config["diskless.enable"] == "true"
+        assert "no differences" in target.apply(as_stream([protected]), "--owner", "a")
+        assert "forbids its deletion" in target.apply("", "--owner", "a", "--allow-empty", "--delete-topics", code=1)
+
+        target.run("mirrors", "create", "old", "--source", "source.properties", "--topics", "mirrored")
+        wait_for("the copy", lambda: "mirrored" in target.topics())
+        assert "until the switch of the mirror old" in target.apply(as_stream([topic("mirrored")]), "--dry-run")
+        target.run("mirrors", "failover", "old")
+        assert "- segment.ms" in target.apply(as_stream([topic("mirrored")]), "--dry-run", code=3)
+
+
+def test_worker_with_tls_and_a_login(site, folder):
+    site.apply(as_stream(users(caller=User(True, ADMINISTRATION, password="secret"))))
+    await_metadata(site.nodes)
+    secure = reserve_address()
+    settings = {"listeners": f"https://{secure}", "listeners.https.ssl.keystore.type": "PEM",
+                "listeners.https.ssl.keystore.location": site.certificates / "server.pem",
+                "http.authentication": "required", "http.authentication.bootstrap.servers": site.nodes[0].login,
+                "http.authentication.security.protocol": "SASL_PLAINTEXT",
+                "http.authentication.sasl.mechanism": "SCRAM-SHA-512"}
+    plain = Site(folder, site.nodes, site.tools)
+    words = ["export", "--connect-url", f"https://{secure}", "--connect-ca-file", site.certificates / "ca.pem"]
+    login = ["--connect-user", "caller", "--connect-password-env", "PASSWORD"]
+    with closing(Worker(folder, site.nodes[0], "connect-secure", settings).spawn()):
+        wait_for("the worker", lambda: plain.run(*words, *login, code=None, variables={"PASSWORD": "secret"}),
+                 until=lambda done: done.returncode == 0)
+        assert "401" in plain.run(*words, code=1).stderr
+        assert "certificate" in plain.run(*words[:3], code=1).stderr
+
+
+def test_guide(site, folder):
+    environment = {"VLTAVA_BROKERS": site.nodes[0].address}
+    with closing(Shell(folder, environment)) as shell:
+        shell.follow("how-to/apply.md")
