@@ -1,0 +1,138 @@
+//! `vltava operator`: its flags, and the defaults of a pod.
+
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use commands::manifests::{ConnectFlags, open};
+use operator::{ApiServer, Settings};
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::stop::Stop;
+
+/// Where Kubernetes mounts the files of a pod's service account.
+const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const MAX_NAMESPACE_BYTES: usize = 256;
+const MAX_INTERVAL: Duration = Duration::from_secs(86_400);
+
+/// Reconcile Strimzi's topic, user and connector resources on Kubernetes.
+#[derive(Debug, Args)]
+#[command(after_help = "In a pod, it finds the API server and its namespace by itself.
+
+Examples:
+  vltava operator --cluster shop --bootstrap-server kafka:9092
+  vltava operator --cluster shop --connect-url http://connect:8083 --connect-cluster shop-connect
+  vltava operator --cluster shop --namespace shop --kubernetes-url http://localhost:8001   through `kubectl proxy`")]
+pub(crate) struct Operator {
+    /// Reconcile the topics and users whose label strimzi.io/cluster has this value.
+    #[arg(long, value_name = "LABEL", value_parser = name)]
+    cluster: String,
+    /// The same for connectors, which need --connect-url [default: --cluster].
+    #[arg(long, value_name = "LABEL", value_parser = name, requires = "connect_url")]
+    connect_cluster: Option<String>,
+    /// The namespace of the resources [default: the pod's].
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    namespace: Option<String>,
+    /// Delete a topic, with its records, when its resource is deleted.
+    #[arg(long)]
+    delete_topics: bool,
+    /// The Secret whose ca.key signs TLS users. Its ca.crt is in NAME-cert [default: CLUSTER-clients-ca].
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    clients_ca: Option<String>,
+    /// The Lease by which replicas elect the one that works [default: vltava-operator-CLUSTER].
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    lease: Option<String>,
+    /// How often unchanged resources are compared with the cluster and their Secrets.
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = interval)]
+    resync_interval: Duration,
+    /// How long a resource must stay deleted before its object is removed.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = interval)]
+    removal_delay: Duration,
+    /// The URL of the Kubernetes API server [default: the pod's, with its CA and its token].
+    #[arg(long, value_name = "URL", requires = "namespace", value_parser = url)]
+    kubernetes_url: Option<String>,
+    /// Trust the CA certificates in this PEM file for the API server.
+    #[arg(long, value_name = "FILE", requires = "kubernetes_url")]
+    kubernetes_ca_file: Option<PathBuf>,
+    /// Authenticate to the API server with the token in this file, which is read for each request.
+    #[arg(long, value_name = "FILE", requires = "kubernetes_url")]
+    kubernetes_token_file: Option<PathBuf>,
+    /// Log level: error, warn, info, debug, trace, or a filter such as `warn,operator=info`.
+    #[arg(long, default_value = "info", value_name = "FILTER")]
+    log: String,
+    #[command(flatten)]
+    workers: ConnectFlags,
+    #[command(flatten)]
+    kafka: Connect,
+}
+
+impl Operator {
+    /// Runs until the process gets a signal.
+    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
+        let server = self.api_server()?;
+        let _loggers = observe::Loggers::start(&self.log)?;
+        block_on(async {
+            let mut stop = Stop::new()?;
+            let cluster = || open(&self.kafka, &self.workers);
+            let clusters = [cluster()?, cluster()?, cluster()?];
+            let settings = self.settings(&server.namespace, clusters[0].connect.is_some());
+            let operator = operator::Operator::new(server, settings, clusters).map_err(Failure::new)?;
+            operator.run(pin!(stop.asked())).await;
+            Ok(ExitCode::SUCCESS)
+        })
+    }
+
+    fn settings(&self, namespace: &str, has_connect: bool) -> Settings {
+        let cluster = &self.cluster;
+        Settings {
+            cluster: cluster.clone(),
+            connect_cluster: has_connect.then(|| self.connect_cluster.as_ref().unwrap_or(cluster).clone()),
+            owner: format!("operator:{namespace}/{cluster}"),
+            lease: self.lease.clone().unwrap_or_else(|| format!("vltava-operator-{cluster}")),
+            clients_ca: self.clients_ca.clone().unwrap_or_else(|| format!("{cluster}-clients-ca")),
+            delete_topics: self.delete_topics,
+            resync_interval: self.resync_interval,
+            removal_delay: self.removal_delay,
+        }
+    }
+
+    fn api_server(&self) -> Result<ApiServer, Failure> {
+        if let Some((url, namespace)) = self.kubernetes_url.clone().zip(self.namespace.clone()) {
+            let ca_file = self.kubernetes_ca_file.clone();
+            return Ok(ApiServer { url, ca_file, token_file: self.kubernetes_token_file.clone(), namespace });
+        }
+
+        let variable = |name| std::env::var_os(name).and_then(|value| value.into_string().ok());
+        let Some((host, port)) = variable("KUBERNETES_SERVICE_HOST").zip(variable("KUBERNETES_SERVICE_PORT")) else {
+            return Err(Failure::usage("this is not a Kubernetes pod: give --kubernetes-url and --namespace"));
+        };
+        let url =
+            if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") };
+        let files = Path::new(SERVICE_ACCOUNT);
+        let namespace = match &self.namespace {
+            Some(namespace) => namespace.clone(),
+            None => {
+                let bytes = terminal::input::bytes(&files.join("namespace"), MAX_NAMESPACE_BYTES)?;
+                String::from_utf8_lossy(&bytes).trim().to_owned()
+            }
+        };
+        Ok(ApiServer { url, ca_file: Some(files.join("ca.crt")), token_file: Some(files.join("token")), namespace })
+    }
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    operator::is_object_name(text).then(|| text.to_owned()).ok_or("expected lower-case letters, digits, `-` and `.`")
+}
+
+fn url(text: &str) -> Result<String, &'static str> {
+    let is_http = text.starts_with("https://") || text.starts_with("http://");
+    is_http.then(|| text.to_owned()).ok_or("expected a URL that begins with https:// or http://")
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = Duration::from_millis(u64::try_from(terminal::parse::duration(text)?).unwrap_or(0));
+    let is_allowed = (Duration::from_secs(1)..=MAX_INTERVAL).contains(&interval);
+    is_allowed.then_some(interval).ok_or_else(|| "expected a duration from 1s to 24h".to_owned())
+}

@@ -1,0 +1,72 @@
+//! Reports a connector's state, and restarts it after a failure if `autoRestart` asks for that.
+
+use jiff::Timestamp;
+use manifests::{ConnectClient, Connector};
+use serde_json::{Value, json};
+use tracing::info;
+
+use crate::kubernetes::text;
+use crate::status::{Failure, Outcome, Verdict};
+
+/// Adds the state of a connector that equals its resource. `old` is the resource's status.
+pub(crate) async fn observe(
+    connect: &ConnectClient,
+    name: &str,
+    connector: &Connector,
+    old: &Value,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let Some(state) = connect.status(name).await.map_err(|problem| Failure::of_cluster(&problem))? else {
+        outcome.verdict = Verdict::InProgress(Failure::new("Starting", "no worker has started the connector yet"));
+        return Ok(());
+    };
+    let failure = failure_of(&state);
+    let configured = connector.config.get("tasks.max").and_then(|it| it.parse::<usize>().ok());
+    outcome.set("tasksMax", configured.or(state["tasks"].as_array().map(Vec::len)));
+    outcome.set("connectorStatus", state);
+
+    let now = crate::now();
+    let count = old["autoRestart"]["count"].as_u64().unwrap_or(0);
+    let has_waited = has_waited(&old["autoRestart"], now);
+    match (&connector.auto_restart, &failure) {
+        (Some(limit), Some(_)) if has_waited && limit.max_restarts.is_none_or(|max| count < max.into()) => {
+            connect.restart_failed(name).await.map_err(|problem| Failure::of_cluster(&problem))?;
+            info!("restarted the failed connector {name}");
+            outcome.set("autoRestart", json!({ "count": count + 1, "lastRestartTimestamp": format!("{now:.0}") }));
+        }
+        (Some(_), None) if has_waited => outcome.set("autoRestart", Value::Null),
+        (Some(_), _) => {}
+        (None, _) => outcome.set("autoRestart", Value::Null),
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+fn failure_of(state: &Value) -> Option<Failure> {
+    let mut parts = [&state["connector"]].into_iter().chain(state["tasks"].as_array().into_iter().flatten());
+    let failed = parts.find(|part| part["state"] == "FAILED")?;
+    let what = failed["id"].as_u64().map_or_else(|| "the connector".to_owned(), |id| format!("task {id}"));
+    let cause = text(&failed["trace"]).lines().next().unwrap_or("see status.connectorStatus");
+    Some(Failure::new("ConnectorFailed", format!("{what} has failed: {cause}")))
+}
+
+/// Whether Strimzi's back-off since the last restart is over: 0, 2, 6, 12, … minutes, and at most 60.
+fn has_waited(restarts: &Value, now: Timestamp) -> bool {
+    let count = restarts["count"].as_i64().unwrap_or(0).clamp(0, 8);
+    let last = text(&restarts["lastRestartTimestamp"]).parse().map_or(0, Timestamp::as_second);
+    now.as_second() - last >= (count * count + count).min(60) * 60
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restarts_back_off_as_in_strimzi() {
+        for (count, minutes) in [(1, 2), (2, 6), (3, 12), (7, 56), (8, 60), (i64::MAX, 60)] {
+            let restarts = json!({ "count": count, "lastRestartTimestamp": "1970-01-01T00:00:00.5Z" });
+            let after = |seconds| has_waited(&restarts, Timestamp::from_second(seconds).unwrap());
+            assert!(!after(minutes * 60 - 1) && after(minutes * 60), "{count}");
+        }
+        assert!(has_waited(&Value::Null, Timestamp::UNIX_EPOCH));
+    }
+}

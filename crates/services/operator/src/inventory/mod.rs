@@ -1,0 +1,322 @@
+//! The known resources, and the decisions of what to reconcile and what to remove when. It does no I/O.
+//!
+//! The rules for removals:
+//!
+//! - An object is removed only while the last listing of its kind has succeeded, and no resource names it.
+//! - A topic is deleted only after a watched deletion of its managed resource.
+//! - A user or a connector is also removed if the resources of its kind lack it, unless there are none at all.
+//! - A removal waits until deletions have paused for the delay. If a namespace or a definition is being deleted, the
+//!   API server rejects the worker's last check by then.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use manifests::Kind;
+use tokio::time::Instant;
+use tracing::warn;
+use types::Backoff;
+
+use crate::kubernetes::watch::Event;
+use crate::resource::Resource;
+
+/// A changed resource waits for at most one batch.
+const BATCH_SIZE: usize = 50;
+const FIRST_RETRY: Duration = Duration::from_millis(500);
+/// Continuous deletions postpone a removal by at most this many delays.
+const MAX_DELAYS: u32 = 30;
+
+/// Each lane has one worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Topics and users.
+    Kafka,
+    /// Topics whose replication factor changes, which can take hours.
+    Moves,
+    Connect,
+}
+
+impl Lane {
+    pub(crate) fn of(kind: Kind) -> Lane {
+        if kind == Kind::Connector { Lane::Connect } else { Lane::Kafka }
+    }
+}
+
+/// A resource to reconcile.
+pub(crate) struct Task {
+    pub(crate) resource: Resource,
+    /// False for a resync and a retry.
+    pub(crate) is_changed: bool,
+    /// The other resource that manages the same topic.
+    pub(crate) rival: Option<String>,
+}
+
+/// When a resource needs its next task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    Resync,
+    Retry,
+    /// Now, in [`Lane::Moves`].
+    Move,
+}
+
+/// An object that has lost its resource.
+#[derive(Clone, Debug)]
+pub(crate) struct Removal {
+    pub(crate) kind: Kind,
+    pub(crate) object: String,
+    /// The name that its resource had.
+    pub(crate) resource: String,
+    since: Instant,
+}
+
+struct Entry {
+    resource: Resource,
+    lane: Lane,
+    due: Instant,
+    is_changed: bool,
+    failures: u32,
+}
+
+/// A kind, and the name of a resource or an object.
+type Key = (Kind, String);
+
+pub(crate) struct Inventory {
+    resync_interval: Duration,
+    removal_delay: Duration,
+    entries: BTreeMap<Key, Entry>,
+    /// The names of each object's resources.
+    claims: BTreeMap<Key, Vec<String>>,
+    /// The kinds whose last listing has succeeded.
+    listed: BTreeSet<Kind>,
+    removals: BTreeMap<Key, Removal>,
+    last_deletion: Option<Instant>,
+    /// When to compare the owned objects of a kind with its resources.
+    sweeps: BTreeMap<Kind, Instant>,
+}
+
+impl Inventory {
+    pub(crate) fn new(resync_interval: Duration, removal_delay: Duration) -> Inventory {
+        Inventory {
+            resync_interval,
+            removal_delay,
+            entries: BTreeMap::new(),
+            claims: BTreeMap::new(),
+            listed: BTreeSet::new(),
+            removals: BTreeMap::new(),
+            last_deletion: None,
+            sweeps: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn apply(&mut self, kind: Kind, event: Event, now: Instant) {
+        match event {
+            Event::Listed(resources) => self.replace(kind, resources, now),
+            Event::Changed(resource) => self.insert(resource, true, now),
+            Event::Deleted(resource) => self.delete(resource, now),
+            Event::Interrupted if kind == Kind::Topic => self.cancel_removals(kind),
+            Event::Interrupted => {}
+            Event::Unavailable => {
+                self.listed.remove(&kind);
+            }
+            Event::Undefined => {
+                self.listed.remove(&kind);
+                self.cancel_removals(kind);
+            }
+        }
+    }
+
+    fn cancel_removals(&mut self, kind: Kind) {
+        for ((_, object), _) in self.removals.extract_if(.., |key, _| key.0 == kind) {
+            warn!("{} {object} is kept: the watch ended just after its resource was deleted", kind.name());
+        }
+    }
+
+    fn replace(&mut self, kind: Kind, resources: Vec<Resource>, now: Instant) {
+        let names: BTreeSet<&str> = resources.iter().map(|it| it.name.as_str()).collect();
+        let is_gone = |key: &&Key| key.0 == kind && !names.contains(key.1.as_str());
+        let gone: Vec<Key> = self.entries.keys().filter(is_gone).cloned().collect();
+        for key in gone {
+            self.forget(&key, now);
+        }
+
+        for resource in resources {
+            self.insert(resource, false, now);
+        }
+        self.listed.insert(kind);
+        if kind != Kind::Topic {
+            self.sweeps.insert(kind, now);
+        }
+    }
+
+    fn insert(&mut self, resource: Resource, is_watched: bool, now: Instant) {
+        let key = (resource.kind, resource.name.clone());
+        let same_claim = |entry: &&mut Entry| entry.resource.object == resource.object;
+        if let Some(entry) = self.entries.get_mut(&key).filter(same_claim) {
+            let is_reranked = entry.resource.rank != resource.rank;
+            // The operator's own status updates come back as events, and must not cause another task.
+            if entry.resource.inputs != resource.inputs {
+                entry.due = now;
+                entry.is_changed = true;
+                entry.failures = 0;
+            }
+            let object = (resource.kind, resource.object.clone());
+            entry.resource = resource;
+            if is_reranked && self.claims.get(&object).is_some_and(|names| names.len() > 1) {
+                self.wake_claimants(&object, now);
+            }
+            return;
+        }
+
+        self.forget(&key, now);
+        let object = (resource.kind, resource.object.clone());
+        self.wake_claimants(&object, now);
+        self.removals.remove(&object);
+        self.claims.entry(object).or_default().push(key.1.clone());
+        let lane = Lane::of(resource.kind);
+        self.entries.insert(key, Entry { resource, lane, due: now, is_changed: is_watched, failures: 0 });
+    }
+
+    fn delete(&mut self, resource: Resource, now: Instant) {
+        let object = (resource.kind, resource.object.clone());
+        self.forget(&(resource.kind, resource.name.clone()), now);
+        self.last_deletion = Some(now);
+
+        // Only the resource that has managed a topic can delete it. Its status then names the topic.
+        let may_delete = resource.is_managed && !resource.json()["status"]["topicName"].is_null();
+        if !self.claims.contains_key(&object) && (resource.kind != Kind::Topic || may_delete) {
+            let removal = Removal { kind: resource.kind, object: resource.object, resource: resource.name, since: now };
+            self.removals.insert(object, removal);
+        }
+    }
+
+    fn forget(&mut self, key: &Key, now: Instant) {
+        let Some(entry) = self.entries.remove(key) else { return };
+        let object = (key.0, entry.resource.object);
+        let names = self.claims.get_mut(&object).expect("each entry has a claim");
+        names.retain(|name| *name != key.1);
+        if names.is_empty() {
+            self.claims.remove(&object);
+        }
+        self.wake_claimants(&object, now);
+    }
+
+    fn wake_claimants(&mut self, object: &Key, now: Instant) {
+        for name in self.claims.get(object).into_iter().flatten() {
+            self.entries.get_mut(&(object.0, name.clone())).expect("each claim has an entry").due = now;
+        }
+    }
+
+    /// Takes the next batch. Changed resources go first, and alone.
+    pub(crate) fn take_tasks(&mut self, lane: Lane, now: Instant) -> Vec<Task> {
+        let mut due: Vec<&Entry> = self.entries_in(lane).filter(|entry| entry.due <= now).collect();
+        if due.iter().any(|entry| entry.is_changed) {
+            due.retain(|entry| entry.is_changed);
+        }
+        // The longest wait first, so that retries cannot starve the others.
+        due.sort_by_key(|entry| entry.due);
+        let tasks: Vec<Task> = due.into_iter().take(BATCH_SIZE).map(|entry| self.task_of(entry)).collect();
+
+        for Task { resource, .. } in &tasks {
+            let entry = self.entries.get_mut(&(resource.kind, resource.name.clone())).expect("it was just found");
+            entry.due = now + self.resync_interval;
+            entry.is_changed = false;
+        }
+        tasks
+    }
+
+    fn entries_in(&self, lane: Lane) -> impl Iterator<Item = &Entry> {
+        self.entries.values().filter(move |entry| entry.lane == lane && self.listed.contains(&entry.resource.kind))
+    }
+
+    fn task_of(&self, entry: &Entry) -> Task {
+        let resource = entry.resource.clone();
+        let names = self.claims.get(&(resource.kind, resource.object.clone())).into_iter().flatten();
+        let first = names.min_by_key(|name| (self.entries[&(resource.kind, (*name).clone())].resource.rank, *name));
+        let rival = first.filter(|name| **name != resource.name).cloned();
+        Task { resource, is_changed: entry.is_changed, rival }
+    }
+
+    /// Schedules a resource after its task. A change that arrived meanwhile stays due.
+    pub(crate) fn finish(&mut self, resource: &Resource, next: Next, now: Instant) {
+        let Some(entry) = self.entries.get_mut(&(resource.kind, resource.name.clone())) else { return };
+        entry.lane = if next == Next::Move { Lane::Moves } else { Lane::of(resource.kind) };
+        match next {
+            Next::Resync => entry.failures = 0,
+            Next::Retry => {
+                entry.failures = entry.failures.saturating_add(1);
+                let delay = Backoff::new(FIRST_RETRY, self.resync_interval).exact_delay(entry.failures);
+                entry.due = entry.due.min(now + delay);
+            }
+            Next::Move => entry.due = now,
+        }
+    }
+
+    /// Takes a kind whose owned objects should be passed to [`Inventory::sweep`].
+    pub(crate) fn take_sweep(&mut self, lane: Lane, now: Instant) -> Option<Kind> {
+        let (kind, _) = self.sweeps_in(lane).find(|(_, due)| *due <= now)?;
+        self.sweeps.insert(kind, now + self.resync_interval);
+        Some(kind)
+    }
+
+    fn sweeps_in(&self, lane: Lane) -> impl Iterator<Item = (Kind, Instant)> {
+        self.sweeps.iter().map(|(kind, due)| (*kind, *due)).filter(move |(kind, _)| self.is_served(*kind, lane))
+    }
+
+    fn is_served(&self, kind: Kind, lane: Lane) -> bool {
+        Lane::of(kind) == lane && self.listed.contains(&kind)
+    }
+
+    /// Schedules the removal of the owned objects that have no resource. Returns those that stay because there are no
+    /// resources of the kind at all.
+    pub(crate) fn sweep(&mut self, kind: Kind, mut owned: Vec<String>, now: Instant) -> Vec<String> {
+        assert!(kind != Kind::Topic, "a topic is never deleted for a missing resource");
+        owned.retain(|name| {
+            let object = (kind, name.clone());
+            !self.claims.contains_key(&object) && !self.removals.contains_key(&object)
+        });
+        if !self.listed.contains(&kind) || !self.entries.keys().any(|key| key.0 == kind) {
+            return owned;
+        }
+        for name in owned {
+            self.removals
+                .insert((kind, name.clone()), Removal { kind, object: name.clone(), resource: name, since: now });
+        }
+        Vec::new()
+    }
+
+    /// The removals that are due. Each stays pending until [`Inventory::end_removal`], and is due again after the delay.
+    pub(crate) fn take_removals(&mut self, lane: Lane, now: Instant) -> Vec<Removal> {
+        let due = self.removals_in(lane).filter(|(_, due)| *due <= now).take(BATCH_SIZE);
+        let due: Vec<Removal> = due.map(|(removal, _)| removal.clone()).collect();
+        for removal in &due {
+            self.removals.insert((removal.kind, removal.object.clone()), Removal { since: now, ..removal.clone() });
+        }
+        due
+    }
+
+    fn removals_in(&self, lane: Lane) -> impl Iterator<Item = (&Removal, Instant)> {
+        self.removals.values().filter(move |it| self.is_served(it.kind, lane)).map(|removal| {
+            let quiet = self.last_deletion.map_or(removal.since, |last| last.max(removal.since)) + self.removal_delay;
+            (removal, quiet.min(removal.since + self.removal_delay * MAX_DELAYS))
+        })
+    }
+
+    /// False if a resource has claimed the object again, or the removal was cancelled.
+    pub(crate) fn is_pending(&self, removal: &Removal) -> bool {
+        self.listed.contains(&removal.kind) && self.removals.contains_key(&(removal.kind, removal.object.clone()))
+    }
+
+    pub(crate) fn end_removal(&mut self, removal: &Removal) {
+        self.removals.remove(&(removal.kind, removal.object.clone()));
+    }
+
+    /// When the lane has work next, if no event arrives.
+    pub(crate) fn deadline(&self, lane: Lane) -> Option<Instant> {
+        let tasks = self.entries_in(lane).map(|entry| entry.due);
+        let removals = self.removals_in(lane).map(|(_, due)| due);
+        tasks.chain(removals).chain(self.sweeps_in(lane).map(|(_, due)| due)).min()
+    }
+}

@@ -1,0 +1,201 @@
+use proptest::prelude::*;
+use serde_json::json;
+
+use super::*;
+
+const RESYNC: Duration = Duration::from_secs(120);
+const DELAY: Duration = Duration::from_secs(10);
+
+fn resource(kind: Kind, name: &str, object: &str, generation: u64) -> Resource {
+    let metadata = json!({ "name": name, "generation": generation });
+    Resource::new(
+        kind,
+        &json!({ "metadata": metadata, "spec": { "topicName": object }, "status": { "topicName": object } }),
+    )
+}
+
+fn names(tasks: &[Task]) -> Vec<&str> {
+    tasks.iter().map(|task| task.resource.name.as_str()).collect()
+}
+
+#[test]
+fn changed_resource_goes_before_a_resync_and_a_status_update_causes_no_task() {
+    let now = Instant::now();
+    let mut inventory = Inventory::new(RESYNC, DELAY);
+    let topic =
+        |index: usize, generation| resource(Kind::Topic, &format!("t{index}"), &format!("t{index}"), generation);
+    inventory.apply(Kind::Topic, Event::Listed((0..=BATCH_SIZE).map(|index| topic(index, 1)).collect()), now);
+    inventory.apply(Kind::Topic, Event::Changed(topic(7, 2)), now);
+    assert_eq!(names(&inventory.take_tasks(Lane::Kafka, now)), ["t7"]);
+    assert_eq!(inventory.take_tasks(Lane::Kafka, now).len(), BATCH_SIZE);
+
+    let mut updated = topic(7, 2).json();
+    updated["status"]["conditions"] = json!([{ "type": "Ready" }]);
+    updated["metadata"]["resourceVersion"] = json!("99");
+    inventory.apply(Kind::Topic, Event::Changed(Resource::new(Kind::Topic, &updated)), now);
+    assert_eq!(inventory.deadline(Lane::Kafka), Some(now + RESYNC));
+}
+
+#[test]
+fn older_resource_manages_a_topic_and_its_rival_follows_it() {
+    let now = Instant::now();
+    let mut inventory = Inventory::new(RESYNC, DELAY);
+    let created = |name: &str, time: &str| {
+        let metadata = json!({ "name": name, "creationTimestamp": time });
+        Resource::new(Kind::Topic, &json!({ "metadata": metadata, "spec": { "topicName": "t" } }))
+    };
+    let older = created("z", "2020-01-01T00:00:00Z");
+    inventory.apply(Kind::Topic, Event::Listed(vec![created("a", "2021-01-01T00:00:00Z"), older.clone()]), now);
+    let rivals: Vec<_> = inventory.take_tasks(Lane::Kafka, now).into_iter().map(|task| task.rival).collect();
+    assert_eq!(rivals, [Some("z".to_owned()), None]);
+
+    inventory.apply(Kind::Topic, Event::Deleted(older), now);
+    let tasks = inventory.take_tasks(Lane::Kafka, now);
+    assert_eq!((names(&tasks), &tasks[0].rival), (vec!["a"], &None));
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Put {
+        name: u8,
+        object: u8,
+    },
+    Delete {
+        name: u8,
+    },
+    /// The watch stops, and misses what follows.
+    Fail {
+        is_undefined: bool,
+    },
+    List,
+    Wait {
+        seconds: u64,
+    },
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        4 => (0..4_u8, 0..3_u8).prop_map(|(name, object)| Step::Put { name, object }),
+        3 => (0..4_u8).prop_map(|name| Step::Delete { name }),
+        1 => any::<bool>().prop_map(|is_undefined| Step::Fail { is_undefined }),
+        2 => Just(Step::List),
+        4 => (0..15_u64).prop_map(|seconds| Step::Wait { seconds }),
+    ]
+}
+
+/// An API server with one kind of resource, and a worker that does whatever the inventory says.
+struct World {
+    kind: Kind,
+    now: Instant,
+    inventory: Inventory,
+    is_watching: bool,
+    generation: u64,
+    resources: BTreeMap<String, Resource>,
+    /// The inputs of each resource at its last task.
+    reconciled: BTreeMap<String, u64>,
+    owned: BTreeSet<String>,
+    /// When the watch last saw the deletion of a resource of each object.
+    watched_deletions: BTreeMap<String, Instant>,
+}
+
+impl World {
+    fn take(&mut self, step: &Step) {
+        let event = match *step {
+            Step::Put { name, object } => {
+                let name = format!("r{name}");
+                let object = self.resources.get(&name).map_or(format!("t{object}"), |it| it.object.clone());
+                self.generation += 1;
+                let resource = resource(self.kind, &name, &object, self.generation);
+                self.resources.insert(name, resource.clone());
+                self.is_watching.then_some(Event::Changed(resource))
+            }
+            Step::Delete { name } => {
+                let deleted = self.resources.remove(&format!("r{name}")).filter(|_| self.is_watching);
+                self.watched_deletions.extend(deleted.iter().map(|it| (it.object.clone(), self.now)));
+                deleted.map(Event::Deleted)
+            }
+            Step::Fail { is_undefined } => {
+                self.is_watching = false;
+                Some(if is_undefined { Event::Undefined } else { Event::Unavailable })
+            }
+            Step::List => {
+                self.is_watching = true;
+                Some(Event::Listed(self.resources.values().cloned().collect()))
+            }
+            Step::Wait { seconds } => {
+                self.now += Duration::from_secs(seconds);
+                None
+            }
+        };
+        event.into_iter().for_each(|event| self.inventory.apply(self.kind, event, self.now));
+        self.work();
+    }
+
+    fn work(&mut self) {
+        while self.inventory.deadline(Lane::Kafka).is_some_and(|due| due <= self.now) {
+            assert!(self.is_watching, "nothing is due after a failed listing");
+            for Task { resource, .. } in self.inventory.take_tasks(Lane::Kafka, self.now) {
+                self.inventory.finish(&resource, Next::Resync, self.now);
+                self.reconciled.insert(resource.name, resource.inputs);
+                self.owned.insert(resource.object);
+            }
+            if let Some(kind) = self.inventory.take_sweep(Lane::Kafka, self.now) {
+                let spared = self.inventory.sweep(kind, self.owned.iter().cloned().collect(), self.now);
+                assert!(spared.is_empty() || self.resources.is_empty());
+            }
+            for removal in self.inventory.take_removals(Lane::Kafka, self.now) {
+                assert!(self.resources.values().all(|it| it.object != removal.object), "{removal:?} has a resource");
+                let is_watched = self.watched_deletions.get(&removal.object).is_some_and(|at| *at + DELAY <= self.now);
+                assert!(is_watched || self.kind != Kind::Topic, "{removal:?} was not watched");
+                self.owned.remove(&removal.object);
+                self.inventory.end_removal(&removal);
+            }
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn only_objects_without_a_resource_are_removed_and_every_change_is_reconciled(
+        is_topic: bool,
+        steps in prop::collection::vec(step(), 0..60),
+    ) {
+        let mut world = World {
+            kind: if is_topic { Kind::Topic } else { Kind::User },
+            now: Instant::now(),
+            inventory: Inventory::new(RESYNC, DELAY),
+            is_watching: false,
+            generation: 0,
+            resources: BTreeMap::new(),
+            reconciled: BTreeMap::new(),
+            owned: BTreeSet::new(),
+            watched_deletions: BTreeMap::new(),
+        };
+        steps.iter().chain([&Step::List]).for_each(|step| world.take(step));
+        for (name, resource) in &world.resources {
+            prop_assert_eq!(world.reconciled.get(name), Some(&resource.inputs));
+        }
+
+        world.take(&Step::Wait { seconds: DELAY.as_secs() });
+        if !is_topic && !world.resources.is_empty() {
+            prop_assert_eq!(world.owned, world.resources.into_keys().collect::<BTreeSet<_>>());
+        }
+    }
+}
+
+#[test]
+fn removal_waits_for_a_pause_in_the_deletions_but_not_for_ever() {
+    let start = Instant::now();
+    let mut inventory = Inventory::new(RESYNC, DELAY);
+    inventory.apply(Kind::Topic, Event::Listed(Vec::new()), start);
+    for index in 0..2 * MAX_DELAYS {
+        let now = start + DELAY / 2 * index;
+        inventory.apply(Kind::Topic, Event::Deleted(resource(Kind::Topic, "r", &format!("t{index}"), 1)), now);
+        assert!(inventory.take_removals(Lane::Kafka, now).is_empty());
+    }
+    let removals = inventory.take_removals(Lane::Kafka, start + DELAY * MAX_DELAYS);
+    assert_eq!(removals.iter().map(|it| it.object.as_str()).collect::<Vec<_>>(), ["t0"]);
+
+    inventory.apply(Kind::Topic, Event::Interrupted, start);
+    assert!(!inventory.is_pending(&removals[0]) && inventory.deadline(Lane::Kafka).is_none());
+}

@@ -1,0 +1,132 @@
+//! Leader election with a Lease, so that only one replica reconciles.
+//!
+//! A replica takes the Lease if it has no holder, or has not changed for [`LEASE_DURATION`]. The holder stops when it has
+//! not renewed for the shorter [`RENEW_DEADLINE`]. Each replica measures with its own clock, so their clocks may differ.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::{info, warn};
+
+use super::{Api, Error, text};
+
+const LEASE_DURATION: Duration = Duration::from_secs(15);
+const RENEW_DEADLINE: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Leaves time for a second attempt before the deadline.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) struct Lease<'a> {
+    api: &'a Api,
+    name: &'a str,
+    identity: String,
+    /// The last `spec` that was read, and since when it has been the same.
+    observed: (Value, Instant),
+    /// The last log line, which is not repeated.
+    reported: String,
+}
+
+impl<'a> Lease<'a> {
+    pub(crate) fn new(api: &'a Api, name: &'a str) -> Lease<'a> {
+        // The random part keeps two processes on one host apart.
+        let host = runtime::host_name().unwrap_or_default();
+        let identity = format!("{host}_{:016x}", runtime::Random::system().next_u64());
+        Lease { api, name, identity, observed: (Value::Null, Instant::now()), reported: String::new() }
+    }
+
+    /// Waits until this replica holds the Lease. Returns the time from which its term counts.
+    pub(crate) async fn acquire(&mut self) -> Instant {
+        loop {
+            let started = Instant::now();
+            if self.attempt().await == Some(true) {
+                info!("acquired the Lease {} as {}", self.name, self.identity);
+                return started;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Renews the Lease, and returns as soon as this replica must stop its work.
+    pub(crate) async fn hold(&mut self, mut renewed: Instant) {
+        loop {
+            let renewal = async {
+                sleep(RETRY_INTERVAL).await;
+                (Instant::now(), self.attempt().await)
+            };
+            tokio::select! {
+                biased;
+                () = sleep_until(renewed + RENEW_DEADLINE) => return,
+                (started, is_holder) = renewal => match is_holder {
+                    Some(true) => renewed = started,
+                    Some(false) => return,
+                    None => {}
+                },
+            }
+        }
+    }
+
+    /// Lets another replica take over without waiting for the Lease to expire.
+    pub(crate) async fn release(&self) {
+        let release = async {
+            let mut lease = self.api.get(&self.url()).await?;
+            if lease["spec"]["holderIdentity"] == *self.identity {
+                lease["spec"]["holderIdentity"] = Value::Null;
+                self.api.write(Method::PUT, &self.url(), &lease).await?;
+            }
+            Ok::<(), Error>(())
+        };
+        // After a failure, the Lease expires.
+        let _ = timeout(ATTEMPT_TIMEOUT, release).await;
+    }
+
+    /// Whether this replica is the holder. `None` if that is unknown.
+    async fn attempt(&mut self) -> Option<bool> {
+        let result = timeout(ATTEMPT_TIMEOUT, self.update()).await;
+        match result.unwrap_or_else(|_| Err(Error::local("the Kubernetes API server does not respond"))) {
+            Ok(is_holder) => return Some(is_holder),
+            // Another replica wrote first.
+            Err(error) if error.status == Some(409) => {}
+            Err(error) if self.reported != error.message => {
+                warn!("cannot update the Lease {}: {error}", self.name);
+                self.reported = error.message;
+            }
+            Err(_) => {}
+        }
+        None
+    }
+
+    async fn update(&mut self) -> Result<bool, Error> {
+        let new =
+            || json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": self.name } });
+        let mut lease = self.api.find(&self.url()).await?.unwrap_or_else(new);
+        if lease["spec"] != self.observed.0 {
+            self.observed = (lease["spec"].clone(), Instant::now());
+        }
+
+        let holder = text(&lease["spec"]["holderIdentity"]);
+        if !holder.is_empty() && holder != self.identity && self.observed.1.elapsed() < LEASE_DURATION {
+            if self.reported != holder {
+                info!("standing by: {holder} holds the Lease {}", self.name);
+                holder.clone_into(&mut self.reported);
+            }
+            return Ok(false);
+        }
+
+        lease["spec"] = json!({
+            "holderIdentity": self.identity,
+            "leaseDurationSeconds": LEASE_DURATION.as_secs(),
+            "renewTime": format!("{:.6}", crate::now()),
+        });
+        // The resource version makes this a compare-and-set. PUT also creates a Lease, and unlike POST a Role can
+        // limit it to one name.
+        self.api.write(Method::PUT, &self.url(), &lease).await?;
+        self.reported.clear();
+        Ok(true)
+    }
+
+    fn url(&self) -> String {
+        self.api.url("apis/coordination.k8s.io/v1", &format!("leases/{}", self.name))
+    }
+}

@@ -1,0 +1,192 @@
+//! Lists the resources of one kind, and follows their changes.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use manifests::Kind;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info, warn};
+use types::Backoff;
+
+use super::{Api, Error, MAX_RESPONSE_BYTES, parse, text};
+use crate::resource::{CLUSTER_LABEL, Resource, plural};
+
+/// Current releases of Strimzi serve only the first, and older ones only the second.
+const VERSIONS: [&str; 2] = ["v1", "v1beta2"];
+const PAGE_SIZE: &str = "100";
+/// The API server ends a watch after this time. A connection that outlasts it is dead.
+const WATCH_SECONDS: u64 = 60;
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), MAX_RETRY_DELAY);
+
+pub(crate) enum Event {
+    /// All resources of the kind.
+    Listed(Vec<Resource>),
+    Changed(Resource),
+    /// The resource was deleted, or has lost its label.
+    Deleted(Resource),
+    /// The watch ended early, as it does when the CustomResourceDefinition is replaced.
+    Interrupted,
+    /// Listing failed, so the resources are unknown.
+    Unavailable,
+    /// The CustomResourceDefinition does not exist.
+    Undefined,
+}
+
+/// The resources of one kind that have the cluster's label.
+pub(crate) struct Collection<'a> {
+    api: &'a Api,
+    pub(crate) kind: Kind,
+    cluster: &'a str,
+    version: Cell<&'static str>,
+}
+
+impl<'a> Collection<'a> {
+    pub(crate) fn new(api: &'a Api, kind: Kind, cluster: &'a str) -> Collection<'a> {
+        Collection { api, kind, cluster, version: Cell::new(VERSIONS[0]) }
+    }
+
+    /// The URL of the collection, followed by `rest`.
+    pub(crate) fn url(&self, rest: &str) -> String {
+        self.api.url(&format!("apis/kafka.strimzi.io/{}", self.version.get()), &format!("{}{rest}", plural(self.kind)))
+    }
+
+    fn query(&self, pairs: &[(&str, &str)]) -> String {
+        self.url(&format!("?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()))
+    }
+
+    fn selector(&self) -> String {
+        format!("{CLUSTER_LABEL}={}", self.cluster)
+    }
+
+    /// Whether a resource has the cluster's label, or `None` if it does not exist. This is a listing, because the 404
+    /// of a single object could also mean that its definition is gone.
+    pub(crate) async fn is_selected(&self, name: &str) -> Result<Option<bool>, Error> {
+        let list = self.api.get(&self.query(&[("fieldSelector", &format!("metadata.name={name}"))])).await?;
+        let items = list["items"].as_array().ok_or_else(not_a_list)?;
+        Ok(items.first().map(|item| item["metadata"]["labels"][CLUSTER_LABEL] == self.cluster))
+    }
+
+    /// Reports all events. It never returns.
+    pub(crate) async fn follow(&self, report: &dyn Fn(Kind, Event)) {
+        let plural = plural(self.kind);
+        let mut backoff = RETRY;
+        loop {
+            match self.list_any_version().await {
+                Ok((resources, version)) => {
+                    info!("watching {} {plural} with the label {}", resources.len(), self.selector());
+                    report(self.kind, Event::Listed(resources));
+                    self.watch_from(version, &mut backoff, report).await;
+                }
+                Err(error) if error.is_not_found() => {
+                    warn!("cannot list {plural}: install the CustomResourceDefinition {plural}.kafka.strimzi.io");
+                    report(self.kind, Event::Undefined);
+                }
+                Err(error) => {
+                    warn!("cannot list {plural}: {error}");
+                    report(self.kind, Event::Unavailable);
+                }
+            }
+            sleep(backoff.next_delay(runtime::Random::system().next_u64())).await;
+        }
+    }
+
+    async fn list_any_version(&self) -> Result<(Vec<Resource>, String), Error> {
+        self.version.set(VERSIONS[0]);
+        match self.list().await {
+            Err(error) if error.is_not_found() => self.version.set(VERSIONS[1]),
+            result => return result,
+        }
+        self.list().await
+    }
+
+    /// Returns the resources and the resource version of the listing.
+    async fn list(&self) -> Result<(Vec<Resource>, String), Error> {
+        let mut resources = Vec::new();
+        let mut next = String::new();
+        loop {
+            let url = self.query(&[("labelSelector", &self.selector()), ("limit", PAGE_SIZE), ("continue", &next)]);
+            let page = self.api.get(&url).await?;
+            let items = page["items"].as_array().ok_or_else(not_a_list)?;
+            resources.extend(items.iter().map(|item| Resource::new(self.kind, item)));
+
+            text(&page["metadata"]["continue"]).clone_into(&mut next);
+            if next.is_empty() {
+                return Ok((resources, text(&page["metadata"]["resourceVersion"]).to_owned()));
+            }
+        }
+    }
+
+    /// Continues each watch where the previous one ended. Returns when a new listing is needed.
+    async fn watch_from(&self, mut version: String, backoff: &mut Backoff, report: &dyn Fn(Kind, Event)) {
+        loop {
+            let started = Instant::now();
+            let result = self.watch(&mut version, report).await;
+            if started.elapsed().as_secs() + 1 < WATCH_SECONDS {
+                report(self.kind, Event::Interrupted);
+            }
+            if started.elapsed() > MAX_RETRY_DELAY {
+                backoff.reset();
+            }
+
+            match result {
+                Ok(()) => {}
+                Err(error) if error.status == Some(410) => return debug!("listing again: {error}"),
+                Err(error) => {
+                    warn!("cannot watch {}: {error}", plural(self.kind));
+                    // After a lost connection the watch continues, so that no deletion is missed.
+                    if error.status.is_some() {
+                        return;
+                    }
+                }
+            }
+            sleep(backoff.next_delay(runtime::Random::system().next_u64())).await;
+        }
+    }
+
+    async fn watch(&self, version: &mut String, report: &dyn Fn(Kind, Event)) -> Result<(), Error> {
+        let url = self.query(&[
+            ("labelSelector", &self.selector()),
+            ("watch", "true"),
+            ("allowWatchBookmarks", "true"),
+            ("resourceVersion", version),
+            ("timeoutSeconds", &WATCH_SECONDS.to_string()),
+        ]);
+        let request = self.api.client.get(url).timeout(Duration::from_secs(WATCH_SECONDS + 10));
+        let mut response = self.api.send(request).await?;
+
+        let mut line = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(http_client::Error::from)? {
+            for part in chunk.split_inclusive(|byte| *byte == b'\n') {
+                line.extend_from_slice(part);
+                if line.len() > MAX_RESPONSE_BYTES {
+                    return Err(http_client::Error::TooLarge(MAX_RESPONSE_BYTES).into());
+                }
+                if line.ends_with(b"\n") {
+                    *version = self.dispatch(&parse(&std::mem::take(&mut line))?, report)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports one event of a watch, and returns its resource version.
+    fn dispatch(&self, event: &Value, report: &dyn Fn(Kind, Event)) -> Result<String, Error> {
+        let object = &event["object"];
+        match text(&event["type"]) {
+            "ADDED" | "MODIFIED" => report(self.kind, Event::Changed(Resource::new(self.kind, object))),
+            "DELETED" => report(self.kind, Event::Deleted(Resource::new(self.kind, object))),
+            "BOOKMARK" => {}
+            _ => {
+                let status = object["code"].as_u64().and_then(|code| u16::try_from(code).ok());
+                return Err(Error::of_status(status.unwrap_or(500), object));
+            }
+        }
+        Ok(text(&object["metadata"]["resourceVersion"]).to_owned())
+    }
+}
+
+fn not_a_list() -> Error {
+    Error::local("the response is not a Kubernetes list; check the API server's URL")
+}

@@ -1,0 +1,136 @@
+//! `vltava operator`: reconciles Strimzi's `KafkaTopic`, `KafkaUser` and `KafkaConnector` resources on Kubernetes.
+//!
+//! ```text
+//! API server ─ list, watch ─▶ Inventory ─ due resources ─▶ Worker ─▶ manifests ─▶ Kafka and Connect
+//!     ▲                                                      │
+//!     └────────────────── Secrets, status ───────────────────┘
+//! ```
+//!
+//! Everything runs on one thread, and only while this replica holds the Lease. When it loses the Lease, it drops all work
+//! and all state. Every step can be repeated, so the next holder finishes it.
+
+mod certificates;
+mod connectors;
+mod inventory;
+mod kubernetes;
+mod resource;
+mod secret;
+mod status;
+mod users;
+mod worker;
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use manifests::{Cluster, Kind};
+use tokio::sync::Notify;
+use tracing::warn;
+
+use crate::inventory::{Inventory, Lane};
+use crate::kubernetes::Api;
+use crate::kubernetes::lease::Lease;
+use crate::kubernetes::watch::Collection;
+pub use crate::kubernetes::{ApiServer, is_object_name};
+use crate::worker::Worker;
+
+/// What the operator watches, and what it may do.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The value of the label `strimzi.io/cluster` on topics and users.
+    pub cluster: String,
+    /// The same for connectors. `None` if connectors are not reconciled.
+    pub connect_cluster: Option<String>,
+    /// The owner that is recorded for the objects in Kafka.
+    pub owner: String,
+    /// The name of the Lease.
+    pub lease: String,
+    /// The Secret with the clients CA's `ca.key`. Its `ca.crt` is in the Secret with the suffix `-cert`.
+    pub clients_ca: String,
+    /// Whether a topic is deleted with its resource.
+    pub delete_topics: bool,
+    /// How often an unchanged resource is compared with the cluster.
+    pub resync_interval: Duration,
+    /// How long a resource must stay absent before its object is removed.
+    pub removal_delay: Duration,
+}
+
+/// An operator that has made no request yet.
+pub struct Operator {
+    api: Api,
+    settings: Settings,
+    clusters: Vec<(Lane, Cluster)>,
+}
+
+/// What the watches and the workers share during one term as the Lease's holder.
+struct Term<'a> {
+    api: &'a Api,
+    settings: &'a Settings,
+    collections: Vec<Collection<'a>>,
+    inventory: RefCell<Inventory>,
+    /// Wakes the workers after a change of the inventory.
+    changed: Notify,
+}
+
+impl Term<'_> {
+    fn collection(&self, kind: Kind) -> &Collection<'_> {
+        self.collections.iter().find(|it| it.kind == kind).expect("only watched kinds have resources")
+    }
+}
+
+impl Operator {
+    /// `clusters` are three clients of the same cluster, so that neither Connect nor a move of replicas delays the rest.
+    pub fn new(server: ApiServer, settings: Settings, clusters: [Cluster; 3]) -> Result<Operator, String> {
+        let clusters = [Lane::Kafka, Lane::Moves, Lane::Connect].into_iter().zip(clusters).collect();
+        Ok(Operator { api: Api::new(server)?, settings, clusters })
+    }
+
+    /// Competes for the Lease and reconciles, until `stop` completes.
+    pub async fn run(mut self, stop: Pin<&mut dyn Future<Output = ()>>) {
+        let mut lease = Lease::new(&self.api, &self.settings.lease);
+        let terms = async {
+            loop {
+                let acquired = lease.acquire().await;
+                tokio::select! {
+                    // After a pause of the process, the Lease is checked before any work continues.
+                    biased;
+                    () = lease.hold(acquired) => warn!("lost the Lease {}; reconciliation has stopped", self.settings.lease),
+                    () = reconcile(&self.api, &self.settings, &mut self.clusters) => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop => {}
+            () = terms => {}
+        }
+        lease.release().await;
+    }
+}
+
+/// Runs the watches and the workers. It never returns.
+async fn reconcile(api: &Api, settings: &Settings, clusters: &mut [(Lane, Cluster)]) {
+    let mut collections =
+        Vec::from([Kind::Topic, Kind::User].map(|kind| Collection::new(api, kind, &settings.cluster)));
+    collections.extend(settings.connect_cluster.iter().map(|label| Collection::new(api, Kind::Connector, label)));
+    let inventory = RefCell::new(Inventory::new(settings.resync_interval, settings.removal_delay));
+    let term = Term { api, settings, collections, inventory, changed: Notify::new() };
+
+    let report = |kind, event| {
+        term.inventory.borrow_mut().apply(kind, event, tokio::time::Instant::now());
+        term.changed.notify_waiters();
+    };
+    let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();
+    for collection in &term.collections {
+        tasks.push(Box::pin(collection.follow(&report)));
+    }
+    for (lane, cluster) in clusters {
+        tasks.push(Box::pin(Worker::new(&term, *lane, cluster).run()));
+    }
+    join_all(tasks).await;
+}
+
+fn now() -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(runtime::Clock::system().now_ms()).unwrap_or_default()
+}

@@ -1,0 +1,241 @@
+//! Reconciles a batch of resources: documents and Secrets, then one plan, then each resource's status.
+
+use futures_util::future::join_all;
+use manifests::{Document, Kind, Mode, ObjectId, OnFailure, Ownership, Plan, Problem, Removal, Request, Spec, Step};
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::{Log, Worker, log_changes};
+use crate::connectors;
+use crate::inventory::{Lane, Next, Task};
+use crate::resource::{STRIMZI_FINALIZER, State, objects_of};
+use crate::status::{Failure, Outcome, Verdict};
+use crate::users::Secrets;
+
+/// Each concurrent status update needs a connection to the API server.
+const CONCURRENT_UPDATES: usize = 8;
+
+/// A resource on its way through a batch.
+struct Item {
+    task: Task,
+    json: Value,
+    /// What goes into the plan.
+    document: Option<Document>,
+    outcome: Outcome,
+    next: Next,
+}
+
+impl Item {
+    fn fail(&mut self, failure: Failure) {
+        self.outcome.verdict = Verdict::Failed(failure);
+        self.next = Next::Retry;
+    }
+}
+
+impl Worker<'_> {
+    pub(super) async fn reconcile(&mut self, tasks: Vec<Task>) {
+        let mut secrets = Secrets::new(self.term.api, &self.term.settings.clients_ca);
+        let mut items = Vec::new();
+        for task in tasks {
+            let json = task.resource.json();
+            let mut item = Item { task, json, document: None, outcome: Outcome::default(), next: Next::Resync };
+            if let Err(failure) = prepare(&mut item, &mut secrets).await {
+                item.fail(failure);
+            }
+            items.push(item);
+        }
+
+        let result = self.execute(&mut items).await;
+        for item in items.iter_mut().filter(|item| item.next != Next::Move) {
+            if let Err(failure) = self.conclude(item, &result).await {
+                item.fail(failure);
+            }
+        }
+
+        for chunk in items.chunks_mut(CONCURRENT_UPDATES) {
+            join_all(chunk.iter_mut().map(|item| self.write_status(item))).await;
+        }
+        for item in &items {
+            self.term.inventory.borrow_mut().finish(&item.task.resource, item.next, Instant::now());
+        }
+        self.term.changed.notify_waiters();
+    }
+
+    async fn execute(&mut self, items: &mut [Item]) -> Result<Option<Plan>, Problem> {
+        let documents: Vec<Document> = items.iter().filter_map(|item| item.document.clone()).collect();
+        if documents.is_empty() {
+            return Ok(None);
+        }
+        let removal = Removal::Only(items.iter().flat_map(former_principal).collect());
+        let request = Request { documents, removal, ..self.request() };
+
+        let mut plan = manifests::plan(&request, &self.cluster.snapshot(&request).await?);
+        plan.steps.values_mut().for_each(reject_adoption_that_deletes);
+        self.cluster.validate(&mut plan).await;
+        if self.lane != Lane::Moves {
+            items.iter_mut().for_each(|item| defer_move(item, &mut plan));
+        }
+        self.cluster.execute(&mut plan, OnFailure::Continue, &Log).await;
+        log_changes(&plan);
+        Ok(Some(plan))
+    }
+
+    /// Fills in the outcome of a resource that was in the plan.
+    async fn conclude(&self, item: &mut Item, result: &Result<Option<Plan>, Problem>) -> Result<(), Failure> {
+        let Some(document) = &item.document else { return Ok(()) };
+        let plan = result.as_ref().map_err(Failure::of_cluster)?;
+        let step_of = |id: &ObjectId| plan.as_ref()?.steps.get(id);
+        let mut objects = [document.id.clone()].into_iter().chain(former_principal(item));
+        if let Some(problem) = objects.find_map(|id| step_of(&id)?.problem.as_ref()) {
+            return Err(Failure::of_cluster(problem));
+        }
+        if item.task.resource.state != State::Managed {
+            return Ok(());
+        }
+
+        let step = step_of(&document.id);
+        let outcome = &mut item.outcome;
+        // A step with changes also has notes on their effects, which the next resync would remove again.
+        let notes = step.filter(|it| !it.differs()).map_or(&document.notes, |it| &it.notes);
+        outcome.warnings.extend(notes.iter().cloned());
+        match &document.spec {
+            Spec::Topic(_) => {
+                outcome.set("topicName", document.id.name.as_str());
+                outcome.set("topicId", step.and_then(|it| it.topic_id).map(|id| id.to_string()));
+            }
+            Spec::User(_) => outcome.set("username", document.id.name.strip_prefix("User:")),
+            Spec::Connector(connector) => {
+                // A task can fail at any time, and most often soon after a change.
+                item.next = Next::Retry;
+                let connect = self.cluster.connect.as_ref().expect("connectors are watched only with a Connect URL");
+                connectors::observe(connect, &document.id.name, connector, &item.json["status"], outcome).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_status(&self, item: &mut Item) {
+        let resource = &item.task.resource;
+        let status = item.outcome.status(resource.kind, &item.json, crate::now());
+        // The known status can lack the operator's last update, if that was a moment ago.
+        let may_be_stale = item.task.is_changed || self.lane == Lane::Moves;
+        if resource.state == State::Deleting || (status == item.json["status"] && !may_be_stale) {
+            return;
+        }
+
+        let title = format!("{} {}", resource.kind.resource_kind(), resource.name);
+        if let Verdict::Failed(failure) = &item.outcome.verdict {
+            warn!("{title} is not ready: {}", failure.message);
+        }
+        item.outcome.warnings.iter().for_each(|warning| warn!("{title}: {warning}"));
+
+        // The test fails if the resource has been deleted and created again.
+        let patch = json!([
+            { "op": "test", "path": "/metadata/uid", "value": item.json["metadata"]["uid"] },
+            { "op": "add", "path": "/status", "value": status },
+        ]);
+        let url = self.term.collection(resource.kind).url(&format!("/{}/status", resource.name));
+        match self.term.api.write(Method::PATCH, &url, &patch).await {
+            Err(error) if !error.is_not_found() => {
+                warn!("cannot update the status of {title}: {error}");
+                item.next = if item.next == Next::Move { Next::Move } else { Next::Retry };
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Decides whether a resource goes into the plan, and writes a user's Secret.
+async fn prepare(item: &mut Item, secrets: &mut Secrets<'_>) -> Result<(), Failure> {
+    let Task { resource, rival, .. } = &item.task;
+    match resource.state {
+        State::Managed => {}
+        State::Deleting => return Ok(()),
+        State::Paused => {
+            item.outcome.verdict = Verdict::Paused;
+            return Ok(());
+        }
+        State::Unmanaged => {
+            item.outcome.verdict = Verdict::Unmanaged;
+            item.outcome.set("topicName", Value::Null);
+            item.outcome.set("topicId", Value::Null);
+            // Its step releases the ownership, unless another resource has the topic.
+            if rival.is_none() {
+                item.document.insert(read(&item.json)?).mode = Mode::Unmanaged;
+            }
+            return Ok(());
+        }
+        State::WithStrimzi => {
+            let message = format!(
+                "Strimzi's topic operator has this resource; stop it, then remove the finalizer {STRIMZI_FINALIZER}"
+            );
+            return Err(Failure::new("ResourceConflict", message));
+        }
+    }
+
+    let mut document = read(&item.json)?;
+    check_identity(&item.task, &document)?;
+    if let Spec::User(user) = &mut document.spec {
+        secrets.ensure(user, &item.json, &mut item.outcome).await?;
+    }
+    item.document = Some(document);
+    Ok(())
+}
+
+fn read(resource: &Value) -> Result<Document, Failure> {
+    Document::from_json(resource).map_err(|problem| Failure::new("InvalidResource", problem.message))
+}
+
+/// A resource keeps its object for life, and an object has one resource.
+fn check_identity(task: &Task, document: &Document) -> Result<(), Failure> {
+    let object = &task.resource.object;
+    if !objects_of(task.resource.kind, object).contains(&document.id) {
+        let message = match task.resource.kind {
+            Kind::Topic => {
+                format!("a topic cannot be renamed; set spec.topicName back to {object}, and create another resource")
+            }
+            _ => "the operator does not support the annotation vltava.io/principal; use `vltava apply`".to_owned(),
+        };
+        return Err(Failure::new("NotSupported", message));
+    }
+    match &task.rival {
+        Some(rival) => Err(Failure::new(
+            "ResourceConflict",
+            format!("the KafkaTopic {rival} manages topic {object}; delete one of the two"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The principal that a user had if its authentication has changed to or from TLS.
+fn former_principal(item: &Item) -> Option<ObjectId> {
+    let resource = &item.task.resource;
+    let document = item.document.as_ref().filter(|_| resource.state == State::Managed)?;
+    objects_of(resource.kind, &resource.object).into_iter().find(|id| *id != document.id)
+}
+
+/// An existing topic may have a retention that its resource lacks. A mirror, for example, turns the source's defaults
+/// into overrides. Nobody reads this plan, so removing one must not delete records.
+fn reject_adoption_that_deletes(step: &mut Step) {
+    let is_adopted = matches!(step.ownership, Ownership::Claim(_)) && step.problem.is_none();
+    let removed = step.lines().iter().find_map(|line| Some((&line.text, line.risk.filter(|_| line.sign == '-')?)));
+    if is_adopted && let Some((setting, risk)) = removed {
+        let message = format!("the topic has {setting}, and removing that {risk}; add the key to spec.config");
+        step.problem = Some(Problem { message, ..Problem::default() });
+    }
+}
+
+/// Leaves a change of the replication factor to its own lane.
+fn defer_move(item: &mut Item, plan: &mut Plan) {
+    let Some(Document { id, spec: Spec::Topic(topic), .. }) = &item.document else { return };
+    if plan.steps.get(id).is_some_and(|step| step.problem.is_none() && step.moves_replicas()) {
+        plan.steps.remove(id);
+        item.next = Next::Move;
+        item.outcome.verdict =
+            Verdict::InProgress(Failure::new("ReplicasChanging", "the replicas are being reassigned"));
+        item.outcome.set("topicName", id.name.as_str());
+        item.outcome.set("replicasChange", json!({ "state": "ongoing", "targetReplicas": topic.replicas }));
+    }
+}
