@@ -167,13 +167,14 @@ def python_package(run: Run, result: Result) -> None:
     result.read_reports(code, [report], lambda _: "python")
 
 
-def deployment(_: Run, result: Result) -> None:
+def deployment(run: Run, result: Result) -> None:
     def note_skip(line: str) -> None:
         if line.startswith("skipped: "):
             remedy = "" if "./test" in line else f"; where that is available, run `./test --only {result.name}`"
             result.skip(line.removeprefix("skipped: ") + remedy)
 
-    code = result.terminal.run([f"deploy/checks/{result.name}"], on_line=note_skip)
+    flags = ["--long"] if result.name == "operator" and run.options.long else []
+    code = result.terminal.run([f"deploy/checks/{result.name}", *flags], on_line=note_skip)
     if code == 0:
         result.passed += 1
     elif code != SKIPPED or not result.skips:
@@ -259,6 +260,8 @@ STEPS = (
     Step("chart", "the Helm chart and its node configurations", deployment, ("cli",), needs_build=True,
          overlaps_linters=True),
     Step("operations", "staged security changes, probes, signals and IPv6", deployment, ("server", "cli"),
+         needs_build=True, overlaps_linters=True),
+    Step("operator", "the operator against a Kubernetes API server", deployment, ("services", "cli"),
          needs_build=True, overlaps_linters=True),
     Step("cluster", "third-party clients against three nodes", cluster, SERVER, needs_build=True, is_slow=True,
          overlaps_linters=True),

@@ -33,17 +33,17 @@ def await_brokers() -> None:
 
 
 class Pods:
-    def __init__(self, work: Path) -> None:
+    def __init__(self, work: Path, *values: str) -> None:
         self.work, self.data = work, Path(tempfile.mkdtemp(dir=work))
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
-        self.stateful_set = of_kind(render(work), "StatefulSet")[0]
+        self.stateful_set = of_kind(render(work, *values), "StatefulSet")[0]
 
     def start(self, ordinal: int, binary: Path) -> None:
         host = HOSTS[ordinal]
 
         def localize(text: str) -> str:
             text = re.sub(rf"kafka-vltava-broker-(\d)\.{DOMAIN}", lambda it: HOSTS[int(it[1])], text)
-            text = re.sub(r"\b(9[01]9[2-5]|9644)\b", lambda it: str(int(it[0]) + SHIFT), text)
+            text = re.sub(r"\b(9[01]9[2-6]|9644)\b", lambda it: str(int(it[0]) + SHIFT), text)
             text = text.replace("$POD_NAME.$POD_DOMAIN", host).replace("0.0.0.0", host).replace("://:", f"://{host}:")
             return re.sub(r"log\.dirs=.*", f"log.dirs={self.data}/{ordinal}", text)
 
@@ -69,8 +69,8 @@ class Pods:
 
 
 @contextmanager
-def three_nodes(work: Path, binary: Path) -> Iterator[Pods]:
-    cluster = Pods(work)
+def three_nodes(work: Path, binary: Path, *values: str) -> Iterator[Pods]:
+    cluster = Pods(work, *values)
     try:
         for ordinal in range(len(HOSTS)):
             cluster.start(ordinal, binary)

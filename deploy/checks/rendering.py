@@ -67,6 +67,9 @@ def mount(
         (pod / "etc/vltava" / item["path"]).write_text(text)
     if "tls" in volumes:
         write_certificate(work, pod / "etc/vltava-tls")
+    if "clients-ca" in volumes:
+        (pod / "etc/vltava-clients-ca").mkdir()
+        shutil.copy(work / "clients-ca.crt", pod / "etc/vltava-clients-ca/ca.crt")
     (pod / "bin/vltava").symlink_to(binary)
     container = template["spec"]["containers"][0]
     env = {"PATH": f"{pod}/bin:{os.environ['PATH']}", "POD_NAME": f"{stateful_set['metadata']['name']}-{ordinal}"}

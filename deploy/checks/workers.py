@@ -22,8 +22,8 @@ PORTS = {"connect": 8083 + SHIFT, "registry": 8081 + SHIFT}
 POD_ADDRESSES = [HOSTS[0], HOSTS[0] + "0"]
 
 
-def start(stack: ExitStack, work: Path, files: dict[str, str], spec: Manifest, address: str) -> None:
-    """Runs the containers of a pod. Apache Kafka is expected in `work`/opt/kafka."""
+def start(stack: ExitStack, work: Path, files: dict[str, str], spec: Manifest, address: str) -> subprocess.Popen[bytes]:
+    """Runs the containers of a pod, and returns the last. Apache Kafka is expected in `work`/opt/kafka."""
     pod = Path(tempfile.mkdtemp(dir=work))
 
     def localize(text: str) -> str:
@@ -35,22 +35,25 @@ def start(stack: ExitStack, work: Path, files: dict[str, str], spec: Manifest, a
     for folder in ("etc/vltava", "run/vltava", "bin"):
         (pod / folder).mkdir(parents=True)
     for name, text in files.items():
+        (pod / "etc/vltava" / name).resolve().parent.mkdir(exist_ok=True)
         (pod / "etc/vltava" / name).write_text(localize(text))
     for mount in spec["containers"][0]["volumeMounts"]:
         if mount["mountPath"] in ("/etc/vltava-tls", "/etc/vltava-https"):
             write_certificate(work, pod / mount["mountPath"][1:])
     (pod / "bin/vltava").symlink_to(vltava())
-    for container in [*spec["initContainers"], *spec["containers"]]:
+    for container in [*spec.get("initContainers", []), *spec["containers"]]:
         env = {"PATH": f"{pod}/bin:{os.environ['PATH']}"}
         for variable in container["env"]:
             secret = variable.get("valueFrom", {}).get("secretKeyRef")
             env[variable["name"]] = password_in(secret["name"]) if secret else localize(variable.get("value", address))
         command = [localize(word) for word in container["command"] + container.get("args", [])]
-        if container in spec["initContainers"]:
+        if container not in spec["containers"]:
             run(*command, env=env)
         else:
             with (work / "workers.log").open("a") as log:
-                stack.callback(stack.enter_context(subprocess.Popen(command, env=env, stdout=log, stderr=log)).kill)
+                process = stack.enter_context(subprocess.Popen(command, env=env, stdout=log, stderr=log))
+                stack.callback(process.kill)
+    return process
 
 
 def responds(status: int, address: str, port: int, path: str, body: object = None, *, login: str = "") -> bool:

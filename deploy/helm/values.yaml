@@ -106,9 +106,38 @@ auth:
   # For example {principal: "User:alice", operations: [read, write], topic: orders}.
   # Resources are topic, group, transactionalId and `cluster: true`. Options are prefixed and deny.
   acls: []
+  # A Secret with the ca.crt that signs clients' certificates. It opens port 9096 for mutual TLS, and needs tls.enabled.
+  clientCaSecretName: ""
 
 # For example {name: orders, partitions: 6, config: {retention.ms: 86400000}}. replicationFactor is optional.
 topics: []
+
+# A Deployment that reconciles Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources (docs/reference/operator.md).
+operator:
+  enabled: false
+  # One replica works, and the others stand by.
+  replicas: 1
+  # The resources' label strimzi.io/cluster. Empty: the release's name.
+  cluster: ""
+  # The namespace of the resources. The operator may read and write its Secrets. Empty: the release's.
+  namespace: ""
+  # With auth.enabled: a Secret whose key `password` becomes the password of the user `operator`.
+  passwordSecretName: ""
+  # Delete a topic, with its records, when its KafkaTopic is deleted.
+  deleteTopics: false
+  # The Secret with the ca.key for TLS users. The one with the suffix -cert has ca.crt. Empty: CLUSTER-clients-ca.
+  clientsCaSecretName: ""
+  # The workers that run the KafkaConnectors: connect or apacheConnect. Empty: connectors are not reconciled.
+  connect: ""
+  # The connectors' label strimzi.io/cluster. Empty: the same as `cluster`.
+  connectCluster: ""
+  # Install the CustomResourceDefinitions where they are absent. `helm template` cannot see existing ones.
+  installDefinitions: true
+  # Further flags of `vltava operator`.
+  extraArgs: []
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+    limits: {memory: 256Mi}
 
 # The web console on every broker, behind the Service NAME-console on port 9080. It uses HTTPS with tls.enabled, and
 # requires a login with auth.enabled.

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Sourced by the job and the examples. Writes a client configuration and defines the functions below.
+# Sourced by the job, the services and the examples. Writes a client configuration and defines the functions below.
 set -euo pipefail
 : "${BOOTSTRAP_SERVERS:?}" "${SECURITY_PROTOCOL:?}"
 

@@ -53,6 +53,14 @@ if [[ $IS_BROKER == true ]]; then
     read -ra addresses <<<"$EXTERNAL_ADDRESSES"
     listen EXTERNAL 9095 "${addresses[ordinal]}"
   fi
+  # This listener has a fixed protocol, so it belongs to no set.
+  if [[ -d /etc/vltava-clients-ca ]]; then
+    port=9096
+    bound+=("MTLS://:$port")
+    advertised+=("MTLS://$POD_NAME.$POD_DOMAIN:$port")
+    export KAFKA_LISTENER_NAME_MTLS_SSL_CLIENT_AUTH=required
+    export KAFKA_LISTENER_NAME_MTLS_SSL_TRUSTSTORE_LOCATION=/etc/vltava-clients-ca/ca.crt
+  fi
   if [[ -f /run/vltava/rack ]]; then
     KAFKA_BROKER_RACK=$(</run/vltava/rack)
     export KAFKA_BROKER_RACK

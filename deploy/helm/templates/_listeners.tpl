@@ -20,6 +20,9 @@ security protocol. `listeners` is absent after `--reuse-values` from a chart tha
 - {name: {{ . }}{{ $set.suffix }}, port: {{ add (get $ports .) $set.offset }}, appProtocol: tcp}
 {{- end }}
 {{- end }}
+{{- if (first .).Values.auth.clientCaSecretName }}
+- {name: mtls, port: 9096, appProtocol: tcp}
+{{- end }}
 {{- end }}
 
 {{/* The variables with which the job and the examples connect. The argument is the root context and a port of set 1. */}}

@@ -4,6 +4,7 @@
 {{- $set := get (include "vltava.sets" $ | fromYaml) $role }}
 {{- $isBroker := eq $role "broker" }}
 {{- $hasRack := and $isBroker $.Values.rack.enabled }}
+{{- $hasMutualTls := and $isBroker $.Values.auth.clientCaSecretName }}
 {{- $own := get $.Values $set.values }}
 {{- $selector := set (include "vltava.selector" $ | fromYaml) "app.kubernetes.io/component" $role }}
 {{- $listenerSets := (include "vltava.listenerSets" $ | fromJson).all }}
@@ -106,6 +107,9 @@ spec:
         {{- if and $isBroker $.Values.console.enabled }}
         - {name: console, containerPort: 9080}
         {{- end }}
+        {{- if $hasMutualTls }}
+        - {name: mtls, containerPort: 9096}
+        {{- end }}
         {{- range $listenerSets }}
         {{- if $set.controllerPods }}
         - {name: controller{{ .suffix }}, containerPort: {{ add 9093 .offset }}}
@@ -131,6 +135,9 @@ spec:
       volumeMounts:
         {{- include "vltava.mounts" $ | nindent 8 }}
         - {name: data, mountPath: /var/lib/kafka/data}
+        {{- if $hasMutualTls }}
+        - {name: clients-ca, mountPath: /etc/vltava-clients-ca, readOnly: true}
+        {{- end }}
   volumes:
     {{- include "vltava.volumes" $ | nindent 4 }}
     - name: files
@@ -142,6 +149,10 @@ spec:
     {{- if $.Values.tls.enabled }}
     - name: tls
       secret: {secretName: {{ include "vltava.tlsSecret" $ | quote }}}
+    {{- end }}
+    {{- if $hasMutualTls }}
+    - name: clients-ca
+      secret: {secretName: {{ quote $.Values.auth.clientCaSecretName }}, items: [{key: ca.crt, path: ca.crt}]}
     {{- end }}
     {{- if $hasRack }}
     - name: api

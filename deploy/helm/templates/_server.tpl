@@ -9,6 +9,7 @@
     {{- $protocols = append $protocols (printf "%s%s:%s" . $set.suffix $set.protocol) -}}
   {{- end -}}
 {{- end -}}
+{{- if .Values.auth.clientCaSecretName }}{{ $protocols = append $protocols "MTLS:SSL" }}{{ end -}}
 controller.quorum.voters: {{ include "vltava.voters" . | replace ":9093" (printf ":%d" (add 9093 (first $sets).offset)) }}
 controller.listener.names: {{ join "," $controllers }}
 inter.broker.listener.name: INTERNAL{{ (first $sets).suffix }}

@@ -85,6 +85,9 @@
 {{- if and (not $v.auth.enabled) (or $v.auth.adminSecretName $v.auth.alternateSecretName $v.auth.users $v.auth.acls) -}}
   {{- fail "auth.adminSecretName, auth.alternateSecretName, auth.users and auth.acls need auth.enabled=true" -}}
 {{- end -}}
+{{- if and $v.auth.clientCaSecretName (not (and $v.auth.enabled $v.tls.enabled)) -}}
+  {{- fail "auth.clientCaSecretName needs auth.enabled=true and tls.enabled=true" -}}
+{{- end -}}
 {{- range $index, $acl := $v.auth.acls -}}
   {{- if not (or $acl.topic $acl.group $acl.transactionalId $acl.cluster) -}}
     {{- fail (printf "auth.acls[%d] needs a topic, a group, a transactionalId or cluster=true" $index) -}}

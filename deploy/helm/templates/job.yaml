@@ -1,6 +1,13 @@
-{{- $topics := .Values.topics }}
-{{- if .Values.examples.enabled }}{{ $topics = append $topics (dict "name" .Values.examples.topic) }}{{ end }}
-{{- if or $topics .Values.auth.users .Values.auth.acls }}
+{{- with include "vltava.provisioned" . | fromJsonArray }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "vltava.metadata" (list $ "-provision") | nindent 2 }}
+data:
+  documents.json: {{ dict "apiVersion" "v1" "kind" "List" "items" . | toJson | toJson }}
+---
+{{- end }}
+{{- if or .Values.topics .Values.examples.enabled .Values.auth.users .Values.auth.acls }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -29,34 +36,9 @@ spec:
           args:
             - |
               source /etc/vltava/client.sh
-              {{- range $topic := $topics }}
-              {{- $create := list "topics create --if-not-exists" $topic.name }}
-              {{- $alter := list "configs alter --topic" $topic.name }}
-              {{- with $topic.partitions }}{{ $create = append $create (printf "--partitions %d" (int .)) }}{{ end }}
-              {{- with $topic.replicationFactor }}{{ $create = append $create (printf "--replication-factor %d" (int .)) }}{{ end }}
-              {{- range $key, $value := $topic.config }}
-                {{- $pair := include "vltava.word" (printf "%s=%s" $key (include "vltava.text" $value)) }}
-                {{- $create = append $create (print "--config " $pair) }}
-                {{- $alter = append $alter (print "--set " $pair) }}
-              {{- end }}
-              retry client {{ join " " $create }}
-              {{- if $topic.config }}
-              retry client {{ join " " $alter }}
-              {{- end }}
-              {{- end }}
-              {{- range $index, $user := .Values.auth.users }}
-              retry set_user {{ $user.name }} "$PASSWORD_{{ $index }}"
-              {{- end }}
-              {{- range $acl := .Values.auth.acls }}
-              {{- $words := list "--principal" (include "vltava.word" $acl.principal) "--operation" (join "," $acl.operations) }}
-              {{- range $key, $flag := dict "topic" "topic" "group" "group" "transactionalId" "transactional-id" }}
-                {{- with get $acl $key }}{{ $words = append $words (printf "--%s=%s" $flag (include "vltava.word" .)) }}{{ end }}
-              {{- end }}
-              {{- range list "cluster" "prefixed" "deny" }}
-                {{- if get $acl . }}{{ $words = append $words (print "--" .) }}{{ end }}
-              {{- end }}
-              retry client acls add {{ join " " $words }}
-              {{- end }}
+              # A line break at the end of a Secret's value is not part of the password.
+              for name in "${!PASSWORD_@}"; do export "$name=${!name%$'\n'}"; done
+              retry client apply --add-only -f /etc/vltava-provision/documents.json
           env:
             {{- include "vltava.connection" (list . 9094) | nindent 12 }}
             {{- if .Values.auth.enabled }}
@@ -72,6 +54,9 @@ spec:
             limits: {memory: 256Mi}
           volumeMounts:
             {{- include "vltava.mounts" . | nindent 12 }}
+            - {name: documents, mountPath: /etc/vltava-provision, readOnly: true}
       volumes:
         {{- include "vltava.clientVolumes" . | nindent 8 }}
+        - name: documents
+          configMap: {name: {{ include "vltava.name" . }}-provision}
 {{- end }}

@@ -1,0 +1,196 @@
+"""The operator with two replicas, kills, outages of the API server, and deletions that must remove nothing."""
+
+import random
+import signal
+import subprocess
+import sys
+import time
+from typing import Any
+
+from api_server import kubectl
+from harness.expectations import expect, expect_equal
+from installation import (
+    CLUSTER_LABEL,
+    LEASE,
+    Installation,
+    acls,
+    admin,
+    overrides,
+    replicas,
+    topic_names,
+    user_names,
+    user_spec,
+)
+from programs import run, vltava, wait_until
+
+IS_LONG = "--long" in sys.argv
+
+
+def start_two(it: Installation) -> tuple[subprocess.Popen[bytes], str | None]:
+    """Returns the replica that holds the Lease, and its identity."""
+    leader = it.start_operator()
+    wait_until("a replica holds the Lease", it.holder, 60)
+    it.start_operator()
+    wait_until("the other stands by", lambda: f"standing by: {it.holder()}" in it.log(), 60)
+    return leader, it.holder()
+
+
+def only_one_of_two_replicas_works(it: Installation) -> None:
+    leader, identity = start_two(it)
+    it.create("kafkausers/first", user_spec("scram-sha-512", "a", "Read"))
+    it.wait("kafkausers/first")
+    versions = [
+        it.api.call("GET", f"{kind}/first")["metadata"]["resourceVersion"] for kind in ("kafkausers", "secrets")
+    ]
+    expect_equal("the holder", it.holder(), identity)
+
+    leader.terminate()
+    it.create("kafkausers/second", user_spec("scram-sha-512", "a", "Read"))
+    wait_until("the other takes over", lambda: it.holder() not in (None, identity), 60)
+    it.create("kafkausers/third", user_spec("scram-sha-512", "a", "Read"))
+    it.wait("kafkausers/third")
+    after = [it.api.call("GET", f"{kind}/first")["metadata"]["resourceVersion"] for kind in ("kafkausers", "secrets")]
+    expect_equal("the versions of an unchanged user", after, versions)
+    expect_equal("creations", it.log().count("created the Secret first"), 1)
+
+
+def paused_replica_stops_working_when_it_resumes(it: Installation) -> None:
+    leader, identity = start_two(it)
+    leader.send_signal(signal.SIGSTOP)
+    it.create("kafkausers/meanwhile", user_spec("tls", "a", "Read"))
+    it.wait("kafkausers/meanwhile")
+    successor, secret = it.holder(), it.secret("meanwhile")
+    leader.send_signal(signal.SIGCONT)
+    wait_until("it stands by", lambda: f"standing by: {successor}" in it.log(), 60)
+    expect(successor != identity and (it.holder(), it.secret("meanwhile")) == (successor, secret), "the replicas fight")
+
+
+def operator_survives_a_new_token_and_a_restart_of_the_api_server(it: Installation) -> None:
+    token = (it.work / "token").read_text()
+    (it.work / "token").write_text("expired")
+    it.start_operator()
+    wait_until("the token is rejected", lambda: "returned 401" in it.log(), 60)
+    (it.work / "token").write_text(token)
+    for name in ("stays", "goes"):
+        it.create(f"kafkausers/{name}", user_spec("scram-sha-512", "a", "Read"))
+        it.wait(f"kafkausers/{name}")
+
+    it.api.restart()
+    it.api.call("DELETE", "kafkausers/goes")
+    it.create("kafkatopics/after-the-restart", {})
+    it.wait("kafkatopics/after-the-restart")
+    wait_until("one user is revoked", lambda: user_names() & {"stays", "goes"} == {"stays"}, 60)
+
+
+def generated_changes_converge_despite_kills(it: Installation) -> None:
+    """The rule: at the end Kafka equals the resources, except that topics stay. No kill changes a user's Secret."""
+    seed = random.randrange(2**32) if IS_LONG else 1
+    generator = random.Random(seed)
+    print(f"seed {seed}")
+    specs: dict[str, Any] = {}
+    partitions: dict[str, int] = {}
+    it.create("kafkausers/constant", user_spec("scram-sha-512", "a", "Read"))
+    operator = it.start_operator()
+    it.wait("kafkausers/constant")
+    constant = it.secret("constant")
+
+    for _ in range(600 if IS_LONG else 60):
+        name = f"generated-{generator.randrange(4)}"
+        path = f"{generator.choice(['kafkatopics', 'kafkausers'])}/{name}"
+        if generator.random() < 0.25:
+            it.api.call("DELETE", path)
+            specs.pop(path, None)
+            continue
+        if path.startswith("kafkatopics"):
+            partitions[name] = partitions.get(name, 1) + (generator.random() < 0.1)
+            config = {key: generator.choice([None, "3600000", "7200000"]) for key in ("segment.ms", "flush.ms")}
+            spec = {"partitions": partitions[name], "config": config}
+        else:
+            authentication = generator.choice(["scram-sha-512", "tls", "tls-external"])
+            spec = user_spec(authentication, generator.choice("abc"), generator.choice(["Read", "Write"]))
+        if path not in specs:
+            it.create(path, {} if path.startswith("kafkatopics") else spec)
+        it.change(path, spec=spec)
+        specs[path] = spec
+        # Lets the kills fall into different phases of the work.
+        time.sleep(generator.random() * 0.1)
+        if generator.random() < 0.1:
+            operator.kill()
+            operator.wait()
+            # Saves the wait for its expiry.
+            it.api.call("DELETE", LEASE)
+            operator = it.start_operator()
+
+    for path in specs:
+        it.wait(path)
+    for name in (f"generated-{index}" for index in range(4)):
+        if spec := specs.get(f"kafkatopics/{name}", {}):
+            wanted = {key: value for key, value in spec["config"].items() if value}
+            expect_equal(name, (len(replicas(name)), overrides(name)), (spec["partitions"], wanted))
+        check_user(it, name, specs.get(f"kafkausers/{name}"))
+    expect_equal("the Secret of an unchanged user", it.secret("constant"), constant)
+
+
+def check_user(it: Installation, name: str, spec: Any) -> None:
+    wanted: dict[str, set[str]] = {f"User:{name}": set(), f"User:CN={name}": set()}
+    authentication = spec and spec["authentication"]["type"]
+    if spec:
+        [rule] = spec["authorization"]["acls"]
+        principal = f"User:{name}" if authentication == "scram-sha-512" else f"User:CN={name}"
+        wanted[principal] = {f"ALLOW {rule['operations'][0].upper()} TOPIC LITERAL {rule['resource']['name']}"}
+    wait_until(f"{name} has {wanted}", lambda: {principal: acls(principal) for principal in wanted} == wanted, 60)
+    expect_equal(f"{name} has a password", name in user_names(), authentication == "scram-sha-512")
+    if authentication in ("scram-sha-512", "tls"):
+        run(vltava(), "topics", "list", *it.client_of(name))
+
+
+def topic_is_deleted_only_with_its_watched_resource(it: Installation) -> None:
+    names = ["deleted", "unwatched", "relabelled", "replaced", "unmanaged", "undefined"]
+    admin("topics", "create", "without-resource")
+    it.start_operator("--delete-topics")
+    for name in names:
+        it.create(f"kafkatopics/{name}", {})
+    it.create("kafkausers/last", user_spec("scram-sha-512", "a", "Read"))
+    for path in (*(f"kafkatopics/{name}" for name in names), "kafkausers/last"):
+        it.wait(path)
+    first_id = it.wait("kafkatopics/replaced")["topicId"]
+
+    it.stop_operators()
+    it.api.call("DELETE", "kafkatopics/unwatched")
+    it.api.call("DELETE", "kafkausers/last")
+    # A slow machine must not turn the replacement below into a deletion.
+    it.start_operator("--delete-topics", removal_delay="3s")
+    wait_until("the empty listing is reported", lambda: "there are no kafkausers" in it.log(), 60)
+    it.annotate("kafkatopics/unmanaged", "managed", "false")
+    it.wait("kafkatopics/unmanaged", "Unmanaged=True")
+    it.change("kafkatopics/relabelled", metadata={"labels": {CLUSTER_LABEL: "other"}})
+    for name in ("unmanaged", "deleted", "replaced"):
+        it.api.call("DELETE", f"kafkatopics/{name}")
+    it.create("kafkatopics/replaced", {})
+    wait_until("the topic is deleted", lambda: "deleted" not in topic_names(), 60)
+    expect_equal("the id", it.wait("kafkatopics/replaced")["topicId"], first_id)
+
+    definition = kubectl("get", "crd", "kafkatopics.kafka.strimzi.io", "-o", "json")
+    kubectl("delete", "crd", "kafkatopics.kafka.strimzi.io")
+    wait_until("the definition is missed", lambda: "install the CustomResourceDefinition" in it.log(), 60)
+    kubectl("create", "-f", "-", stdin=definition)
+    kubectl("wait", "--for=condition=Established", "crd", "--all")
+    it.create("kafkatopics/marker", {})
+    it.wait("kafkatopics/marker")
+    expect("last" in user_names(), "an empty listing has removed a user")
+    # Removals are handled in order, so after this one no earlier one is pending.
+    it.api.call("DELETE", "kafkatopics/marker")
+    wait_until("the marker is deleted", lambda: "marker" not in topic_names(), 60)
+    expect_equal("the deleted topics", {*names, "without-resource"} - topic_names(), {"deleted"})
+
+
+def deleted_namespace_removes_nothing(it: Installation) -> None:
+    """This must be the last check."""
+    it.start_operator("--delete-topics", removal_delay="10s")
+    it.create("kafkatopics/survivor", {})
+    it.create("kafkausers/survivor", user_spec("scram-sha-512", "a", "Read"))
+    it.wait("kafkatopics/survivor")
+    it.wait("kafkausers/survivor")
+    kubectl("delete", "namespace", "shop")
+    wait_until("the operator stops", lambda: "lost the Lease" in it.log(), 60)
+    expect("survivor" in topic_names() & user_names(), "the namespace's deletion has reached Kafka")

@@ -1,0 +1,246 @@
+"""What the operator does with topics, users and connectors, and what the chart's job does."""
+
+import json
+import time
+from pathlib import Path
+
+from api_server import kubectl
+from harness.expectations import expect, expect_equal, expect_in
+from harness.waiting import wait_for
+from installation import (
+    ADMIN,
+    CLUSTER_LABEL,
+    VALUES,
+    Installation,
+    acls,
+    admin,
+    overrides,
+    replicas,
+    scram,
+    topic_names,
+    user_names,
+    user_spec,
+)
+from programs import CHART, error_of, run, vltava, wait_until
+from rendering import password_in, render
+
+
+def job_only_adds(it: Installation) -> None:
+    admin("topics", "create", "old", "--partitions=3", "--replication-factor=2", "--config=segment.ms=3600000")
+    admin("acls", "add", "--principal=User:a@b.c", "--operation=read", "--group=earlier")
+    values = {
+        "topics": [
+            {"name": "old", "partitions": 1, "replicationFactor": 3, "config": {"retention.ms": 604800000}},
+            {"name": "New_1", "partitions": 2, "config": {"cleanup.policy": "compact,delete"}},
+            {"name": "New_1", "partitions": 5, "config": {"min.cleanable.dirty.ratio": 0.25}},
+        ],
+        "auth": {
+            "users": [{"name": "a@b.c", "secretName": "first"}],
+            "acls": [
+                {"principal": "User:a@b.c", "operations": ["describe-configs"], "topic": "N", "prefixed": True},
+                {"principal": "User:a@b.c", "operations": ["idempotent-write"], "cluster": True},
+                {"principal": "User:CN=x, O=y", "operations": ["read"], "group": "*"},
+                {"principal": "User:*", "operations": ["describe"], "topic": "old"},
+                {"principal": "Group:o'brien", "operations": ["all"], "transactionalId": "$(x)", "deny": True},
+            ],
+        },
+    }
+    Path("job.json").write_text(json.dumps(values))
+    manifests = render(it.work, *VALUES, "-f", "job.json")
+    own = [manifest for manifest in manifests if manifest["metadata"]["name"] == "kafka-vltava-provision"]
+    kubectl("create", "--dry-run=server", "-f", "-", stdin="\n".join(map(json.dumps, own)))
+    for _ in ("install", "upgrade"):
+        job = it.start_pod(manifests, "kafka-vltava-provision")
+        wait_for("the job ends", job.poll, 30, until=lambda code: code == 0)
+
+    expect_equal(
+        "old", (replicas("old"), overrides("old")), ([2] * 3, {"retention.ms": "604800000", "segment.ms": "3600000"})
+    )
+    expect_equal("new", replicas("New_1"), [3, 3])
+    expect_equal("new", overrides("New_1"), {"cleanup.policy": "compact,delete", "min.cleanable.dirty.ratio": "0.25"})
+    wanted = {
+        "READ GROUP LITERAL earlier",
+        "DESCRIBE_CONFIGS TOPIC PREFIXED N",
+        "IDEMPOTENT_WRITE CLUSTER LITERAL kafka-cluster",
+    }
+    expect_equal("ACLs", acls("User:a@b.c"), {f"ALLOW {acl}" for acl in wanted})
+    expect_equal("ACLs", acls("User:CN=x, O=y"), {"ALLOW READ GROUP LITERAL *"})
+    expect_equal("ACLs", acls("User:*"), {"ALLOW DESCRIBE TOPIC LITERAL old"})
+    expect_equal("ACLs", acls("Group:o'brien"), {"DENY ALL TRANSACTIONALID LITERAL $(x)"})
+    run(vltava(), "topics", "list", *scram("a@b.c", password_in("first")))
+
+
+def definitions_are_installed_once_and_kept(it: Installation) -> None:
+    expect_equal("definitions", run("helm", "get", "manifest", "kafka").count("kind: CustomResourceDefinition"), 3)
+    expect_in("kind: CustomResourceDefinition", run("helm", "upgrade", "kafka", CHART, *VALUES, "--dry-run=server"))
+    other = run("helm", "install", "other", CHART, "--set=operator.enabled=true", "--dry-run=server")
+    expect("CustomResourceDefinition" not in other, "a second release takes over the definitions")
+    account = "--as=system:serviceaccount:shop:kafka-vltava-operator"
+    for request in ("list secrets", "delete secrets", "delete kafkatopics", "patch kafkausers", "update leases/other"):
+        error_of("kubectl", "auth", "can-i", *request.split(), account)
+    expect(it.api.call("GET", "kafkatopics") is not None, "the topics are not defined")
+
+
+def topics_follow_their_resources(it: Installation) -> None:
+    path = "kafkatopics/orders"
+    it.create("kafkatopics/unknown-field", {"partitons": 2})
+    it.create("kafkatopics/bad-value", {"config": {"retention.ms": "soon"}})
+    it.create("kafkatopics/other-cluster", {}, labels={CLUSTER_LABEL: "other"})
+    it.create(path, {"topicName": "Orders_1", "partitions": 2, "replicas": 2, "config": {"retention.ms": 6.048e08}})
+    it.start_operator("--resync-interval=2s")
+    kubectl("wait", path, "--for=condition=Ready", "--timeout=120s")
+    ids = {topic["name"]: topic["id"] for topic in admin("topics", "list")["topics"]}
+    expect_equal("the id", it.wait(path)["topicId"], ids["Orders_1"])
+    expect_equal("the topic", (replicas("Orders_1"), overrides("Orders_1")), ([2, 2], {"retention.ms": "604800000"}))
+    it.wait("kafkatopics/unknown-field", "Ready=False", "partitons")
+    it.wait("kafkatopics/bad-value", "NotReady=True", "retention.ms")
+    expect(not {"unknown-field", "bad-value", "other-cluster"} & topic_names(), "a topic was created")
+
+    run(vltava(), "produce", "Orders_1", *ADMIN, stdin="first\n")
+    it.change(path, spec={"partitions": 3, "replicas": 3, "config": {"retention.ms": None, "segment.ms": 3600000}})
+    expect("replicasChange" not in it.wait(path), "the move has not ended")
+    expect_equal("the topic", (replicas("Orders_1"), overrides("Orders_1")), ([3] * 3, {"segment.ms": "3600000"}))
+    admin("configs", "alter", "--topic=Orders_1", "--set=segment.ms=7200000")
+    wait_until("the drift is corrected", lambda: overrides("Orders_1") == {"segment.ms": "3600000"}, 60)
+
+    for wrong, message in (({"partitions": 1}, "partitions"), ({"topicName": "renamed"}, "cannot be renamed")):
+        it.change(path, spec=wrong)
+        it.wait(path, "Ready=False", message)
+        it.change(path, spec={"partitions": 3, "topicName": "Orders_1"})
+    it.wait(path)
+
+    it.create("kafkatopics/again", {"topicName": "Orders_1", "partitions": 4})
+    it.wait("kafkatopics/again", "Ready=False", "the KafkaTopic orders")
+    it.annotate(path, "pause-reconciliation", "true")
+    it.change(path, spec={"partitions": 9})
+    it.wait(path, "ReconciliationPaused=True")
+    expect_equal("partitions", len(replicas("Orders_1")), 3)
+    it.annotate(path, "managed", "false")
+    it.wait(path, "Unmanaged=True")
+    it.wait("kafkatopics/again")
+    expect_equal("partitions", len(replicas("Orders_1")), 4)
+
+    kubectl("delete", path, "kafkatopics/again")
+    wait_until("the deletion is handled", lambda: "topic Orders_1 is kept" in it.log(), 60)
+    expect_equal("records", run(vltava(), "consume", "Orders_1", *ADMIN), "first\n")
+
+
+def users_authenticate_with_their_secrets(it: Installation) -> None:
+    admin("topics", "create", "inbox")
+    it.start_operator("--resync-interval=2s")
+    template = {"template": {"secret": {"metadata": {"labels": {"team": "a"}, "annotations": {"note": "b"}}}}}
+    it.create(
+        "kafkausers/ann",
+        user_spec("scram-sha-512", "inbox", "Write") | template | {"quotas": {"producerByteRate": 9999999}},
+    )
+    status = it.wait("kafkausers/ann")
+    expect_equal("the status", (status["username"], status["secret"]), ("ann", "ann"))
+    run(vltava(), "produce", "inbox", *it.client_of("ann"), stdin="a\n")
+    expect_in("AUTHORIZATION_FAILED", error_of(vltava(), "consume", "inbox", *it.client_of("ann")))
+    expect_in("9999999", json.dumps(admin("quotas", "describe")))
+    metadata = it.api.call("GET", "secrets/ann")["metadata"]
+    expect_equal("the template", (metadata["labels"]["team"], metadata["annotations"]["note"]), ("a", "b"))
+
+    old = it.client_of("ann")
+    source = {"password": {"valueFrom": {"secretKeyRef": {"name": "vault", "key": "ann"}}}}
+    it.change("kafkausers/ann", spec={"authentication": source, "template": None})
+    it.wait("kafkausers/ann", "NotReady=True", "vault")
+    it.put_secret("vault", {"ann": b'a "quoted" \\ password'})
+    it.wait("kafkausers/ann")
+    run(vltava(), "produce", "inbox", *it.client_of("ann"), stdin="b\n")
+    error_of(vltava(), "topics", "list", *old)
+    expect("team" not in it.api.call("GET", "secrets/ann")["metadata"]["labels"], "the template's label stays")
+
+    it.change("kafkausers/ann", spec={"authentication": {"type": "tls", "password": None}})
+    expect_equal("the principal", it.wait("kafkausers/ann")["username"], "CN=ann")
+    issued = it.secret("ann")
+    expect_equal("the keys", sorted(issued), ["ca.crt", "user.crt", "user.key", "user.p12", "user.password"])
+    run(vltava(), "produce", "inbox", *it.client_of("ann"), stdin="c\n")
+    run(
+        "openssl",
+        "verify",
+        "-x509_strict",
+        "-purpose",
+        "sslclient",
+        "-CAfile",
+        "clients-ca.crt",
+        stdin=issued["user.crt"].decode(),
+    )
+    run("openssl", "pkcs12", "-in", "ann.p12", "-noout", "-passin", f"pass:{issued['user.password'].decode()}")
+    expect("ann" not in user_names() and not acls("User:ann"), "the former principal keeps its access")
+    it.annotate("secrets/ann", "force-renew", "true")
+    wait_until("the certificate is renewed", lambda: it.secret("ann")["user.crt"] != issued["user.crt"], 60)
+
+    it.create("kafkausers/vault", user_spec("scram-sha-512", "inbox", "Read"))
+    it.wait("kafkausers/vault", "NotReady=True", "belongs to something else")
+    it.create("kafkausers/operator", user_spec("scram-sha-512", "inbox", "Read"))
+    it.wait("kafkausers/operator", "NotReady=True")
+    it.create("kafkausers/outside", user_spec("tls-external", "inbox", "Read"))
+    expect("secret" not in it.wait("kafkausers/outside") and acls("User:CN=outside"), "the external user is wrong")
+
+    kubectl("delete", "kafkausers", "--all")
+    wait_until("the last users are revoked", lambda: not acls("User:CN=ann") | acls("User:CN=outside"), 60)
+    wait_until("the Secret is deleted with its user", lambda: not it.secret("ann"), 60)
+    expect_equal("the other Secret", list(it.secret("vault")), ["ann"])
+
+
+def connectors_report_their_state_and_restart(it: Installation) -> None:
+    path = "kafkaconnectors/copy"
+    admin("topics", "create", "copied")
+    it.start_operator()
+    config = {"topics": "copied", "key.converter": "org.apache.kafka.connect.storage.StringConverter"}
+    it.create(path, {"class": "FileStreamSink", "tasksMax": 1, "config": config, "autoRestart": {}})
+    it.wait(path, "NotReady=True")
+    it.create("kafkatopics/while-connect-is-down", {})
+    it.wait("kafkatopics/while-connect-is-down")
+
+    def status() -> str:
+        return json.dumps(it.api.call("GET", path)["status"])
+
+    worker = it.start_pod(it.manifests, "kafka-vltava-connect")
+    # The worker may not read the topic yet.
+    it.wait(path, "NotReady=True", "task 0 has failed")
+    wait_until("it is restarted", lambda: '"count": 1' in status(), 60)
+    admin("acls", "add", "--principal=User:connect", "--operation=read", "--topic=copied")
+    it.change(path, spec={"state": "stopped"})
+    wait_until("it is stopped", lambda: "STOPPED" in status(), 60)
+    it.change(path, spec={"state": "running"})
+    wait_until("its task runs", lambda: status().count("RUNNING") == 2, 60)
+    expect_equal("tasksMax", it.wait(path)["tasksMax"], 1)
+
+    def listed() -> str:
+        return run(vltava(), "connect", "list", *it.connect_flags(), env={"PASSWORD": password_in("operator")})
+
+    expect_in("copy", listed())
+    it.api.call("DELETE", path)
+    wait_until("the connector is deleted", lambda: "copy" not in listed(), 60)
+    worker.kill()
+
+
+def measure(it: Installation) -> None:
+    """Prints the time from a change to Ready, and the operator's memory, with 1,000 topics and 100 users."""
+    paths = [f"kafkatopics/many-{index}" for index in range(1000)]
+    for path in paths:
+        it.create(path, {"partitions": 1, "replicas": 1, "config": {"retention.ms": 86400000}})
+    for index in range(100):
+        it.create(f"kafkausers/many-{index}", user_spec(("tls", "scram-sha-512")[index % 2], "many", "Read"))
+    operator = it.start_operator()
+    started = time.monotonic()
+    for path in paths:
+        it.wait(path)
+    it.wait("kafkausers/many-99")
+    print(f"all resources are ready after {time.monotonic() - started:.1f} s")
+
+    for kind in ("kafkatopics", "kafkausers"):
+        times = []
+        for index in range(21):
+            spec = (
+                {"config": {"retention.ms": 90000000}} if kind == "kafkatopics" else {"quotas": {"producerByteRate": 1}}
+            )
+            started = time.monotonic()
+            it.change(f"{kind}/many-{index}", spec=spec)
+            it.wait(f"{kind}/many-{index}")
+            times.append(round(1000 * (time.monotonic() - started)))
+        print(f"{kind}: ready after a median of {sorted(times)[10]} ms, and at most {max(times)} ms")
+    lines = Path(f"/proc/{operator.pid}/status").read_text().splitlines()
+    print(*(" ".join(line.split()) for line in lines if line.startswith(("VmHWM", "RssAnon", "RssFile"))), sep=", ")

@@ -1,0 +1,51 @@
+{{- /*
+The definitions of the operator's resources, unless Strimzi or another release has installed them. Deleting one deletes
+all its resources and their Secrets, so Helm and Argo CD are told to keep them. The operator validates `spec`.
+*/ -}}
+{{- if and (.Values.operator).enabled (ne (toString .Values.operator.installDefinitions) "false") }}
+{{- $columns := dict "KafkaTopic" (dict "Partitions" ".spec.partitions" "Replicas" ".spec.replicas") "KafkaUser" (dict "Authentication" ".spec.authentication.type") "KafkaConnector" (dict "Class" ".spec.class") }}
+{{- range $kind, $short := dict "KafkaTopic" "kt" "KafkaUser" "ku" "KafkaConnector" "kctr" }}
+{{- $name := printf "%ss.kafka.strimzi.io" (lower $kind) }}
+{{- $versions := $.Capabilities.APIVersions }}
+{{- $exists := or ($versions.Has (print "kafka.strimzi.io/v1/" $kind)) ($versions.Has (print "kafka.strimzi.io/v1beta2/" $kind)) }}
+{{- $owner := dict }}
+{{- if $exists }}
+  {{- $owner = lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name | dig "metadata" "annotations" dict }}
+{{- end }}
+{{- if or (not $exists) (and (eq (get $owner "meta.helm.sh/release-name") $.Release.Name) (eq (get $owner "meta.helm.sh/release-namespace") $.Release.Namespace)) }}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: {{ $name }}
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+spec:
+  group: kafka.strimzi.io
+  scope: Namespaced
+  names: {kind: {{ $kind }}, plural: {{ lower $kind }}s, shortNames: [{{ $short }}]}
+  versions:
+    {{- range list "v1" "v1beta2" }}
+    - name: {{ . }}
+      served: true
+      storage: {{ eq . "v1" }}
+      subresources: {status: {}}
+      schema:
+        openAPIV3Schema:
+          type: object
+          properties:
+            spec: {type: object, x-kubernetes-preserve-unknown-fields: true}
+            status: {type: object, x-kubernetes-preserve-unknown-fields: true}
+      additionalPrinterColumns:
+        - {name: Cluster, type: string, jsonPath: '.metadata.labels.strimzi\.io/cluster'}
+        {{- range $title, $path := get $columns $kind }}
+        - {name: {{ $title }}, type: string, jsonPath: {{ $path }}}
+        {{- end }}
+        - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
+        - {name: Reason, type: string, jsonPath: '.status.conditions[0].reason'}
+    {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

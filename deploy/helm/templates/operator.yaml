@@ -1,0 +1,135 @@
+{{- if (.Values.operator).enabled }}
+{{- $v := .Values }}
+{{- $own := $v.operator }}
+{{- $name := printf "%s-operator" (include "vltava.name" .) }}
+{{- $namespace := $own.namespace | default .Release.Namespace }}
+{{- $cluster := $own.cluster | default .Release.Name }}
+{{- $hasSasl := hasPrefix "SASL" (first (include "vltava.listenerSets" . | fromJson).all).protocol }}
+{{- $selector := set (include "vltava.selector" . | fromYaml) "app.kubernetes.io/component" "operator" }}
+
+{{- if eq $v.auth.enabled (empty $own.passwordSecretName) }}
+  {{- fail "set both or neither of auth.enabled and operator.passwordSecretName, a Secret with the key `password`" }}
+{{- end }}
+{{- range $v.auth.users }}
+  {{- if eq .name "operator" }}{{ fail "the chart creates the user operator: remove it from auth.users" }}{{ end }}
+{{- end }}
+
+{{- $plurals := list "kafkatopics" "kafkausers" }}
+{{- $arguments := list (print "--namespace=" $namespace) (print "--cluster=" $cluster) (print "--lease=" $name) }}
+{{- if $own.deleteTopics }}{{ $arguments = append $arguments "--delete-topics" }}{{ end }}
+{{- with $own.clientsCaSecretName }}{{ $arguments = append $arguments (print "--clients-ca=" .) }}{{ end }}
+
+{{- $login := dict }}
+{{- $connectCa := "" }}
+{{- if $own.connect }}
+  {{- $service := ternary "connect" "apache-connect" (eq $own.connect "connect") }}
+  {{- $worker := get (include "vltava.workers" . | fromJson) $service }}
+  {{- if not $worker }}{{ fail (printf "operator.connect needs %s.enabled=true" $own.connect) }}{{ end }}
+  {{- $host := printf "%s-%s" (include "vltava.name" .) $service }}
+  {{- $plurals = append $plurals "kafkaconnectors" }}
+  {{- $arguments = append $arguments (printf "--connect-url=%s://%s.%s:8083" (ternary "https" "http" $v.tls.enabled) $host (include "vltava.domain" .)) }}
+  {{- with $own.connectCluster }}{{ $arguments = append $arguments (print "--connect-cluster=" .) }}{{ end }}
+  {{- if $v.tls.enabled }}
+    {{- $connectCa = $worker.tlsSecretName | default (print $host "-tls") }}
+    {{- $arguments = append $arguments "--connect-ca-file=/etc/vltava-https/ca.crt" }}
+  {{- end }}
+  {{- if and $hasSasl (eq $service "connect") }}
+    {{- $login = dict "name" "operator" "secretName" $own.passwordSecretName }}
+  {{- else if $hasSasl }}
+    {{- /* The JVM that runs the plug-ins must not get the password of the user `operator`. */}}
+    {{- if not $worker.logins }}{{ fail "operator.connect=apacheConnect needs apacheConnect.restUsers; the operator uses the first" }}{{ end }}
+    {{- $login = first $worker.logins }}
+  {{- end }}
+  {{- with $login }}{{ $arguments = concat $arguments (list (print "--connect-user=" .name) "--connect-password-env=CONNECT_PASSWORD") }}{{ end }}
+{{- end }}
+{{- $arguments = concat $arguments ($own.extraArgs | default list) }}
+
+{{- $metadata := include "vltava.metadata" (list . "-operator") | fromYaml }}
+{{- $watched := set (deepCopy $metadata) "namespace" $namespace }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{ toJson $metadata }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{ toJson $watched }}
+rules:
+  - {apiGroups: [kafka.strimzi.io], resources: {{ toJson $plurals }}, verbs: [list, watch]}
+  - {apiGroups: [kafka.strimzi.io], resources: [{{ join "/status, " $plurals }}/status], verbs: [patch]}
+  - {apiGroups: [""], resources: [secrets], verbs: [get, create, update]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, create, update]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{ toJson $watched }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{ toJson $metadata }}
+spec:
+  replicas: {{ ternary $own.replicas 1 (hasKey $own "replicas") }}
+  selector:
+    matchLabels: {{ toJson $selector }}
+  template:
+    metadata:
+      labels: {{ merge (deepCopy $selector) ($v.podLabels | default dict) | toJson }}
+      annotations: {{ toJson $v.podAnnotations }}
+    spec:
+      {{- set (include "vltava.pod" . | fromYaml) "automountServiceAccountToken" true | toYaml | nindent 6 }}
+      serviceAccountName: {{ $name }}
+      {{- if $hasSasl }}
+      initContainers:
+        - name: user
+          {{- include "vltava.container" . | nindent 10 }}
+          command: [bash, -c]
+          args:
+            - |
+              source /etc/vltava/client.sh
+              retry set_user operator "$OWN_PASSWORD"
+              allow() { retry client acls add --principal=User:operator "$@"; }
+              allow --operation=alter,alter-configs,describe,describe-configs --cluster
+              allow --operation=create,delete,alter,alter-configs,describe,describe-configs '--topic=*'
+              allow --operation=read,write --topic=_vltava_owners
+              rm /run/vltava/client.properties
+          env:
+            {{- include "vltava.connection" (list . 9094) | nindent 12 }}
+            - {name: SASL_MECHANISM, value: PLAIN}
+            - {name: SASL_USER, value: admin}
+            {{- include "vltava.password" (list "SASL_PASSWORD" $v.auth.adminSecretName) | nindent 12 }}
+            {{- include "vltava.password" (list "OWN_PASSWORD" $own.passwordSecretName) | nindent 12 }}
+          resources: {{ toJson ($own.resources | default dict) }}
+          volumeMounts:
+            {{- include "vltava.mounts" . | nindent 12 }}
+      {{- end }}
+      containers:
+        - name: operator
+          {{- include "vltava.container" . | nindent 10 }}
+          command: [bash, /etc/vltava/operator.sh]
+          args: {{ toJson $arguments }}
+          env:
+            {{- include "vltava.connection" (list . 9092) | nindent 12 }}
+            {{- if $hasSasl }}
+            - {name: SASL_MECHANISM, value: SCRAM-SHA-512}
+            - {name: SASL_USER, value: operator}
+            {{- include "vltava.password" (list "SASL_PASSWORD" $own.passwordSecretName) | nindent 12 }}
+            {{- end }}
+            {{- with $login }}
+            {{- include "vltava.password" (list "CONNECT_PASSWORD" .secretName) | nindent 12 }}
+            {{- end }}
+          resources: {{ toJson ($own.resources | default dict) }}
+          volumeMounts:
+            {{- include "vltava.mounts" . | nindent 12 }}
+            {{- if $connectCa }}
+            - {name: https, mountPath: /etc/vltava-https, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- include "vltava.clientVolumes" . | nindent 8 }}
+        {{- with $connectCa }}
+        - name: https
+          secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+        {{- end }}
+{{- end }}
