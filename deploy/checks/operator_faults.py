@@ -8,8 +8,9 @@ import time
 from typing import Any
 
 from api_server import kubectl
-from harness.expectations import expect, expect_equal
+from harness.expectations import expect, expect_equal, expect_in
 from installation import (
+    ADMIN,
     CLUSTER_LABEL,
     LEASE,
     Installation,
@@ -21,9 +22,22 @@ from installation import (
     user_names,
     user_spec,
 )
-from programs import run, vltava, wait_until
+from programs import error_of, run, vltava, wait_until
 
 IS_LONG = "--long" in sys.argv
+
+
+def wrong_flags_are_named(it: Installation) -> None:
+    server = ["--namespace=shop", f"--kubernetes-url={it.api.url}"]
+    for flags, message in (
+        ([], "this is not a Kubernetes pod"),
+        ([*server, "--lease=../other"], "lower-case letters"),
+        ([*server, "--removal-delay=0s"], "from 1s to 24h"),
+        ([*server, "--connect-cluster=a"], "--connect-url"),
+        ([*server, "--kubernetes-token-file=missing"], "cannot read missing"),
+        ([*server, "--kubernetes-ca-file=token"], "certificate"),
+    ):
+        expect_in(message, error_of(vltava(), "operator", "--cluster=shop", *ADMIN, *flags))
 
 
 def start_two(it: Installation) -> tuple[subprocess.Popen[bytes], str | None]:
