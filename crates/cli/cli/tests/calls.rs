@@ -61,7 +61,7 @@ fn shells_complete_verbs_flags_and_tools() {
     }
     // What bash does when somebody has typed `vltava to` and presses the tab key.
     let tab = r#"source <("$0" completion bash); COMP_WORDS=(vltava to); COMP_CWORD=1; _vltava vltava to vltava; echo "${COMPREPLY[@]}""#;
-    assert_eq!(text(&run(Path::new("bash"), &["-c", tab, VLTAVA])), "topics tokens\n");
+    assert_eq!(text(&run(Path::new("bash"), &["-c", tab, VLTAVA])), "topics top tokens\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -38,12 +38,14 @@ impl Origin {
 
         // A password or a token is forwarded. For a caller with a certificate, the instance presents its own.
         let has_certificate = caller.authorization().is_none() && *caller.principal() != Principal::anonymous();
-        if has_certificate && caller.may(Operation::Write, Resource::topic(state_topic)) {
+        let is_replaced =
+            has_certificate && user != origin.user && caller.may(Operation::Write, Resource::topic(state_topic));
+        let claimed = &address[..address.floor_char_boundary(MAX_ADDRESS_BYTES)];
+        if is_replaced {
+            origin.address = format!("{claimed} via {} at {}", origin.user, origin.address);
             origin.user = user;
-        }
-        if address != origin.address {
-            let address = &address[..address.floor_char_boundary(MAX_ADDRESS_BYTES)];
-            origin.address = format!("{address} via {}", origin.address);
+        } else if address != origin.address {
+            origin.address = format!("{claimed} via {}", origin.address);
         }
         Origin { client, ..origin }
     }

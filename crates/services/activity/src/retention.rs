@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use types::{NodeId, Offset, TimestampMs, TopicPartition};
 use vltava_client::{
-    Admin, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceKind, ConfigSource,
+    Admin, AdminError, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceKind, ConfigSource,
     DescribeConfigs, IsolationLevel, OffsetSpec,
 };
 use wire::DescribeActivityRequest;
@@ -79,14 +79,20 @@ pub async fn preview(admin: &Admin, resources: &[ConfigResource], changes: &[Con
     let mut preview = Preview::default();
     let mut lowered = BTreeMap::new();
     for resource in resources {
-        find_lowered(admin, resource, changes, &mut lowered).await;
+        if let Err(error) = find_lowered(admin, resource, changes, &mut lowered).await {
+            preview.notes.push(format!("the change may delete records: the present retention is unknown ({error})"));
+        }
     }
     if lowered.is_empty() {
         return preview;
     }
 
     let mut deleted: BTreeMap<String, BTreeMap<i32, Range<Offset>>> = BTreeMap::new();
-    for (key, log) in read_logs(admin, &lowered, now_ms).await {
+    let logs = read_logs(admin, &lowered, now_ms).await;
+    for name in lowered.keys().filter(|name| !logs.contains_key(&TopicPartition::new(name.as_str(), 0))) {
+        preview.notes.push(format!("the change may delete records: the partitions of {name} are unknown"));
+    }
+    for (key, log) in logs {
         let name = key.topic.to_string();
         let limit_bytes = lowered.get(&name).and_then(|topic| topic.limits.bytes);
         let loss = preview.topics.entry(name.clone()).or_insert(Loss { bytes: Some(0), ..Loss::default() });
@@ -131,29 +137,38 @@ async fn find_lowered(
     resource: &ConfigResource,
     changes: &[ConfigChange],
     lowered: &mut BTreeMap<String, Lowered>,
-) {
+) -> Result<(), AdminError> {
     let level = match resource.kind {
         ConfigResourceKind::Topic => ConfigSource::DynamicTopic,
         ConfigResourceKind::Broker if resource.name.is_empty() => ConfigSource::DynamicDefaultBroker,
         ConfigResourceKind::Broker => ConfigSource::DynamicBroker,
-        _ => return,
+        _ => return Ok(()),
     };
     if [TIME, SIZE, CLEANUP].iter().all(|key| change_of(key, level, changes).is_none()) {
-        return;
+        return Ok(());
     }
 
     let topics: Vec<ConfigResource> = match level {
         ConfigSource::DynamicTopic => vec![resource.clone()],
-        _ => admin.list_topics().await.into_iter().flatten().map(|it| ConfigResource::topic(it.name)).collect(),
+        _ => admin.list_topics().await?.into_iter().map(|it| ConfigResource::topic(it.name)).collect(),
     };
     let options = DescribeConfigs { synonyms: true, ..DescribeConfigs::default() };
+    let mut result = Ok(());
     for (topic, entries) in admin.describe_configs(topics, options).await {
-        let Ok(entries) = entries else { continue };
+        let entries = match entries {
+            Ok(entries) => entries,
+            Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => continue,
+            Err(error) => {
+                result = Err(error);
+                continue;
+            }
+        };
         let Some(limits) = lower_limits(&entries, level, changes) else { continue };
         let is_on = |it: &ConfigEntry| it.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let mut tiering = entries.iter().filter(|it| ["remote.storage.enable", "diskless.enable"].contains(&&*it.name));
         lowered.entry(topic.name).or_insert(Lowered { limits, is_tiered: tiering.any(is_on) });
     }
+    result
 }
 
 fn change_of<'a>(key: &Key, level: ConfigSource, changes: &'a [ConfigChange]) -> Option<&'a ConfigChange> {

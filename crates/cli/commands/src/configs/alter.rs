@@ -116,7 +116,7 @@ impl Alter {
         terminal::progress("checking whether the change deletes records");
         let preview = activity::retention::preview(admin, resources, changes, Clock::system().now_ms()).await;
         terminal::end_progress();
-        if preview.topics.is_empty() {
+        if preview.topics.is_empty() && preview.notes.is_empty() {
             return Ok(());
         }
 

@@ -140,9 +140,15 @@ async fn confirm(admin: &Admin, names: &[String]) -> Result<(), Failure> {
         question::show(&question::section(format!("{name} {state}"), &topic.users));
     }
     question::show(&preview.notes);
-    let subject = match names {
-        [name] => terminal::visible(name),
-        _ => format!("{} topics", names.len()),
+
+    let doomed: Vec<(&String, &Doomed)> = preview.topics.iter().filter(|(_, topic)| !topic.is_protected).collect();
+    let others: Vec<&str> = doomed.iter().filter(|(_, it)| !is_at_risk(it)).map(|(name, _)| name.as_str()).collect();
+    if !others.is_empty() {
+        question::show(&[format!("no recent use is known of {}", others.join(", "))]);
+    }
+    let subject = match doomed[..] {
+        [(name, _)] => terminal::visible(name),
+        _ => format!("{} topics", doomed.len()),
     };
     question::confirm(&format!("Delete {subject} with all records?"), "nothing was deleted")
 }

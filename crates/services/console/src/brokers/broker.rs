@@ -10,7 +10,7 @@ use crate::frame::{Context, Error, Form, Link, Listing, Outcome, fmt};
 use crate::overview::graphs::Graphs;
 use crate::overview::nodes::{self, Node};
 use crate::survey::Survey;
-use crate::topics::configuration::Entry;
+use crate::topics::configuration::{Entry, loss};
 use crate::topics::{only, reject};
 
 const SCOPES: [(&str, &str); 2] =
@@ -30,6 +30,9 @@ struct Page {
     #[serde(skip)]
     edited: Option<Entry>,
     form: Form,
+    /// What the submitted change would delete.
+    #[serde(skip)]
+    loss: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -87,6 +90,7 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
         only_dynamic,
         edited,
         form,
+        loss: Vec::new(),
     })
 }
 
@@ -113,6 +117,12 @@ pub(super) async fn change(context: Context) -> Outcome {
     // The form does not show a secret, so an untouched one would erase it.
     if form.is_checked("secret") && !form.is_checked("reset") {
         form.required("value");
+    }
+    if form.is_valid() && form.is_checked("preview") {
+        let loss = loss(&context, &resource, &change).await;
+        if !loss.is_empty() {
+            return context.page(&format!("Broker {id}"), &Page { loss, ..load(&context, &key, form).await? });
+        }
     }
     if form.is_valid() {
         match only(context.admin().alter_configs([(resource, vec![change])], Execution::Apply).await) {

@@ -44,7 +44,6 @@ struct Row {
     client_id: String,
     principal: String,
     host: String,
-    /// The first one, if the client uses several.
     listener: String,
     software: String,
     software_version: String,
@@ -73,8 +72,8 @@ struct Version {
     behind: i16,
 }
 
-/// The rows by client id, principal and host.
-type Rows = BTreeMap<[String; 3], Row>;
+/// The rows by client id, principal and host, and then by listener, software and version.
+type Rows = BTreeMap<[String; 3], BTreeMap<[String; 3], Row>>;
 
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "client");
@@ -134,10 +133,12 @@ async fn read(context: &Context, search: &str) -> Result<Vec<Row>, Error> {
 
     let mut rows = connections_of(context, &survey);
     for client in traffic.all.into_iter().filter(|it| !(it.is_node && it.software_name == NODE_SOFTWARE)) {
-        let row = row_of(&mut rows, [&client.client_id, &client.principal, &client.host]);
-        row.add_traffic(client, traffic.now_ms);
+        // Brokers count traffic by the first three alone, so the first of several rows gets it.
+        let identity = [&client.client_id, &client.principal, &client.host].map(String::clone);
+        let first = rows.get(&identity).and_then(|variants| variants.keys().next().cloned());
+        row_of(&mut rows, identity, first.unwrap_or_default()).add_traffic(client, traffic.now_ms);
     }
-    Ok(rows.into_values().collect())
+    Ok(rows.into_values().flat_map(BTreeMap::into_values).collect())
 }
 
 fn traffic_of(context: &Context, survey: &Survey) -> clients::Clients {
@@ -164,30 +165,23 @@ fn connections_of(context: &Context, survey: &Survey) -> Rows {
             context.missing(format!("Broker {broker} has {all} clients, and reports {shown}. Search to find others."));
         }
         for client in response.clients.iter().filter(|it| !(it.is_node && it.software_name == NODE_SOFTWARE)) {
-            let row = row_of(&mut rows, [&client.client_id, &client.principal, &client.host]);
-            row.add_connections(broker, client, response.now_at_ms);
+            let identity = [&client.client_id, &client.principal, &client.host].map(ToString::to_string);
+            let variant = [&client.listener, &client.software_name, &client.software_version].map(ToString::to_string);
+            row_of(&mut rows, identity, variant).add_connections(broker, client, response.now_at_ms);
         }
     }
     rows
 }
 
-fn row_of<'a>(rows: &'a mut Rows, identity: [&str; 3]) -> &'a mut Row {
-    rows.entry(identity.map(str::to_owned)).or_insert_with_key(|identity| {
-        let [client_id, principal, host] = identity.clone();
-        Row { client_id, principal, host, ..Row::default() }
-    })
+fn row_of(rows: &mut Rows, identity: [String; 3], variant: [String; 3]) -> &mut Row {
+    let [client_id, principal, host] = identity.clone();
+    let [listener, software, software_version] = variant.clone();
+    let new = Row { client_id, principal, host, listener, software, software_version, ..Row::default() };
+    rows.entry(identity).or_default().entry(variant).or_insert(new)
 }
 
 impl Row {
     fn add_connections(&mut self, broker: i32, part: &Connections, now_ms: i64) {
-        if self.listener.is_empty() {
-            self.listener = part.listener.to_string();
-        }
-        if self.software.is_empty() {
-            self.software = part.software_name.to_string();
-            self.software_version = part.software_version.to_string();
-        }
-
         self.brokers.insert(broker);
         self.connections += i64::from(part.connections);
         self.connected_at_ms = Some(part.connected_at_ms.min(self.connected_at_ms.unwrap_or(i64::MAX)));

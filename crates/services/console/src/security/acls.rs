@@ -1,5 +1,7 @@
 //! Lists, creates and deletes ACLs.
 
+use std::hash::{DefaultHasher, Hasher};
+
 use askama::Template;
 use security::{AclHost, CLUSTER_NAME, Operation};
 use serde::Serialize;
@@ -300,6 +302,13 @@ impl DeleteAll {
         Ok((DeleteAll { principal, acls, form }, filter))
     }
 
+    /// Differs if the list does.
+    fn digest(&self) -> String {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&serde_json::to_vec(&self.acls).unwrap_or_default());
+        hasher.finish().to_string()
+    }
+
     fn has_deny(&self) -> bool {
         self.acls.iter().any(|acl| named(&PERMISSIONS, acl.permission) == Some(AclPermission::Deny))
     }
@@ -311,7 +320,11 @@ pub(super) async fn confirm_delete_all(context: Context) -> Outcome {
 
 pub(super) async fn delete_all(context: Context) -> Outcome {
     let (mut page, filter) = DeleteAll::load(&context).await?;
-    if page.form.confirm(&page.principal) && succeeded(context.admin().delete_acls([filter]).await, &mut page.form)? {
+    if !["", page.digest().as_str()].contains(&page.form.raw("shown")) {
+        page.form.fail("The ACLs have changed, so nothing was deleted. Check the list again.");
+    } else if page.form.confirm(&page.principal)
+        && succeeded(context.admin().delete_acls([filter]).await, &mut page.form)?
+    {
         return context.redirect("security/acls", &format!("Deleted the ACLs of {}.", page.principal));
     }
     context.rejected("Delete a principal's ACLs", &page)

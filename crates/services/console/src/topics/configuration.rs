@@ -90,7 +90,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
         ),
     };
     if form.is_checked("preview") {
-        let loss = loss(&context, name, &change).await;
+        let loss = loss(&context, &ConfigResource::topic(name), &change).await;
         if !loss.is_empty() {
             return context.page(name, &Page { loss, ..load(&context, &key, form).await? });
         }
@@ -109,13 +109,19 @@ pub(super) async fn submit(context: Context) -> Outcome {
     }
 }
 
-/// Lines about the records that a lower retention deletes. Empty if it deletes none.
-async fn loss(context: &Context, topic: &str, change: &ConfigChange) -> Vec<String> {
-    let resources = [ConfigResource::topic(topic)];
+/// Lines about the records that a lower retention of a topic or a broker deletes. Empty if it deletes none.
+pub(crate) async fn loss(context: &Context, resource: &ConfigResource, change: &ConfigChange) -> Vec<String> {
+    let resources = std::slice::from_ref(resource);
     let changes = std::slice::from_ref(change);
-    let preview = activity::retention::preview(&context.admin(), &resources, changes, context.now_ms()).await;
-    let lines = preview.topics.values().flat_map(|loss| loss.lines(fmt::bytes));
-    lines.chain(preview.notes).collect()
+    let preview = activity::retention::preview(&context.admin(), resources, changes, context.now_ms()).await;
+
+    let mut lines = Vec::new();
+    for (topic, loss) in &preview.topics {
+        let prefix = if *resource == ConfigResource::topic(topic) { String::new() } else { format!("{topic}: ") };
+        lines.extend(loss.lines(fmt::bytes).iter().map(|line| format!("{prefix}{line}")));
+    }
+    lines.extend(preview.notes);
+    lines
 }
 
 async fn load(context: &Context, edited: &str, form: Form) -> Result<Page, Error> {

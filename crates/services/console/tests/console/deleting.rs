@@ -63,6 +63,11 @@ async fn a_lower_retention_is_saved_only_after_its_preview() {
     assert!(html.contains("about 5 of 5 records") && html.contains("has not read 3 of them"), "{html}");
     assert!(html.contains("1073741824") && !html.contains(r#"name="preview""#) && !html.contains("<img"), "{html}");
     assert!(browser.submit("/topics/t/config", &form("0", "")).await.contains("retention.bytes is now 0"));
+
+    create_topic(&admin, "inherits", 1).await;
+    produce(broker.address().to_string(), "inherits", 2).await;
+    let default = [("key", "log.retention.bytes"), ("value", "0"), ("scope", "cluster"), ("preview", "true")];
+    assert!(browser.post("/brokers/1/config", &default).await.text.contains("inherits: about 2 of 2 records"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,6 +99,8 @@ async fn offboarding_removes_a_users_acls_and_connections_but_not_those_of_nodes
     let count = async |path| browser.json(path).await["acls"].as_array().unwrap().len();
     eventually_eq("the preview", async || count("/security/delete-acls?principal=User:alice").await, 2).await;
     assert_eq!(browser.post("/security/delete-acls", &[("principal", ""), ("confirm", "")]).await.status / 100, 4);
+    let outdated = [("principal", "User:alice"), ("confirm", "User:alice"), ("shown", "1")];
+    assert!(browser.post("/security/delete-acls", &outdated).await.text.contains("The ACLs have changed"));
     browser.submit("/security/delete-acls", &[("principal", "User:alice"), ("confirm", "User:alice")]).await;
     eventually_eq("the other principal's ACL", async || count("/security/acls").await, 1).await;
 

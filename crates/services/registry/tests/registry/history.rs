@@ -147,6 +147,7 @@ fn only_an_instance_with_a_certificate_may_name_another_user() {
         ("ANONYMOUS", None, "User:ANONYMOUS"),
     ] {
         let change = Origin::of(&caller(sender, 2, authorization), &forwarded, "_schemas").change("", "", "");
-        assert_eq!([&change.user, &change.address], [expected, "192.0.2.1 via 192.0.2.2"]);
+        let voucher = if sender == "registry" { "User:registry at " } else { "" };
+        assert_eq!([&change.user, &change.address], [expected, &format!("192.0.2.1 via {voucher}192.0.2.2")]);
     }
 }
